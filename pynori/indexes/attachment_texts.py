@@ -34,7 +34,7 @@ def attachment_text(snapshot: DocumentSnapshot, question: str) -> bytes:
 
 def readable_size_bytes(snapshot: DocumentSnapshot, id: str) -> int:
     """Return the total size of a document's attachments, without those that are too large for a map to read."""
-    sizes = (each["Size"] for each in metadata_of(snapshot, id).get("@attachments") or ())
+    sizes = (attachment["Size"] for attachment in metadata_of(snapshot, id).get("@attachments") or ())
     return sum(size for size in sizes if size <= INDEX_ATTACHMENT_SIZE_BYTES_MAX)
 
 

@@ -29,6 +29,7 @@ ALL_DOCUMENTS = "@all_docs"
 COUNT_FIELD = "Count"
 NAME_CHARACTERS_MAX = 256
 AGGREGATIONS = ("None", "Sum", "Count", "Min", "Max", "Average")
+# The name of a vector field: `vector.search(path)`, or `vector.search(embedding.text(path))` and the like.
 _VECTORS = re.compile(rf"vector\.search\((?:({'|'.join(map(re.escape, EMBEDDINGS))})\((.*)\)|(.*))\)", re.DOTALL)
 
 
@@ -63,6 +64,7 @@ class AutoField:
         )
 
     def covers(self, other: AutoField) -> bool:
+        """Return whether this field is indexed in every way that the other one is."""
         return not (
             (other.plain and not self.plain)
             or (other.search and not self.search)
@@ -77,7 +79,10 @@ class AutoField:
         match = None if self.plain else _VECTORS.fullmatch(self.name)
         if match is None:
             return None
-        return (match[2], VectorFieldOptions(*EMBEDDINGS[match[1]])) if match[1] else (match[3], VectorFieldOptions())
+        embedding_function, wrapped_path, bare_path = match.groups()
+        if embedding_function:
+            return wrapped_path, VectorFieldOptions(*EMBEDDINGS[embedding_function])
+        return bare_path, VectorFieldOptions()
 
     @property
     def part_of_name(self) -> str:
@@ -92,21 +97,21 @@ class AutoField:
             ("Exact", self.exact),
             ("Suggestions", self.suggestions),
         )
-        parts = [f"{kind}({self.name})" for kind, asked in kinds if asked]
+        parts = [f"{kind}({self.name})" for kind, is_set in kinds if is_set]
         return "And".join(parts) or self.name
 
     def to_json(self) -> dict[str, Any]:
-        words = [
+        indexings = [
             word
-            for word, asked in (("Search", self.search), ("Highlighting", self.highlighting), ("Exact", self.exact))
-            if asked
+            for word, is_set in (("Search", self.search), ("Highlighting", self.highlighting), ("Exact", self.exact))
+            if is_set
         ]
         return {
             "Name": self.name,
             "Storage": "No",
             # Clients expect a single value in `Indexing`. `Indexings` has the complete list.
-            "Indexing": words[0] if words else "Default",
-            "Indexings": (["Default"] if self.plain else []) + words,
+            "Indexing": indexings[0] if indexings else "Default",
+            "Indexings": (["Default"] if self.plain else []) + indexings,
             "Aggregation": self.aggregation,
             "Path": self.path,
             "Spatial": {"Paths": list(self.spatial)} if self.spatial else None,
@@ -118,13 +123,13 @@ class AutoField:
 
     @classmethod
     def from_json(cls, given: Mapping[str, Any]) -> AutoField:
-        words = given["Indexings"]
+        indexings = given["Indexings"]
         return cls(
             given["Name"],
-            "Default" in words,
-            "Search" in words,
-            "Exact" in words,
-            "Highlighting" in words,
+            "Default" in indexings,
+            "Search" in indexings,
+            "Exact" in indexings,
+            "Highlighting" in indexings,
             bool(given["Suggestions"]),
             tuple((given["Spatial"] or {}).get("Paths", ())),
             given["Aggregation"],
@@ -187,8 +192,8 @@ class AutoIndexDefinition:
         """
         by_name: dict[str, AutoField] = {}
         for wanted in fields:
-            known = by_name.get(wanted.name)
-            by_name[wanted.name] = wanted if known is None else known.merged(wanted)
+            earlier = by_name.get(wanted.name)
+            by_name[wanted.name] = wanted if earlier is None else earlier.merged(wanted)
         return cls(collection or ALL_DOCUMENTS, by_name, tuple(group_by))
 
     @property
@@ -214,7 +219,8 @@ class AutoIndexDefinition:
         Different definitions can derive the same name: their fields may differ only in case, or only one of them may
         keep a searched field plain too. A number is then appended.
         """
-        name, number = self.name, 1
+        name = self.name
+        number = 1
         while (other := taken.get(name.lower())) is not None:
             if isinstance(other, AutoIndexDefinition) and self.same_content(other):
                 break
@@ -316,8 +322,8 @@ class AutoIndexDefinition:
         for name, auto_field in self.fields.items():
             fields |= {
                 f"{kind}({name})": auto_field
-                for kind, has in (("search", auto_field.search), ("exact", auto_field.exact))
-                if has
+                for kind, is_set in (("search", auto_field.search), ("exact", auto_field.exact))
+                if is_set
             }
         parts = [f"<Name:{name}>" for name in self.fields]
         keys = [f"<Name:{group.path}>" for group in self.group_by]
@@ -325,7 +331,7 @@ class AutoIndexDefinition:
             "Name": self.name,
             "Maps": [f"{self.collection}:[{';'.join(parts or keys)}]"],
             "Reduce": f"{self.collection}:[{';'.join(parts)}];GroupBy:[{';'.join(keys)}]" if keys else None,
-            "Fields": {name: _shown_field(each) for name, each in fields.items()},
+            "Fields": {name: _shown_field(shown_field) for name, shown_field in fields.items()},
             "Configuration": {},
             "AdditionalSources": {},
             "AdditionalAssemblies": [],
@@ -373,15 +379,15 @@ def sum_field(path: str, keys: Collection[str]) -> str:
     return f"sum({path})" if path in keys or path == COUNT_FIELD else path
 
 
-def _shown_field(each: AutoField) -> dict[str, Any]:
-    shown = each.to_json()
+def _shown_field(auto_field: AutoField) -> dict[str, Any]:
+    shown = auto_field.to_json()
     return {
         "Storage": None,
         "Indexing": shown["Indexing"] if shown["Indexing"] != "Default" else None,
         "TermVector": None,
         "Spatial": None,
         "Analyzer": None,
-        "Suggestions": each.suggestions or None,
+        "Suggestions": auto_field.suggestions or None,
     }
 
 

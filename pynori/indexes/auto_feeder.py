@@ -44,11 +44,15 @@ class AutoMapFeeder:
     references: References | None = None
 
     def __init__(self, definition: AutoIndexDefinition, embedder: Embedder | None = None) -> None:
-        everything = definition.collection.lower() == ALL_DOCUMENTS
-        self.collections: tuple[str, ...] | None = None if everything else (definition.collection,)
-        self._fields = [kept for each in definition.fields.values() for kept in kept_fields(each)]
+        reads_all_documents = definition.collection.lower() == ALL_DOCUMENTS
+        self.collections: tuple[str, ...] | None = None if reads_all_documents else (definition.collection,)
+        self._fields = [
+            index_field for auto_field in definition.fields.values() for index_field in kept_fields(auto_field)
+        ]
         self._options = {name: options for name, _, options in self._fields}
-        self._places = {each.name: each.spatial for each in definition.fields.values() if each.spatial}
+        self._places = {
+            auto_field.name: auto_field.spatial for auto_field in definition.fields.values() if auto_field.spatial
+        }
         self._options.update(dict.fromkeys(self._places, PLACE))
         self._vectors = definition.vector_fields
         self._options.update({name: FieldOptions(vector=options) for name, (_, options) in self._vectors.items()})
@@ -98,9 +102,10 @@ class AutoMapFeeder:
     def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
         return FeedResult(0) if self._entries is None else self._entries.vectors.finish(FeedResult(0), "Map")
 
-    def _put(self, writer: IndexWriter, found: Iterable[StoredDocument], result: FeedResult) -> FeedResult:
+    def _put(self, writer: IndexWriter, stored_documents: Iterable[StoredDocument], result: FeedResult) -> FeedResult:
+        """Index documents in Python. One that fails is removed from the index, and its error is added to `result`."""
         entries = self._entries or EntryWriter(writer, lambda name: self._options.get(name, PLAIN))
-        for document in found:
+        for document in stored_documents:
             try:
                 entries.put(document.id, [self._entry(document)])
                 result.outputs_max = 1
@@ -120,14 +125,15 @@ class AutoMapFeeder:
         return [path for _, path in self._all_paths.fields]
 
     def _entry(self, document: StoredDocument) -> dict[str, Any]:
-        found: dict[str, list[Any]] = {}
+        """Build the entry of a document in Python, as values by field name."""
+        values_by_path: dict[str, list[Any]] = {}
         names = self._path_names
-        for index, value in _decode(self._all_paths.values_of(document)):
-            found.setdefault(names[index], []).append(value)
-        entry: dict[str, Any] = {name: found[path] for name, path, _ in self._fields if path in found}
+        for path_number, value in _decode(self._all_paths.values_of(document)):
+            values_by_path.setdefault(names[path_number], []).append(value)
+        entry: dict[str, Any] = {name: values_by_path[path] for name, path, _ in self._fields if path in values_by_path}
         for name, paths in self._places.items():
-            place = [found.get(path, [None])[0] for path in paths]
-            entry[name] = place if len(place) > 1 else place[0]
+            location = [values_by_path.get(path, [None])[0] for path in paths]
+            entry[name] = location if len(location) > 1 else location[0]
         if self._vectors:
             content = msgspec.json.decode(document.json)
             entry.update({name: _values_at(content, path) for name, (path, _) in self._vectors.items()})
@@ -139,25 +145,25 @@ def _values_at(content: Any, path: str) -> list[Any]:
 
     Unlike FieldPaths, this does not flatten an array at the end of the path, because that array may be a vector.
     """
-    found = [content]
+    values = [content]
     if path in content:  # also a name with dots
         return [content[path]]
     for step in path.replace("[]", "").split("."):
-        while any(isinstance(each, list) for each in found):
-            found = [item for each in found for item in (each if isinstance(each, list) else [each])]
-        found = [each.get(step) for each in found if isinstance(each, dict)]
-    return found
+        while any(isinstance(value, list) for value in values):
+            values = [item for value in values for item in (value if isinstance(value, list) else [value])]
+        values = [value.get(step) for value in values if isinstance(value, dict)]
+    return values
 
 
 def kept_fields(each: AutoField) -> list[tuple[str, str, FieldOptions]]:
     """Return the index fields that are kept for a field, each as (name in the index, document path, options)."""
     if each.spatial or each.vectors:
         return []
-    kept = []
+    index_fields = []
     if each.plain or each.suggestions or not (each.search or each.exact or each.highlighting):
-        kept.append((each.name, each.name, PLAIN))
+        index_fields.append((each.name, each.name, PLAIN))
     if each.exact:
-        kept.append((f"exact({each.name})", each.name, EXACT))
+        index_fields.append((f"exact({each.name})", each.name, EXACT))
     if each.search or each.highlighting:
-        kept.append((f"search({each.name})", each.name, SEARCH))
-    return kept
+        index_fields.append((f"search({each.name})", each.name, SEARCH))
+    return index_fields

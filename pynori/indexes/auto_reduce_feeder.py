@@ -59,23 +59,23 @@ class AutoReduceFeeder(GroupFeeder):
     def __init__(self, definition: AutoIndexDefinition, takes_parts: bool = False) -> None:
         """Set `takes_parts` when merging shards, where a single row may stand for many documents."""
         self._takes_parts = takes_parts
-        everything = definition.collection.lower() == ALL_DOCUMENTS
-        self.collections: tuple[str, ...] | None = None if everything else (definition.collection,)
+        reads_all_documents = definition.collection.lower() == ALL_DOCUMENTS
+        self.collections: tuple[str, ...] | None = None if reads_all_documents else (definition.collection,)
         self._keys = [group.path for group in definition.group_by]
         self._sums = [sum_field(path, self._keys) for path in definition.summed_paths]
         self._count = count_field(self._keys)
-        unknown = [
+        unsupported = [
             wanted for wanted in definition.fields.values() if wanted.aggregation not in ("None", "Sum", "Count")
         ]
-        if unknown:
+        if unsupported:
             raise CompilationError(
-                f"an auto index can only sum and count. For '{unknown[0].aggregation}' of '{unknown[0].path}', "
+                f"an auto index can only sum and count. For '{unsupported[0].aggregation}' of '{unsupported[0].path}', "
                 "define an index",
                 "Fields",
             )
-        wholes = [group.path for group in definition.group_by if group.as_whole]
+        array_keys = [group.path for group in definition.group_by if group.as_whole]
         try:
-            self.paths = GroupPaths(self._keys, definition.summed_paths, as_array=wholes)
+            self.paths = GroupPaths(self._keys, definition.summed_paths, as_array=array_keys)
         except ValueError as error:
             raise CompilationError(str(error), "Fields") from None
         # If a key is also searched or compared exactly, the index keeps those forms of it too.

@@ -33,27 +33,39 @@ def auto_tree(definition: AutoIndexDefinition, database: Database, documents_max
     """
     feeder = AutoReduceFeeder(definition)
     rows: dict[bytes, list[tuple[str, bytes]]] = {}  # (document, row) by key
-    count, is_complete = 0, True
+    document_count = 0
+    is_complete = True
     with closing(database.snapshot()) as snapshot, closing(IndexStore.create(None)) as store, store.write() as writer:
-        groups, collections = ReduceStore(writer), collections_to_read(feeder, snapshot)
-        chosen = [each for name in collections if id for each in documents_of(snapshot, name, [id], FeedResult(0))]
-        if id and not chosen:
+        groups = ReduceStore(writer)
+        collections = collections_to_read(feeder, snapshot)
+        requested = [match for name in collections if id for match in documents_of(snapshot, name, [id], FeedResult(0))]
+        if id and not requested:
             raise InvalidArgument(f"there is no document '{id[:200]}' in {', '.join(collections)[:200]}")
-        for document in chosen:
-            count += 1
+        for document in requested:
+            document_count += 1
             rows = {key: [(document.id, row)] for key, row in _rows(feeder, groups, snapshot, document)[:SHOWN_MAX]}
         for collection in collections:
             read = FeedResult(0)
             for document in each_document(snapshot, collection, 0, documents_max, read):
-                if not chosen or document.etag != chosen[0].etag:
-                    count += 1
+                is_already_mapped = bool(requested) and document.etag == requested[0].etag
+                if not is_already_mapped:
+                    document_count += 1
                     for key, row in _rows(feeder, groups, snapshot, document):
-                        if key in rows or (not chosen and len(rows) < SHOWN_MAX):
+                        if key in rows or (not requested and len(rows) < SHOWN_MAX):
                             rows.setdefault(key, []).append((document.id, row))
             is_complete &= not read.more
-        errors = [{"Document": each, "Action": step, "Error": text} for each, step, text in feeder.paths.take_errors()]
-        shown = list(_reduced(feeder, groups, rows, errors))
-    return {"Documents": count, "IsComplete": is_complete, "Entries": [], "Groups": shown, "Errors": errors[:SHOWN_MAX]}
+        errors = [
+            {"Document": failed_id, "Action": step, "Error": text}
+            for failed_id, step, text in feeder.paths.take_errors()
+        ]
+        shown = list(_reduce_groups(feeder, groups, rows, errors))
+    return {
+        "Documents": document_count,
+        "IsComplete": is_complete,
+        "Entries": [],
+        "Groups": shown,
+        "Errors": errors[:SHOWN_MAX],
+    }
 
 
 def _rows(
@@ -65,28 +77,30 @@ def _rows(
     then removed again.
     """
     groups.feed(snapshot, document.collection, document.etag - 1, feeder.paths, documents_max=1)
-    found = [(each.key, each.result) for each in groups.reduce(feeder.paths.reduce) if each.result is not None]
+    keyed_rows = [(group.key, group.result) for group in groups.reduce(feeder.paths.reduce) if group.result is not None]
     groups.delete(document.id)
-    return found
+    return keyed_rows
 
 
-def _reduced(
+def _reduce_groups(
     feeder: AutoReduceFeeder, groups: ReduceStore, rows: dict[bytes, list[tuple[str, bytes]]],
     errors: list[dict[str, str]],
 ) -> Iterator[dict[str, Any]]:  # fmt: skip
     """Reduce the collected rows, and yield each group for display. Failures are appended to `errors`."""
-    for number, (key, row) in enumerate((key, row) for key, each in rows.items() for _, row in each):
+    for number, (key, row) in enumerate((key, row) for key, group_rows in rows.items() for _, row in group_rows):
         groups.put(str(number), [(key, row)])
     for group in groups.reduce(feeder.paths.reduce):
         if group.result is None:
             continue
-        name, listed = group.key.decode(errors="replace"), rows[group.key]
+        name = group.key.decode(errors="replace")
+        contributions = rows[group.key]
         try:
             result = feeder.document(group.key, group.result)
         except ValueError as error:  # a number in it is beyond a double
             errors.append({"Document": "", "Action": "Reduce", "Error": f"{name[:100]}: {error}"})
             continue
-        first = [
-            {"Document": id, "Fields": feeder.document(group.key, row)} for id, row in listed[:GROUP_ROWS_SHOWN_MAX]
+        shown_rows = [
+            {"Document": id, "Fields": feeder.document(group.key, row)}
+            for id, row in contributions[:GROUP_ROWS_SHOWN_MAX]
         ]
-        yield {"Key": name, "Results": [result], "RowsCount": len(listed), "Rows": first}
+        yield {"Key": name, "Results": [result], "RowsCount": len(contributions), "Rows": shown_rows}

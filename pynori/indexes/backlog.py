@@ -47,5 +47,6 @@ class Backlog(NamedTuple):
         """
         if count == len(self.etags):
             return self._replace(etags=memoryview(b""), known_count=0), self.last_etag
-        left = self._replace(etags=self.etags[count:], known_count=max(0, self.known_count - count))
-        return left, self.etags[count - 1] if count > self.known_count else etag
+        remaining = self._replace(etags=self.etags[count:], known_count=max(0, self.known_count - count))
+        # Only the new documents are in etag order, so the progress advances only among them.
+        return remaining, self.etags[count - 1] if count > self.known_count else etag

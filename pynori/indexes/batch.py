@@ -100,10 +100,12 @@ def run_batch(
             end_ms = started_ms + settings.batch_time_ms
             batch.is_late = lambda: clock.monotonic_ms() >= end_ms
         batch.is_long = lambda: clock.monotonic_ms() >= started_ms + limits.INDEX_BATCH_LONG_MS
-        batch.before, batch.backlog = before, backlog
+        batch.before = before
+        batch.backlog = backlog
         batch.values_seen = value_changes
         if feeder.reads_values and value_changes != values_seen:
-            batch.values_seen, batch.values = values_seen, (database.value_of, value_changes)
+            batch.values_seen = values_seen
+            batch.values = (database.value_of, value_changes)
         sealed = batch.run()
     finally:
         documents.close()
@@ -111,7 +113,8 @@ def run_batch(
         before.wait()
     outcome = BatchOutcome(batch.progress, errors, batch.values_seen, batch.documents, batch.more)
     outcome.committed = batch.committed
-    outcome.sealed, outcome.backlog = sealed, batch.backlog
+    outcome.sealed = sealed
+    outcome.backlog = batch.backlog
     if batch.errors:
         outcome.errors = batch.kept_errors(errors)
     outcome.duration_ms = clock.monotonic_ms() - started_ms
@@ -152,15 +155,16 @@ class _Batch:
         self.errors: list[IndexingError] = []
         self._last_etag = documents.counts()[2]
         self._changed = {lower(name): etag for name, _, _, etag in documents.collections()}
-        self._reads = {lower(name) for name in collections_to_read(feeder, documents)}
+        self._read_collections = {lower(name) for name in collections_to_read(feeder, documents)}
 
     def run(self) -> PendingCommit | None:
+        """Index the pending changes and commit them. Return the pending commit if it was only sealed."""
         with self._store.write() as writer:
             self._feeder.start(writer)
             for collection in collections_to_read(self._feeder, self._snapshot):
-                self._collection(writer, collection)
+                self._index_collection(writer, collection)
             if self._references is not None:
-                self._referring(writer, self._references)
+                self._reindex_referring(writer, self._references)
             if self.documents == 0:
                 writer.abort()
                 return None
@@ -176,7 +180,7 @@ class _Batch:
             writer.commit()
             return None
 
-    def _step(self, writer: IndexWriter) -> int:
+    def _step_size(self, writer: IndexWriter) -> int:
         """Return how many documents the batch may index before it checks its limits again."""
         step: int = limits.INDEX_BATCH_DOCUMENTS_ENOUGH
         bytes_max = self._settings.changed_bytes_max
@@ -191,8 +195,8 @@ class _Batch:
 
     def _documents_left(self) -> int:
         """Return how many documents remain until the next count at which the batch may end."""
-        enough, most = self._settings.documents_enough, self._settings.documents_max
-        return max(1, (enough if self.documents < enough < most else most) - self.documents)
+        enough, maximum = self._settings.documents_enough, self._settings.documents_max
+        return max(1, (enough if self.documents < enough < maximum else maximum) - self.documents)
 
     def _is_full(self, writer: IndexWriter) -> bool:
         return self.documents > 0 and (
@@ -216,61 +220,66 @@ class _Batch:
         return pays and not self.is_long()
 
     def _is_scattered(self, writer: IndexWriter) -> bool:
+        """Return whether the batch has rewritten many existing pages for the number of its documents."""
         documents = max(self.documents, limits.INDEX_BATCH_DOCUMENTS_ENOUGH)
         return writer.rewritten_bytes >= documents * limits.INDEX_DOCUMENT_REWRITTEN_BYTES
 
-    def _collection(self, writer: IndexWriter, collection: str) -> None:
-        at = self.progress.of(collection)
+    def _index_collection(self, writer: IndexWriter, collection: str) -> None:
+        """Index the pending deletions and then the pending documents of one collection, as far as they fit."""
+        position = self.progress.of(collection)
         if isinstance(self._feeder, ExtensionFeeder):
             last_etag = self._feeder.last_etag(self._snapshot)
         else:
             last_etag = self._changed.get(lower(collection), 0)
-        if last_etag <= at.etag:
-            at.document_etag = at.tombstone_etag = self._last_etag
+        if last_etag <= position.etag:
+            position.document_etag = position.tombstone_etag = self._last_etag
             return
         if self._is_full(writer):
             self.more = True
             return
-        self._in_steps(writer, partial(self._forget, writer, collection))
-        self._in_steps(writer, partial(self._feed, writer, collection))
+        self._run_in_steps(writer, partial(self._forget, writer, collection))
+        self._run_in_steps(writer, partial(self._feed, writer, collection))
 
-    def _in_steps(self, writer: IndexWriter, take: Callable[[int], FeedResult]) -> None:
+    def _run_in_steps(self, writer: IndexWriter, take: Callable[[int], FeedResult]) -> None:
         """Call `take` with a number of documents until none is left or the batch is full; at least once."""
-        more_before, interpreted = self.more, 0
+        more_before = self.more
+        interpreted = 0
         while True:
-            step = min(self._step(writer), self._documents_left())
-            taken = take(step)
-            interpreted += taken.interpreted
-            feeder_is_full = taken.documents < step or interpreted >= limits.INDEX_SCRIPT_DOCUMENTS_MAX
-            if not taken.more or self._is_full(writer) or (feeder_is_full and self.is_late is None):
-                self.more = more_before or taken.more
+            step = min(self._step_size(writer), self._documents_left())
+            result = take(step)
+            interpreted += result.interpreted
+            feeder_is_full = result.documents < step or interpreted >= limits.INDEX_SCRIPT_DOCUMENTS_MAX
+            if not result.more or self._is_full(writer) or (feeder_is_full and self.is_late is None):
+                self.more = more_before or result.more
                 return
 
     def _forget(self, writer: IndexWriter, collection: str, count: int) -> FeedResult:
-        at = self.progress.of(collection)
-        departed = self._departed(writer, collection, at.tombstone_etag, count)
-        gone = self._feeder.forget(writer, self._snapshot, collection, at.tombstone_etag, count)
-        at.tombstone_etag = min(
-            gone.last_etag if gone.more else self._last_etag,
+        """Remove up to `count` deleted and `count` departed documents, and advance the collection's tombstone etag."""
+        position = self.progress.of(collection)
+        departed = self._remove_departed(writer, collection, position.tombstone_etag, count)
+        deleted = self._feeder.forget(writer, self._snapshot, collection, position.tombstone_etag, count)
+        position.tombstone_etag = min(
+            deleted.last_etag if deleted.more else self._last_etag,
             departed.last_etag if departed.more else self._last_etag,
         )
-        self._count(departed, False)
-        self._count(gone, False)
-        return gone if gone.more else departed
+        self._count(departed, is_map=False)
+        self._count(deleted, is_map=False)
+        return deleted if deleted.more else departed
 
     def _feed(self, writer: IndexWriter, collection: str, count: int) -> FeedResult:
-        at = self.progress.of(collection)
+        """Index up to `count` documents, in the backlog's order if there is one, and advance the document etag."""
+        position = self.progress.of(collection)
         if (backlog := self.backlog) is not None and backlog.collection == collection and backlog.etags:
-            fed = self._feeder.feed(writer, self._snapshot, collection, at.document_etag, count, backlog.etags)
-            self.backlog, fed.last_etag = backlog.after(fed.documents, at.document_etag)
+            fed = self._feeder.feed(writer, self._snapshot, collection, position.document_etag, count, backlog.etags)
+            self.backlog, fed.last_etag = backlog.after(fed.documents, position.document_etag)
             fed.more = bool(self.backlog.etags) or backlog.last_etag < self._changed[lower(collection)]
         else:
-            fed = self._feeder.feed(writer, self._snapshot, collection, at.document_etag, count)
+            fed = self._feeder.feed(writer, self._snapshot, collection, position.document_etag, count)
         self._unfinished = collection if fed.more else None
         for id in fed.left_out:
             self._feeder.remove(writer, id)
-        at.document_etag = fed.last_etag if fed.more else self._last_etag
-        self._count(fed, True)
+        position.document_etag = fed.last_etag if fed.more else self._last_etag
+        self._count(fed, is_map=True)
         return fed
 
     def _order_backlog(self, writer: IndexWriter) -> None:
@@ -280,7 +289,8 @@ class _Batch:
         """
         if (old := self.backlog) is not None and self.progress.of(old.collection).document_etag < old.last_etag:
             return
-        self.backlog, collection = None, self._unfinished
+        self.backlog = None
+        collection = self._unfinished
         if collection is None or self._references is not None or isinstance(self._feeder, ExtensionFeeder):
             return
         etag = self.progress.of(collection).document_etag
@@ -289,30 +299,30 @@ class _Batch:
             bytes_max = self._settings.changed_bytes_max or limits.INDEX_BACKLOG_SIZE_BYTES_MAX
             self.backlog = Backlog.of(writer, self._snapshot, collection, etag, bytes_max)
 
-    def _departed(self, writer: IndexWriter, collection: str, since_etag: int, count: int) -> FeedResult:
+    def _remove_departed(self, writer: IndexWriter, collection: str, since_etag: int, count: int) -> FeedResult:
         """Remove ids that were deleted from this collection and reused in one that the index does not read."""
         result = FeedResult(since_etag)
-        for etag, id, now in self._snapshot.departed_since(collection, since_etag, count=count):
+        for etag, id, new_collection in self._snapshot.departed_since(collection, since_etag, count=count):
             result.last_etag = etag
             result.documents += 1
-            if now is None or lower(now) not in self._reads:
+            if new_collection is None or lower(new_collection) not in self._read_collections:
                 self._feeder.remove(writer, id)
         result.more = result.documents == count
         return result
 
-    def _referring(self, writer: IndexWriter, references: References) -> None:
+    def _reindex_referring(self, writer: IndexWriter, references: References) -> None:
         """Reindex the documents whose maps have loaded something that has since changed."""
 
         def room(done: int) -> int:
             left = min(self._settings.documents_max, limits.INDEX_REFED_DOCUMENTS_MAX) - done
-            return 0 if done and self._is_spent(writer) else min(left, self._step(writer))
+            return 0 if done and self._is_spent(writer) else min(left, self._step_size(writer))
 
         refeeding = Refeeding(self._feeder, writer, self._snapshot, references, room)
         refeeding.by_documents(self.progress, self._changed, self._last_etag)
         self.progress.reference_attempts += refeeding.result.documents
         if self.values is not None and not self.more and not refeeding.result.more:
             self.values_seen = refeeding.by_values(*self.values, self.values_seen)
-        self._count(refeeding.result, True)
+        self._count(refeeding.result, is_map=True)
 
     def _count(self, result: FeedResult, is_map: bool) -> None:
         self.documents += result.documents
@@ -321,21 +331,22 @@ class _Batch:
             self.progress.map_attempts += result.documents
             self.progress.map_errors += result.failed
         self.progress.outputs_max = max(self.progress.outputs_max, result.outputs_max)
-        self._note(result)
+        self._record_errors(result)
 
-    def _note(self, result: FeedResult) -> None:
+    def _record_errors(self, result: FeedResult) -> None:
         self.errors += [
             IndexingError(self._now, document, action, message) for document, action, message in result.errors
         ]
 
     def _finish(self, writer: IndexWriter) -> None:
+        """Let the feeder reduce groups and write vectors, and then store the progress and the errors."""
         reduced = self._feeder.finish(writer, self._snapshot)
         self.progress.reduce_attempts += reduced.documents
         if reduced.documents:
             self.progress.reduce_errors += reduced.failed
         else:  # No group was reduced, so the failures are documents with invalid vectors.
             self.progress.map_errors += reduced.failed
-        self._note(reduced)
+        self._record_errors(reduced)
         self.progress.last_indexing = self._now
         self.progress.write(writer)
         if self.errors:

@@ -21,7 +21,7 @@ _ENUMERATIONS: Final = {
     "DestinationEmbeddingType": "VectorEmbeddingType", ARCHIVED: f"Raven.Client.Documents.DataArchival.{ARCHIVED}",
 }  # fmt: skip
 _CLASSES: Final = {"Spatial": "SpatialOptions", "Vector": "VectorOptions"}
-_SINGLE: Final = (
+_SINGLE_VALUED: Final = (
     "Reduce", "OutputReduceToCollection", "PatternForOutputReduceToCollectionReferences",
     "PatternReferencesCollectionName", ARCHIVED,
 )  # fmt: skip
@@ -29,22 +29,28 @@ _SINGLE: Final = (
 
 def creation_task(definition: IndexDefinition) -> str:
     """Return the C# source of a class that deploys the definition."""
-    given = definition.to_json()
-    fields = [f"[{_text(name)}] = {_object('IndexFieldOptions', each)}" for name, each in given["Fields"].items()]
-    assemblies = [each["AssemblyName"] for each in given["AdditionalAssemblies"] if each.get("AssemblyName")]
+    definition_json = definition.to_json()
+    fields = [
+        f"[{_verbatim_string(name)}] = {_object('IndexFieldOptions', item)}"
+        for name, item in definition_json["Fields"].items()
+    ]
+    assemblies = [item["AssemblyName"] for item in definition_json["AdditionalAssemblies"] if item.get("AssemblyName")]
     parts = [
-        *_listed("Maps =", [_text(each) for each in definition.maps]),
-        *(_property(name, given[name]) for name in _SINGLE if given.get(name) is not None),
-        *_listed("Fields =", fields),
-        *_listed("Configuration =", _entries(definition.configuration)),
-        *_listed("AdditionalSources =", _entries(definition.additional_sources)),
-        *_listed("AdditionalAssemblies =", [f"AdditionalAssembly.FromRuntime({_text(each)})" for each in assemblies]),
+        *_initializer("Maps =", [_verbatim_string(item) for item in definition.maps]),
+        *(_property(name, definition_json[name]) for name in _SINGLE_VALUED if definition_json.get(name) is not None),
+        *_initializer("Fields =", fields),
+        *_initializer("Configuration =", _entries(definition.configuration)),
+        *_initializer("AdditionalSources =", _entries(definition.additional_sources)),
+        *_initializer(
+            "AdditionalAssemblies =",
+            [f"AdditionalAssembly.FromRuntime({_verbatim_string(item)})" for item in assemblies],
+        ),
     ]
     class_ = "Index_" + re.sub(r"\W", "_", definition.name)
-    body = ",\n".join(" " * 12 + each for each in parts)
+    body = ",\n".join(" " * 12 + item for item in parts)
     return f"""{_HEAD}public class {class_} : AbstractIndexCreationTask
 {{
-    public override string IndexName => {_text(definition.name)};
+    public override string IndexName => {_verbatim_string(definition.name)};
 
     public override IndexDefinition CreateIndexDefinition()
     {{
@@ -57,22 +63,23 @@ def creation_task(definition: IndexDefinition) -> str:
 """
 
 
-def _text(text: str) -> str:
+def _verbatim_string(text: str) -> str:
+    """Return a string as a C# literal of the form `@"..."`, in which only quotes need escaping."""
     return '@"' + text.replace('"', '""') + '"'
 
 
 def _entries(texts: Mapping[str, str]) -> list[str]:
-    return [f"[{_text(name)}] = {_text(text)}" for name, text in texts.items()]
+    return [f"[{_verbatim_string(name)}] = {_verbatim_string(text)}" for name, text in texts.items()]
 
 
-def _listed(head: str, items: list[str]) -> list[str]:
+def _initializer(head: str, items: list[str]) -> list[str]:
     """Return a C# collection initializer with one item on each line, or nothing if there are no items."""
     margin = "\n" + " " * 12
-    return [f"{head}{margin}{{{','.join(f'{margin}    {each}' for each in items)}{margin}}}"] if items else []
+    return [f"{head}{margin}{{{','.join(f'{margin}    {item}' for item in items)}{margin}}}"] if items else []
 
 
-def _object(class_: str, given: Mapping[str, Any]) -> str:
-    properties = (_property(name, value) for name, value in given.items() if value is not None)
+def _object(class_: str, members: Mapping[str, Any]) -> str:
+    properties = (_property(name, value) for name, value in members.items() if value is not None)
     return f"new {class_} {{ {', '.join(properties)} }}"
 
 
@@ -81,4 +88,4 @@ def _property(name: str, value: Any) -> str:
         return f"{name} = {_object(_CLASSES[name], value)}"
     if name in _ENUMERATIONS:
         return f"{name} = {_ENUMERATIONS[name]}.{value}"
-    return f"{name} = {_text(value) if isinstance(value, str) else str(value).lower()}"
+    return f"{name} = {_verbatim_string(value) if isinstance(value, str) else str(value).lower()}"

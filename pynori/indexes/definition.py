@@ -170,23 +170,35 @@ class IndexDefinition:
 
     def options_of(self, name: str) -> FieldOptions:
         """The options that hold for a field of the index, whatever the case of its name."""
-        own = next((each for key, each in self.fields.items() if key.lower() == name.lower()), FieldOptions())
+        field_options = next(
+            (candidate for key, candidate in self.fields.items() if key.lower() == name.lower()), FieldOptions()
+        )
         general = self.fields.get(ALL_FIELDS)
-        options = own if general is None else own.over(general)
-        asked = self._default_analyzer(options)
-        if asked != options.analyzer:
-            options = replace(options, analyzer=asked)
-        known = None if asked is None else next((key for key in self.analyzers if is_called(key, asked)), None)
-        return options if known is None else replace(options, analyzer=known, analyzer_code=self.analyzers[known])
+        options = field_options if general is None else field_options.over(general)
+        analyzer_name = self._default_analyzer(options)
+        if analyzer_name != options.analyzer:
+            options = replace(options, analyzer=analyzer_name)
+        custom_name = (
+            None
+            if analyzer_name is None
+            else next((key for key in self.analyzers if is_called(key, analyzer_name)), None)
+        )
+        return (
+            options
+            if custom_name is None
+            else replace(options, analyzer=custom_name, analyzer_code=self.analyzers[custom_name])
+        )
 
     def with_analyzers(self, registered: Mapping[str, str]) -> IndexDefinition:
         """Return this definition with the code of the custom analyzers that it uses.
 
         `registered` has the code of all custom analyzers, by name.
         """
-        asked = [options.analyzer for options in self.fields.values() if options.analyzer is not None]
-        asked += [name for name in map(self._setting, (ANALYZER, SEARCH_ANALYZER)) if name]
-        used = {name: code for name, code in registered.items() if any(is_called(name, wanted) for wanted in asked)}
+        analyzer_names = [options.analyzer for options in self.fields.values() if options.analyzer is not None]
+        analyzer_names += [name for name in map(self._setting, (ANALYZER, SEARCH_ANALYZER)) if name]
+        used = {
+            name: code for name, code in registered.items() if any(is_called(name, wanted) for wanted in analyzer_names)
+        }
         return self if used == self.analyzers else replace(self, analyzers=used)
 
     def default_archived(self, settings: Mapping[str, str | None]) -> str:
@@ -215,9 +227,9 @@ class IndexDefinition:
         if self.reduce is None:
             return False
         if not is_script(self.maps[0]):
-            return "createfield" in words_of((self.reduce,), False)
+            return "createfield" in words_of((self.reduce,), are_scripts=False)
         texts = (self.reduce, *self.maps, *self.additional_sources.values())
-        return not words_of(texts, True).isdisjoint(["createfield", "$name"])
+        return not words_of(texts, are_scripts=True).isdisjoint(["createfield", "$name"])
 
     @property
     def keeps_empty(self) -> bool:
@@ -305,8 +317,8 @@ def _lines(text: str) -> str:
     return text.replace("\r\n", "\n").strip()
 
 
-def _maps(given: object) -> tuple[str, ...]:
-    maps = [given] if isinstance(given, str) else given
+def _maps(value: object) -> tuple[str, ...]:
+    maps = [value] if isinstance(value, str) else value
     if not isinstance(maps, Sequence) or not maps:
         raise CompilationError("an index must have at least one map", "Maps")
     for text in maps:
@@ -317,14 +329,14 @@ def _maps(given: object) -> tuple[str, ...]:
     return tuple(maps)
 
 
-def _fields(given: object) -> dict[str, FieldOptions]:
-    if given is None:
+def _fields(value: object) -> dict[str, FieldOptions]:
+    if value is None:
         return {}
-    if not isinstance(given, Mapping):
+    if not isinstance(value, Mapping):
         raise ValueError("'Fields' must be an object")
-    if len(given) > limits.INDEX_FIELDS_MAX:
+    if len(value) > limits.INDEX_FIELDS_MAX:
         raise InvalidArgument(f"an index can have at most {limits.INDEX_FIELDS_MAX} fields (INDEX_FIELDS_MAX)")
-    return {str(name): FieldOptions.from_json(str(name), options) for name, options in given.items()}
+    return {str(name): FieldOptions.from_json(str(name), options) for name, options in value.items()}
 
 
 def _text(given: Mapping[str, Any], key: str) -> str | None:
@@ -361,16 +373,16 @@ def _whole_number(given: Mapping[str, Any], key: str) -> int | None:
     return value
 
 
-def _assemblies(given: object) -> tuple[Mapping[str, Any], ...]:
-    if given is None:
+def _assemblies(value: object) -> tuple[Mapping[str, Any], ...]:
+    if value is None:
         return ()
-    if not isinstance(given, Sequence) or not all(isinstance(assembly, Mapping) for assembly in given):
+    if not isinstance(value, Sequence) or not all(isinstance(assembly, Mapping) for assembly in value):
         raise ValueError("'AdditionalAssemblies' must be a list of objects")
-    return tuple(dict(assembly) for assembly in given)
+    return tuple(dict(assembly) for assembly in value)
 
 
-def _compound_fields(given: object) -> tuple[tuple[str, ...], ...]:
+def _compound_fields(value: object) -> tuple[tuple[str, ...], ...]:
     try:
-        return msgspec.convert(given or (), tuple[tuple[str, ...], ...])
+        return msgspec.convert(value or (), tuple[tuple[str, ...], ...])
     except msgspec.ValidationError:
         raise ValueError("'CompoundFields' must be a list of lists of field names") from None

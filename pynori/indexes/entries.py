@@ -80,8 +80,8 @@ def _field_of(writer: IndexWriter, name: str, options: FieldOptions) -> int:
 class EntryWriter:
     """Puts entries into an index, translating the names of their fields into the engine's numbers.
 
-    While an entry is converted, `taken` collects its indexed values by field number, and `stored` its stored values by
-    name.
+    While an entry is converted, `indexed` collects its indexed values by field number, and `stored` its stored values
+    by name.
     """
 
     def __init__(
@@ -106,9 +106,9 @@ class EntryWriter:
         inputs: list[dict[int, FieldInput]] = []
         stored: list[bytes | None] = []
         for entry in entries:
-            taken, kept = self._entry(entry)
-            inputs.append(taken)
-            stored.append(encode(kept) if kept else None)
+            indexed, stored_values = self._entry(entry)
+            inputs.append(indexed)
+            stored.append(encode(stored_values) if stored_values else None)
         self._writer.put(document_id, inputs, stored if any(stored) else None)
         self.vectors.placed(document_id, inputs)
 
@@ -120,15 +120,15 @@ class EntryWriter:
         inputs: list[dict[int, FieldInput]] = []
         stored: list[bytes | None] = []
         for entry in entries:
-            taken: dict[int, FieldInput] = {}
-            kept: dict[str, Any] = {}
-            for name, value, own in entry:
-                if own is not None:
-                    self.options(name, own)
-                self._field(name, value, taken, kept)
-            if taken or kept or keep_empty:
-                inputs.append(taken)
-                stored.append(encode(kept) if kept else None)
+            indexed: dict[int, FieldInput] = {}
+            stored_values: dict[str, Any] = {}
+            for name, value, entry_options in entry:
+                if entry_options is not None:
+                    self.options(name, entry_options)
+                self._field(name, value, indexed, stored_values)
+            if indexed or stored_values or keep_empty:
+                inputs.append(indexed)
+                stored.append(encode(stored_values) if stored_values else None)
         if inputs:
             self._writer.put(document_id, inputs, stored if any(stored) else None)
             self.vectors.placed(document_id, inputs)
@@ -138,8 +138,8 @@ class EntryWriter:
 
     def put_reduced(self, key: str, entry: Entry, json: bytes) -> bytes | None:
         """Replace the entry of a group; `json` is its document. Return its stored dynamic fields as JSON, if any."""
-        taken, stored = self._entry(entry)
-        inputs = [taken]
+        indexed, stored = self._entry(entry)
+        inputs = [indexed]
         self._writer.put(key, inputs, [json])
         self.vectors.placed(key, inputs)
         dynamic = {name: value for name, value in stored.items() if name not in entry}
@@ -187,36 +187,41 @@ class EntryWriter:
 
     def _entry(self, entry: Entry) -> tuple[dict[int, FieldInput], dict[str, Any]]:
         """Convert an entry, and return its indexed values by field number and its stored values by name."""
-        taken: dict[int, FieldInput] = {}
+        indexed: dict[int, FieldInput] = {}
         stored: dict[str, Any] = {}
         plain, listed = self._plain, self._listed or ()
+        # This loop is hot. Its first two branches are fast paths for known fields: a scalar, and a point.
         for name, value in entry.items():
             is_list = type(value) is list and name in listed
-            one = value[0] if is_list and len(value) == 1 else value
-            number, kind = plain.get(name), type(one)
-            if number is not None and number not in taken and (kind in _SCALARS or (kind is int and abs(one) < 2**63)):
-                taken[number] = value
+            single = value[0] if is_list and len(value) == 1 else value
+            number, kind = plain.get(name), type(single)
+            if (
+                number is not None
+                and number not in indexed
+                and (kind in _SCALARS or (kind is int and abs(single) < 2**63))
+            ):
+                indexed[number] = value
             elif is_list and name in self._points and len(value) == 2 and type(value[0]) is type(value[1]) is float:
-                taken.update(self._points[name](*value))
+                indexed.update(self._points[name](*value))
             else:
-                self._field(name, value, taken, stored)
-        return taken, stored
+                self._field(name, value, indexed, stored)
+        return indexed, stored
 
     def _field(
-        self, name: str, value: Any, taken: dict[int, FieldInput], stored: dict[str, Any], factor: float = 1.0
+        self, name: str, value: Any, indexed: dict[int, FieldInput], stored: dict[str, Any], factor: float = 1.0
     ) -> None:
-        """Add one value of an entry to `taken` and `stored`. factor: the boost that the value has so far."""
+        """Add one value of an entry to `indexed` and `stored`. factor: the boost that the value has so far."""
         while isinstance(value, Boosted):
             value, factor = value.value, factor * value.boost
         if isinstance(value, CREATED):
-            self._dynamic(value, factor, taken, stored)
+            self._dynamic(value, factor, indexed, stored)
             return
         if isinstance(value, list) and any(isinstance(element, (CREATED, Boosted)) for element in value):
-            plain, shared = [], factor
+            plain, outer_factor = [], factor
             for element in value:
                 item, boost = element if isinstance(element, Boosted) else (element, 1)
                 if isinstance(item, CREATED):
-                    self._dynamic(item, shared * boost, taken, stored)
+                    self._dynamic(item, outer_factor * boost, indexed, stored)
                 else:
                     plain.append(item)
                     factor *= boost
@@ -225,22 +230,23 @@ class EntryWriter:
         if isinstance(value, list) and (self._listed is None or name not in self._listed):
             self._note_list(name)
         if options.vector is not None or (isinstance(value, _NESTED) and is_created(value)):
-            self.vectors.add(name, value, options.vector, taken)
+            self.vectors.add(name, value, options.vector, indexed)
             return
         if factor != 1 and options.is_indexed:
-            taken[self._boost(name)] = factor
+            indexed[self._boost(name)] = factor
         if options.is_stored:
             stored[name] = _joined(stored[name], value) if name in stored else value
         if options.spatial is not None or _is_place(value):
-            self._place(name, value, options, taken)
+            self._place(name, value, options, indexed)
         elif options.is_indexed:
             number = self._number(name, options)
             if not options.is_stored:
                 self._plain[name] = number
             converted = plain_value(value)
-            taken[number] = _joined(taken[number], converted) if number in taken else converted
+            indexed[number] = _joined(indexed[number], converted) if number in indexed else converted
 
     def _note_list(self, name: str) -> None:
+        """Record in the index's metadata that a field has had a list as its value."""
         if self._listed is None:
             self._listed = set(msgspec.json.decode(self._writer.meta(LISTS_KEY) or b"[]"))
         if name not in self._listed:
@@ -248,7 +254,7 @@ class EntryWriter:
             self._writer.set_meta(LISTS_KEY, encode(sorted(self._listed)))
 
     def _dynamic(
-        self, field: DynamicField | WithOptions, factor: float, taken: dict[int, FieldInput], stored: dict[str, Any]
+        self, field: DynamicField | WithOptions, factor: float, indexed: dict[int, FieldInput], stored: dict[str, Any]
     ) -> None:
         """Add a field that CreateField has made, with the options that it brings if its name is new."""
         name, value = field.value if isinstance(field, WithOptions) else field
@@ -257,10 +263,10 @@ class EntryWriter:
             if isinstance(options_json, bool):
                 options_json = {"Storage": "Yes" if options_json else None}
             self.options(name, FieldOptions.from_json(name, options_json))
-        self._field(name, value, taken, stored, factor)
+        self._field(name, value, indexed, stored, factor)
 
-    def _place(self, name: str, value: Any, options: FieldOptions, taken: dict[int, FieldInput]) -> None:
-        """Add a geospatial value to `taken`, as the several fields in which the index keeps its shapes."""
+    def _place(self, name: str, value: Any, options: FieldOptions, indexed: dict[int, FieldInput]) -> None:
+        """Add a geospatial value to `indexed`, as the several fields in which the index keeps its shapes."""
         from pynori.spatial.options import options_from
         from pynori.spatial.shapes import many
         from pynori.spatial.stored import is_stored, stored_values
@@ -275,7 +281,7 @@ class EntryWriter:
         if not places:
             return
         for suffix, content in stored_values(many(places), spatial, places).items():
-            taken[self._part(name + suffix, exact=suffix in ("", SHAPE))] = content
+            indexed[self._part(name + suffix, exact=suffix in ("", SHAPE))] = content
         is_only_indexed = options.spatial is not None and not (options.is_stored or spatial.boxes_only)
         if is_only_indexed and name not in self._points and name + X in self._numbers:
             self._points[name] = self._point_values(name, spatial)
@@ -323,7 +329,10 @@ def plain_value(value: Any) -> FieldInput:
         flat: list[Any] = []
         for item in value:
             converted = plain_value(item)
-            flat.extend(converted) if isinstance(converted, list) else flat.append(converted)
+            if isinstance(converted, list):
+                flat.extend(converted)
+            else:
+                flat.append(converted)
         return flat
     return encode(value).decode()
 

@@ -89,19 +89,19 @@ class ExtensionFeeder:
             result.last_etag = row.etag
             name = RowName.of(row.name).series if self.kind is Kind.SEGMENT else row.name.decode()
             if not self._maps.reads(row.collection, name):
-                self._take_out(writer, (row.id, row.name), result)  # its document may have been in another collection
+                self._remove_row(writer, (row.id, row.name), result)  # its document may have been in another collection
             elif lower(row.collection) == lower(collection):
                 places.update(dict.fromkeys(_overlapped(writer, documents, row) if self.kind is Kind.SEGMENT else ()))
                 places[row.id, row.name] = None
                 if row.deleted:
-                    self._take_out(writer, (row.id, row.name), result)
+                    self._remove_row(writer, (row.id, row.name), result)
         return self._put(writer, documents, collection, list(places), result)
 
     def feed_ids(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, ids: Sequence[str]
     ) -> FeedResult:
-        known = map(_decode_known, filter(None, map(writer.meta, ids)))
-        return self._put(writer, documents, collection, [(each.id, each.name) for each in known], FeedResult(0))
+        known_rows = map(_decode_known, filter(None, map(writer.meta, ids)))
+        return self._put(writer, documents, collection, [(row.id, row.name) for row in known_rows], FeedResult(0))
 
     def forget(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
@@ -117,7 +117,8 @@ class ExtensionFeeder:
     def _put(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, places: list[Place], result: FeedResult
     ) -> FeedResult:
-        owners: dict[str, str] = {}
+        """Run the maps over the rows at some places, if they still exist in this collection."""
+        document_id_by_key: dict[str, str] = {}
         for first in range(0, len(places), self._step):
             items = []
             for id, name in places[first : first + self._step]:
@@ -125,19 +126,19 @@ class ExtensionFeeder:
                 if row is None or row.deleted or lower(row.collection) != lower(collection):
                     continue
                 key = _key_of((id, name))
-                owners[key] = id
+                document_id_by_key[key] = id
                 last = _last_time(writer, (id, name), row) if self.kind is Kind.SEGMENT else 0
                 writer.set_meta(key, msgspec.msgpack.encode(KnownRow(id, name, last)))
                 result.documents += 1
-                if (shown := map_input(documents, self.kind, row)) is None:
+                if (map_object := map_input(documents, self.kind, row)) is None:
                     self._inner.remove(writer, key)
                 else:
-                    items.append(MapItem(key, msgspec.json.encode(shown), shown["Name"]))
+                    items.append(MapItem(key, msgspec.json.encode(map_object), map_object["Name"]))
             self._inner.put(writer, documents, collection, items, result)
-        result.errors = [(owners.get(key, key), action, message) for key, action, message in result.errors]
+        result.errors = [(document_id_by_key.get(key, key), action, message) for key, action, message in result.errors]
         return result
 
-    def _take_out(self, writer: IndexWriter, place: Place, result: FeedResult) -> None:
+    def _remove_row(self, writer: IndexWriter, place: Place, result: FeedResult) -> None:
         key = _key_of(place)
         if writer.meta(key) is not None:
             writer.set_meta(key, None)
@@ -164,12 +165,13 @@ def for_source(maps: Maps, feeder: StaticMapFeeder | StaticReduceFeeder) -> Feed
 
 def owner_of(snapshot: IndexSnapshot, key: str) -> str | None:
     """Return the id of the document whose counter or segment an index keeps under a key, if it still does."""
-    known = snapshot.meta(key)
-    return None if known is None else _decode_known(known).id
+    stored = snapshot.meta(key)
+    return None if stored is None else _decode_known(stored).id
 
 
 def _key_of(place: Place) -> str:
-    return hashlib.blake2b(lower(place[0]).encode() + b"\0" + place[1], digest_size=16).hexdigest()
+    id, name = place
+    return hashlib.blake2b(lower(id).encode() + b"\0" + name, digest_size=16).hexdigest()
 
 
 def _segment(documents: DocumentSnapshot, id: str, row: StreamItem) -> dict[str, Any] | None:
@@ -188,21 +190,21 @@ def _segment(documents: DocumentSnapshot, id: str, row: StreamItem) -> dict[str,
         "Start": entries[0].timestamp,
         "End": entries[-1].timestamp,
         "Count": len(entries),
-        "Min": [shown_number(each.least) for each in folds],
-        "Max": [shown_number(each.greatest) for each in folds],
-        "Sum": [shown_number(each.total) for each in folds],
+        "Min": [shown_number(item.least) for item in folds],
+        "Max": [shown_number(item.greatest) for item in folds],
+        "Sum": [shown_number(item.total) for item in folds],
         "Entries": [
-            {"Timestamp": each.timestamp, "Tag": each.tag, "Value": each.values[0], "Values": each.values}
-            for each in entries
+            {"Timestamp": item.timestamp, "Tag": item.tag, "Value": item.values[0], "Values": item.values}
+            for item in entries
         ],
     }
 
 
 def _last_time(writer: IndexWriter, place: Place, row: StreamItem | None) -> int:
     """Return the later of a segment's last timestamp now and its last timestamp when it was indexed."""
-    known = writer.meta(_key_of(place))
-    before = 0 if known is None else _decode_known(known).last
-    return before if row is None or row.deleted else max(before, Header.of(row.body).last)
+    stored = writer.meta(_key_of(place))
+    indexed_last = 0 if stored is None else _decode_known(stored).last
+    return indexed_last if row is None or row.deleted else max(indexed_last, Header.of(row.body).last)
 
 
 def _overlapped(writer: IndexWriter, documents: DocumentSnapshot, row: StreamItem) -> Iterator[Place]:
@@ -215,8 +217,9 @@ def _overlapped(writer: IndexWriter, documents: DocumentSnapshot, row: StreamIte
             continue
         last = _last_time(writer, (row.id, row.name), documents.extension(Kind.SEGMENT, row.id, row.name))
         low, high = other.encode(), other._replace(start=last).encode()
-        found: Iterable[StreamItem] = (
+        # In the other lane: the last segment that starts no later than the changed one, and all that start within it.
+        segments: Iterable[StreamItem] = (
             *documents.extensions(Kind.SEGMENT, row.id, low[:-8], first=low, descending=True, count=1, bodies=False),
             *documents.extensions(Kind.SEGMENT, row.id, low[:-8], first=low, last=high, bodies=False),
         )
-        yield from ((row.id, each.name) for each in found)
+        yield from ((row.id, segment.name) for segment in segments)

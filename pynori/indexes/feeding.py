@@ -46,12 +46,13 @@ class FeedResult:
     @classmethod
     def of(cls, fed: Fed) -> FeedResult:
         errors = [(document, "Map", message) for document, message in fed.errors]
-        outputs_max = -(-fed.entries // max(1, fed.documents - fed.failed))
+        outputs_max = -(-fed.entries // max(1, fed.documents - fed.failed))  # the average, rounded up
         return cls(fed.last_etag, fed.documents, fed.failed, fed.more, outputs_max, errors)
 
     def extend(self, later: FeedResult) -> None:
         """Add the result of a call that continued where this one ended."""
-        self.last_etag, self.more = later.last_etag, later.more
+        self.last_etag = later.last_etag
+        self.more = later.more
         self.documents += later.documents
         self.interpreted += later.interpreted
         self.failed += later.failed

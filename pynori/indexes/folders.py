@@ -65,15 +65,15 @@ class IndexFolders:
             return store, None
         self._directory.mkdir(parents=True, exist_ok=True)
         final = self._unused(folder_name(name, content))
-        making = final.with_name(f"{HIDDEN}making-{final.name}")
-        shutil.rmtree(making, ignore_errors=True)
+        temporary = final.with_name(f"{HIDDEN}making-{final.name}")
+        shutil.rmtree(temporary, ignore_errors=True)
         # Use a temporary name until the owner is written, so that a crash leaves no index without one.
-        made = IndexStore.create(str(making), key=self._key)
+        new_store = IndexStore.create(str(temporary), key=self._key)
         try:
-            _write_owner(made, owner)
+            _write_owner(new_store, owner)
         finally:
-            made.close()
-        making.rename(final)
+            new_store.close()
+        temporary.rename(final)
         return IndexStore.open(str(final), key=self._key), final
 
     def make_beside(self, path: Path | None, suffix: str) -> IndexStore:
@@ -144,8 +144,8 @@ class IndexFolders:
         """Remove an environment that nobody has open, with those that go with it."""
         if path is None:
             return
-        for each in (path, *(path.with_name(path.name + suffix) for suffix in BESIDE)):
-            remove_folder(each)
+        for folder in (path, *(path.with_name(path.name + suffix) for suffix in BESIDE)):
+            remove_folder(folder)
 
     def put_aside(self, path: Path, why: object) -> None:
         """Keep a damaged environment under a name that nobody opens. An earlier one of the same index is removed."""

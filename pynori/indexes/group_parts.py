@@ -57,12 +57,14 @@ class PartWriter:
             self._open(page).discard(group_id)
 
     def _open(self, page: str) -> set[str]:
+        """Return the ids of the hidden groups on one page, as a set that `finish` writes back."""
         if page not in self._open_pages:
             self._open_pages[page] = _decode_names(self._writer.meta(HIDDEN_PREFIX + page) or _NO_NAMES)
             self._pages.add(page)
         return self._open_pages[page]
 
     def finish(self) -> None:
+        """Write the pages of hidden groups that `put` has touched, and the list of all pages."""
         for page, group_ids in self._open_pages.items():
             self._writer.set_meta(HIDDEN_PREFIX + page, _encode(sorted(group_ids)) if group_ids else None)
             if not group_ids:

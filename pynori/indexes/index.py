@@ -159,8 +159,8 @@ class Index:
     def name(self) -> str:
         # The name is cached, because every query reads it and an automatic index derives it from its fields.
         definition = self.definition
-        named, name = self._named
-        if named is not definition:
+        cached_definition, name = self._named
+        if cached_definition is not definition:
             name = definition.name
             self._named = definition, name
         return REPLACEMENT_PREFIX + name if self.is_replacement else name
@@ -290,7 +290,8 @@ class Index:
         Raises OperationFailed, as every later query does.
         """
         if self.broken is None:
-            self.broken, self.is_damaged = str(error), True
+            self.broken = str(error)
+            self.is_damaged = True
             log.error("indexes", f"index {self.name} is damaged: {error}", db=self._database.name)
             self.tell_broken()
         raise OperationFailed(self._why_faulty()) from error
@@ -371,14 +372,17 @@ class Index:
         Each tuple has the kind of pending work, the collection, its last etag, and the etag that the index has reached.
         """
         changed = self._database.collection_etags()
-        read = self.source_etags(changed)
+        source_etags = self.source_etags(changed)
         loaded = frozenset() if self.feeder is None else self.feeder.loaded_collections
         names: Collection[str] = changed if None in loaded else [name for name in loaded if name is not None]
-        positions = [("documents", name, read.get(name, 0), progress.etag_of(name)) for name in self._names(changed)]
+        positions = [
+            ("documents", name, source_etags.get(name, 0), progress.etag_of(name))
+            for name in self._read_collection_names(changed)
+        ]
         positions += [
             ("document references", name, changed.get(name, 0), progress.references.get(name, 0)) for name in names
         ]
-        return [position for position in positions if position[2] > position[3]]
+        return [(what, name, last, reached) for what, name, last, reached in positions if last > reached]
 
     def source_etags(self, changed: Mapping[str, int]) -> Mapping[str, int]:
         """Return the etag up to which it has to read each collection. changed: the last document etag of each."""
@@ -387,7 +391,7 @@ class Index:
         with closing(self._database.snapshot()) as documents:
             return dict.fromkeys(changed, self.feeder.last_etag(documents))
 
-    def _names(self, changed: Mapping[str, int]) -> list[str]:
+    def _read_collection_names(self, changed: Mapping[str, int]) -> list[str]:
         if self.collections is None:
             return [name for name in changed if name != HILO]
         return [lower(name) for name in self.collections]
@@ -408,13 +412,10 @@ class Index:
         """The etag up to which the index has read tombstones. It still needs the later ones."""
         if not self.is_stale():
             return self._database.last_etag
-        names = self._names(self._database.collection_etags())
+        names = self._read_collection_names(self._database.collection_etags())
         etags = [self.progress.etag_of(name) for name in names]
-        etags += (
-            [self.progress.references.get(collection, 0) for collection in self.feeder.loaded_collections if collection]
-            if (self.feeder is not None)
-            else []
-        )
+        if self.feeder is not None:
+            etags += [self.progress.references.get(name, 0) for name in self.feeder.loaded_collections if name]
         return min(etags, default=0)
 
     # ------------------------------------------------------------ waiting
@@ -468,9 +469,9 @@ class Index:
 
     def note_merge_errors(self, messages: list[str]) -> None:
         """Record why groups of a sharded database have no result. Every merge reports them, so skip known ones."""
-        known = {error.error for error in (*self.errors, *self.merge_errors)}
+        recorded_messages = {error.error for error in (*self.errors, *self.merge_errors)}
         now = wire_time(self._clock.now())
-        new = [IndexingError(now, "", "Reduce", message) for message in messages if message not in known]
+        new = [IndexingError(now, "", "Reduce", message) for message in messages if message not in recorded_messages]
         self.merge_errors = with_errors(self.merge_errors, new)
 
     def take(self, outcome: BatchOutcome) -> None:

@@ -95,11 +95,11 @@ class Indexes:
 
     def find(self, name: str) -> Index:
         """Return the index with this name, like `get`. Raises: IndexDoesNotExist, DatabaseClosed."""
-        found = self.get(name)
-        if found is None:
+        index = self.get(name)
+        if index is None:
             self._check_open()
             raise IndexDoesNotExist(f"There is no index with '{name}' name.")
-        return found
+        return index
 
     def _check_open(self) -> None:
         """Raise DatabaseClosed if the database is closing, so that its indexes are not reported as missing."""
@@ -110,29 +110,29 @@ class Indexes:
         """All indexes in the order of their names, with those that are being built beside others."""
         if not self._replacements:
             return [index for _, index in sorted(self._indexes.items())]
-        return sorted([*self._indexes.values(), *self._replacements.values()], key=lambda each: each.name.lower())
+        return sorted([*self._indexes.values(), *self._replacements.values()], key=lambda index: index.name.lower())
 
     def automatic(self) -> list[Index]:
-        return [each for each in self._indexes.values() if each.is_auto]
+        return [index for index in self._indexes.values() if index.is_auto]
 
     def covering(self, need: AutoIndexDefinition) -> Index | None:
         """Return an automatic index that covers a need, or None. Prefer one that is not superseded, stale or wide."""
-        found = [each for each in self.automatic() if _serves(each, need)]
-        if len(found) < 2:
-            return found[0] if found else None
-        return min(found, key=lambda each: (each.is_superseded, each.is_stale(), len(each.definition.fields)))
+        candidates = [index for index in self.automatic() if _serves(index, need)]
+        if len(candidates) < 2:
+            return candidates[0] if candidates else None
+        return min(candidates, key=lambda index: (index.is_superseded, index.is_stale(), len(index.definition.fields)))
 
     async def for_need(self, need: AutoIndexDefinition) -> Index:
         """The automatic index for a query. It is made when there is none, and may still be building."""
         if self._database.options.embedder is None and need.may_embed:
             raise InvalidQuery(NO_EMBEDDER)
         for _ in range(limits.INDEX_CREATE_TRIES_MAX):
-            found = self.covering(need)
-            if found is not None:
-                return found
+            covering_index = self.covering(need)
+            if covering_index is not None:
+                return covering_index
             self._check_open()
-            existing = [each.definition for each in self.automatic()]
-            definition = to_build(need, [each for each in existing if isinstance(each, AutoIndexDefinition)])
+            existing = [other.definition for other in self.automatic()]
+            definition = to_build(need, [other for other in existing if isinstance(other, AutoIndexDefinition)])
             definition = definition.named_among(self._record.wanted())
             # Validate the definition by making a feeder. Use a thread, since the first grouping imports modules for a
             # tenth of a second.
@@ -141,9 +141,9 @@ class Indexes:
             await self._record.put_automatic(definition)
             await self.reconcile()
             self._check_open()
-            made = self.get(definition.name)
-            if made is not None and _same_content(made.definition, definition):
-                return made
+            created = self.get(definition.name)
+            if created is not None and _same_content(created.definition, definition):
+                return created
             # An index for another query has replaced this one, or taken its name. Try again.
         raise IndexDoesNotExist(f"There is no index with '{definition.name}' name.")
 
@@ -159,12 +159,13 @@ class Indexes:
         An equal definition changes nothing. Raises: InvalidArgument, CompilationError and IndexNotCreated for errors in
         one; IndexNotCreated when an index is locked.
         """
-        definitions = [self._record.read(each) for each in given]
+        definitions = [self._record.read(definition_json) for definition_json in given]
         has_output = any(definition.output_collection is not None for definition in definitions)
         async with self._deploying_outputs if has_output else contextlib.nullcontext():
             return await self._deploy(definitions, scripts_only, source)
 
     async def _deploy(self, definitions: list[IndexDefinition], scripts_only: bool, source: str) -> int:
+        """Compile and check the definitions, store them in the record, and return the raft index."""
         writers: list[tuple[IndexDefinition, Feeder]] = []
         for definition in definitions:
             if scripts_only and not definition.type.startswith("JavaScript"):
@@ -179,7 +180,7 @@ class Indexes:
                     check_output(self._database, definition, feeder, self._beside(definition), writers)
                 writers.append((definition, feeder))
         self._check_size(definitions)
-        self._check_room([each.name for each in definitions])
+        self._check_room([deployed.name for deployed in definitions])
         before = self._record.wanted()
         raft_index = await self._record.put(definitions, source)
         await self.reconcile()
@@ -189,7 +190,7 @@ class Indexes:
                     others = [writer for writer in writers if writer[0] is not definition]
                     check_no_circle(definition, feeder, self._beside(definition), others)
         except IndexInvalid:
-            await self._take_back(definitions, before, source)
+            await self._undo_deployment(definitions, before, source)
             raise
         return raft_index
 
@@ -198,7 +199,7 @@ class Indexes:
         others = (index for key, index in self._replacements.items() if key != definition.name.lower())
         return self._indexes | {index.name.lower(): index for index in others}
 
-    async def _take_back(
+    async def _undo_deployment(
         self, definitions: list[IndexDefinition], before: Mapping[str, Definition], source: str
     ) -> None:
         """Undo a deployment that turned out to close a cycle of output collections.
@@ -219,15 +220,15 @@ class Indexes:
 
     def _is_stored(self, definition: IndexDefinition) -> bool:
         """Return whether an equal definition is already deployed. Applications redeploy theirs at each start."""
-        found = (each.get(definition.name.lower()) for each in (self._indexes, self._replacements))
-        return any(each is not None and _same_content(each.definition, definition) for each in found)
+        same_name = (item.get(definition.name.lower()) for item in (self._indexes, self._replacements))
+        return any(item is not None and _same_content(item.definition, definition) for item in same_name)
 
     def _check_size(self, definitions: list[IndexDefinition]) -> None:
         """Raise DiskFull if the database is full and a definition would need a build. Unchanged ones are accepted."""
         if self._database.admission.size_refused:
-            known = self._record.wanted()
-            for each in definitions:
-                if (before := known.get(each.name.lower())) is None or not _same_content(before, each):
+            recorded = self._record.wanted()
+            for definition in definitions:
+                if (before := recorded.get(definition.name.lower())) is None or not _same_content(before, definition):
                     self._database.admission.check_size()
 
     def _check_room(self, names: list[str]) -> None:
@@ -258,11 +259,12 @@ class Indexes:
         replacement = self.get(name)
         if replacement is not None and replacement.is_replacement:
             return await self._cancel(replacement)
-        found = await self._record.delete(name)
+        was_deleted = await self._record.delete(name)
         await self.reconcile()
-        return found
+        return was_deleted
 
     async def _cancel(self, replacement: Index) -> bool:
+        """Delete a replacement that is being built, and return whether it is gone."""
         key = replacement.definition.name.lower()
         serving = self._indexes[key]
         old, new = serving.definition, replacement.definition
@@ -318,7 +320,9 @@ class Indexes:
         Return False if no healthy index has that path.
         """
         async with self._turn:
-            index = next((each for each in self.all() if each.path == path and each.broken is None), None)
+            index = next(
+                (candidate for candidate in self.all() if candidate.path == path and candidate.broken is None), None
+            )
             if index is None or self._closed:
                 return False
             try:
@@ -365,26 +369,27 @@ class Indexes:
         case; None: all. Raises TimeoutExpired, which names the indexes that are still stale.
         """
         if names:
-            waited = [each for each in map(self.get, names) if each is not None]
+            waited = [index for index in map(self.get, names) if index is not None]
         else:
-            waited = [each for each in self._indexes.values() if each.is_enabled and each.concerns(collections)]
-        loop, late = asyncio.get_running_loop(), []
+            waited = [index for index in self._indexes.values() if index.is_enabled and index.concerns(collections)]
+        loop = asyncio.get_running_loop()
+        stale_names = []
         end_s = loop.time() + min(timeout_s, limits.INDEX_WAIT_MS_MAX / 1_000)
-        for each in waited:  # Hurry all of them first, so that they work in parallel while we wait for each in turn.
-            each.hurry += 1
-            each.wake()
+        for index in waited:  # Hurry all of them first, so that they work in parallel while we wait for each in turn.
+            index.hurry += 1
+            index.wake()
         try:
-            for each in waited:
-                is_current = await each.wait_non_stale(etag, end_s - loop.time())
-                if not is_current and not each.latest.is_deleted:
-                    late.append(each.name)
+            for index in waited:
+                is_current = await index.wait_non_stale(etag, end_s - loop.time())
+                if not is_current and not index.latest.is_deleted:
+                    stale_names.append(index.name)
         finally:
-            for each in waited:
-                each.hurry -= 1
-        if late:
+            for index in waited:
+                index.hurry -= 1
+        if stale_names:
             raise TimeoutExpired(
                 f"After waiting for {timeout_s:g} s, could not verify that all indexes has caught up with the changes "
-                f"as of etag {etag}. Total indexes waited for: {len(waited)}, still stale: {', '.join(late)}"
+                f"as of etag {etag}. Total indexes waited for: {len(waited)}, still stale: {', '.join(stale_names)}"
             )
 
     # ------------------------------------------------------------ opening and closing
@@ -440,11 +445,12 @@ class Indexes:
             if not self._closed:
                 await self._reconcile([])
 
-    async def _reconcile(self, found: list[Environment]) -> None:
+    async def _reconcile(self, environments: list[Environment]) -> None:
+        """Make the indexes match the record. `environments` are those found on disk, when the database opens."""
         wanted = self._record.wanted()
         for key, definition in wanted.items():
             if key not in self._indexes:
-                await self._begin(key, definition, [each for each in found if each.owner.name.lower() == key])
+                await self._begin(key, definition, [item for item in environments if item.owner.name.lower() == key])
             elif _can_continue_as(self._indexes[key], definition) and not self._is_rebuilt(key, definition):
                 await self._drop_replacement(key)
                 self._update(self._indexes[key], definition)
@@ -452,7 +458,7 @@ class Indexes:
                 await self._replace(key, definition)
             if key in self._replacements:
                 self._share_controls(self._indexes[key], definition)
-        for key in [each for each in self._indexes if each not in wanted]:
+        for key in [item for item in self._indexes if item not in wanted]:
             await self._give_way(key)
             self._exchange(key, None, self._covering_successor(self._indexes[key], wanted))
 
@@ -468,26 +474,26 @@ class Indexes:
             serving.definition = dataclasses.replace(before, lock_mode=wanted.lock_mode, priority=wanted.priority)
             serving.move()
 
-    async def _begin(self, key: str, definition: Definition, found: list[Environment]) -> None:
-        """Open or create an index that is not open yet. `found` are the environments on disk with its name.
+    async def _begin(self, key: str, definition: Definition, environments: list[Environment]) -> None:
+        """Open or create an index that is not open yet. `environments` are those on disk with its name.
 
         If one of them has an earlier definition or format, it serves queries while the current one is built.
         """
-        own, old = choose_environments(definition, found)
-        fresh = await (self._opener.make(definition) if own is None else self._opener.open(definition, own))
-        for each in found:
-            if each is not own and each is not old and not isinstance(each.store, str):
-                await self._opener.discard(each)
+        matching, old = choose_environments(definition, environments)
+        fresh = await (self._opener.make(definition) if matching is None else self._opener.open(definition, matching))
+        for environment in environments:
+            if environment is not matching and environment is not old and not isinstance(environment.store, str):
+                await self._opener.discard(environment)
         if old is None:
             self._add(key, fresh)
             return
         is_same = old.owner.definition == content_of(definition)
-        before = await self._opener.open(definition if is_same else _definition_of(old.owner), old)
-        before.is_outdated = is_outdated(old.owner)
-        await before.output_permit.revoke()
-        before.output_permit.follows_unflagged = wrote_unflagged_output(old.owner)
+        old_index = await self._opener.open(definition if is_same else _definition_of(old.owner), old)
+        old_index.is_outdated = is_outdated(old.owner)
+        await old_index.output_permit.revoke()
+        old_index.output_permit.follows_unflagged = wrote_unflagged_output(old.owner)
         fresh.output_permit.follows_unflagged = wrote_unflagged_output(old.owner)
-        self._add(key, before)
+        self._add(key, old_index)
         self._add_replacement(key, fresh)
 
     def _add(self, key: str, index: Index) -> None:
@@ -504,7 +510,7 @@ class Indexes:
             log.error("indexes", f"index {index.name} is faulty: {index.broken}", db=self._database.name)
         index.settings = self._record.settings_of(index.definition)
         index.is_paused = index.is_paused or self.is_paused
-        self._hold(index)
+        self._hold_tombstones(index)
         worker = IndexWorker(index, self._database, self._threads, self._clock, self._moved, self._start_reopening)
         self._workers[index] = worker
         worker.start()
@@ -567,8 +573,8 @@ class Indexes:
 
     def _covering_successor(self, index: Index, wanted: Collection[str]) -> Index | None:
         """Return an up-to-date index that covers a deleted automatic one, so that its readers can continue there."""
-        others = (each for each in self.automatic() if each is not index and each.definition.name.lower() in wanted)
-        return next((each for each in others if _covers(each, index) and not each.is_stale()), None)
+        others = (other for other in self.automatic() if other is not index and other.definition.name.lower() in wanted)
+        return next((other for other in others if _covers(other, index) and not other.is_stale()), None)
 
     def _exchange(self, key: str, fresh: Index | None, successor: Index | None = None) -> None:
         """Put another index in the place of one, in one step. The old one is removed when its last reader has gone.
@@ -629,7 +635,8 @@ class Indexes:
             return  # the database reports its own damage
 
     def _follow(self, index: Index) -> None:
-        self._hold(index)
+        """Act on an index's new state: rebuild it if damaged, swap it in, report its rollout, or supersede others."""
+        self._hold_tombstones(index)
         self._committed()  # The batch may have written output documents, which other indexes read.
         key = index.definition.name.lower()
         if index.is_auto and index.is_damaged and self._rebuilds[key] < limits.INDEX_REBUILDS_MAX:
@@ -644,16 +651,16 @@ class Indexes:
         if has_caught_up and self._may_take_over(index):
             del self._replacements[key]
             self._exchange(key, index)
-        if self._rolls(index) and self._indexes.get(key) is index and not index.is_stale():
+        if self._has_rollout_to_report(index) and self._indexes.get(key) is index and not index.is_stale():
             index.is_rolled = True
             node = self._database.options.node_tag
             self._tasks.start(f"deployment of {index.name}", self._record.note_rolled(index.definition.name, node))
         elif index.is_auto and self._indexes.get(key) is index and not index.is_stale():
-            others = (each for each in self.automatic() if each is not index and not each.is_superseded)
-            covered = [] if index.is_superseded else [each for each in others if _covers(index, each)]
+            others = (other for other in self.automatic() if other is not index and not other.is_superseded)
+            covered = [] if index.is_superseded else [other for other in others if _covers(index, other)]
             if covered and self._may_take_over(index):
-                for each in covered:
-                    each.is_superseded = True
+                for other in covered:
+                    other.is_superseded = True
                 self._tell_watcher()
                 self._housekeeper.start(f"replacing what {index.name} covers", self._replace_covered(index, covered))
 
@@ -669,7 +676,7 @@ class Indexes:
         return True
 
     @staticmethod
-    def _rolls(index: Index) -> bool:
+    def _has_rollout_to_report(index: Index) -> bool:
         definition = index.definition
         return (
             isinstance(definition, IndexDefinition) and definition.deployment_mode == "Rolling" and not index.is_rolled
@@ -683,25 +690,25 @@ class Indexes:
 
     async def _delete_covered(self, index: Index, covered: list[Index]) -> None:
         try:
-            for each in covered:
-                if any(other is not each and _covers(other, each) for other in self.automatic()):
-                    await self._record.delete(each.name)
+            for narrower in covered:
+                if any(other is not narrower and _covers(other, narrower) for other in self.automatic()):
+                    await self._record.delete(narrower.name)
             await self._retire_covered(index, covered)
         finally:
-            for each in covered:  # one that has stayed is looked at again after the next batch
-                each.is_superseded = False
+            for narrower in covered:  # one that has stayed is looked at again after the next batch
+                narrower.is_superseded = False
 
     async def _retire_covered(self, index: Index, covered: list[Index]) -> None:
         async with self._turn:
-            for each in covered:
-                key = each.definition.name.lower()
-                if self._indexes.get(key) is each and key not in self._record.wanted():
+            for narrower in covered:
+                key = narrower.definition.name.lower()
+                if self._indexes.get(key) is narrower and key not in self._record.wanted():
                     del self._indexes[key]
-                    each.retire(index)
-                    self._dispose(each)
-                    log.info("indexes", f"index {each.name} was replaced by {index.name}", db=self._database.name)
+                    narrower.retire(index)
+                    self._dispose(narrower)
+                    log.info("indexes", f"index {narrower.name} was replaced by {index.name}", db=self._database.name)
 
-    def _hold(self, index: Index) -> None:
+    def _hold_tombstones(self, index: Index) -> None:
         """Keep the tombstones that the index has yet to read."""
         if index.store is not None:
             self._database.tombstones.hold(_holder(index), index.tombstones_needed_from)
@@ -712,7 +719,7 @@ class Indexes:
             await asyncio.sleep(limits.INDEX_HOUSEKEEPING_MS / 1_000)
             now_ms = self._clock.monotonic_ms()
             for index in self.all():
-                self._hold(index)
+                self._hold_tombstones(index)
                 index.is_idle = index.is_auto and now_ms - index.queried_ms > index.settings.idle_ms
                 kept_ms = index.settings.idle_ms + index.settings.idle_kept_ms
                 is_unused = index.is_auto and now_ms - index.queried_ms > kept_ms
@@ -745,8 +752,8 @@ class Indexes:
         """Make one attempt to reopen the files of an index. Return False if it has to be tried again."""
         async with self._turn:
             key = index.definition.name.lower()
-            owners = [each for each in (self._indexes, self._replacements) if each.get(key) is index]
-            if self._closed or not owners:
+            tables = [table for table in (self._indexes, self._replacements) if table.get(key) is index]
+            if self._closed or not tables:
                 return True
             index.broken = "its files are being reopened after a failed write"
             worker = self._workers.pop(index, None)
@@ -756,12 +763,13 @@ class Indexes:
             fresh = await self._opener.open_again(index, path)
             if fresh is None:
                 return False
-            fresh.is_replacement, fresh.is_paused = index.is_replacement, index.is_paused
+            fresh.is_replacement = index.is_replacement
+            fresh.is_paused = index.is_paused
             fresh.is_outdated = index.is_outdated
             if index.output_permit.is_revoked:
                 await fresh.output_permit.revoke()
             fresh.last_query, fresh.queried_ms = index.last_query, index.queried_ms
-            owners[0][key] = fresh
+            tables[0][key] = fresh
             self._start(fresh)
             index.retire(fresh)
             return True
@@ -783,6 +791,7 @@ class Indexes:
     # ------------------------------------------------------------ the end of an index
 
     def _dispose(self, index: Index) -> None:
+        """Start a task that stops the index's worker and removes its files."""
         worker = self._workers.pop(index, None)
         self._doomed.add(index)
         self._tasks.start(f"removing index {index.name}", self._remove(index, worker))
@@ -825,6 +834,7 @@ def _definition_of(owner: Owner) -> Definition:
 
 
 def _holder(index: Index) -> str:
+    """Return the name under which an index holds back the removal of tombstones."""
     return f"index {index.definition.name} {index.created}"
 
 

@@ -35,6 +35,8 @@ class LongTerm(NamedTuple):
 
 
 def may_be_cut(term: object) -> TypeGuard[str]:
+    """Return whether a listed term is so long that it may be only the beginning of its string."""
+    # A character has at most 4 bytes, so the first test avoids encoding short strings.
     return isinstance(term, str) and 4 * len(term) >= CUT_SIZE_BYTES_MIN and len(term.encode()) >= CUT_SIZE_BYTES_MIN
 
 
@@ -72,11 +74,11 @@ def _entries_of_each_term(snapshot: IndexSnapshot, field: int, text: str, within
     """Return the entries of each term with a text. This is slow, since it walks these terms once for each of them."""
 
     def entries_at(position: int) -> tuple[Matches, int]:
-        seen = count()
+        term_counter = count()
         entries = snapshot.terms_matching(
-            field, lambda term: term == text and next(seen) == position, prefix=text, within=within
+            field, lambda term: term == text and next(term_counter) == position, prefix=text, within=within
         )
-        return entries, next(seen)
+        return entries, next(term_counter)
 
     first, term_count = entries_at(0)
     buckets = [first, *(entries_at(position)[0] for position in range(1, term_count))]

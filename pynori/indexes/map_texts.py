@@ -1,4 +1,9 @@
-"""Finds the language, the source and the words of an index's maps by tokenizing them, without compiling.
+"""Finds the language, the source and the words of an index's maps, without compiling them.
+
+The first tokens of a map usually tell its language and its source: `map(` begins JavaScript, and `docs` or `from x in
+docs` begins C#. Two fallbacks search the raw text instead, so they also see comments and strings. A map that begins in
+neither way is JavaScript if it contains `map(` anywhere. And the words of C# that cannot be tokenized are all its runs
+of letters, digits and underscores.
 
 These functions never fail. An invalid map is rejected later, by the compiler of its language. The C# tokenizer is
 imported at first use, so that a database without static indexes loads no compiler.
@@ -41,7 +46,10 @@ def source_of(text: str) -> str:
 
 @lru_cache(_TEXTS_CACHED)
 def words_of(texts: tuple[str, ...], are_scripts: bool) -> frozenset[str]:
-    """Return, in lower case, the words by which some texts may name a function. Comments do not count."""
+    """Return, in lower case, the words by which some texts may name a function.
+
+    Comments do not count, except in C# that cannot be tokenized.
+    """
     if are_scripts:
         return frozenset(word.lower() for word in facts_of(*texts).words)
     return frozenset(name.lower() for text in texts for name in _linq_names(text))

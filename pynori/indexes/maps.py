@@ -119,7 +119,7 @@ class LinqMaps:
     """Maps in C#."""
 
     def __init__(self, definition: IndexDefinition, value_of: Load) -> None:
-        assemblies = [str(each.get("AssemblyName") or "") for each in definition.additional_assemblies]
+        assemblies = [str(assembly.get("AssemblyName") or "") for assembly in definition.additional_assemblies]
         for name in assemblies:
             if name and not name.startswith(KNOWN_ASSEMBLIES):
                 raise CompilationError(f"Cannot load assembly '{name}'.", "AdditionalAssemblies", name)
@@ -128,28 +128,31 @@ class LinqMaps:
         ]
         self.source: str = self.maps[0].kind.value
         self._check_shapes(definition)
-        self.collections = _joined([name for each in self.maps for name in (each.collection, *each.more_collections)])
+        self.collections = _distinct_names(
+            [name for linq_map in self.maps for name in (linq_map.collection, *linq_map.more_collections)]
+        )
         self.loaded_collections: frozenset[str | None] = frozenset(
-            name for each in self.maps if each.program.loads for name in _loaded_by(each)
+            name for linq_map in self.maps if linq_map.program.loads for name in _loaded_by(linq_map)
         )
         self.loads_documents = bool(self.loaded_collections)  # A shard has no C# map that loads without tracking.
         self._value_of = value_of
-        self._reading = [each for each in self.maps if _reads_values(each)]
-        self.reads_values = bool(self._reading)
-        dynamic = any(creates_fields(each.stages) for each in self.maps)
-        names = frozenset(name for each in self.maps for name in each.fields)
-        self.declared_fields: frozenset[str] | None = None if dynamic else names | definition.named_fields
-        self._fill = self.maps[0].fields if definition.missing_is_null else ()
+        self._maps_reading_values = [linq_map for linq_map in self.maps if _reads_values(linq_map)]
+        self.reads_values = bool(self._maps_reading_values)
+        has_dynamic_fields = any(creates_fields(linq_map.stages) for linq_map in self.maps)
+        names = frozenset(name for linq_map in self.maps for name in linq_map.fields)
+        self.declared_fields: frozenset[str] | None = None if has_dynamic_fields else names | definition.named_fields
+        self._fields_to_fill = self.maps[0].fields if definition.missing_is_null else ()
         self._stored = frozenset(name for name in names if definition.options_of(name).is_stored)
-        self._decimals = frozenset(name for each in self.maps for name in _decimal_fields(each))
+        self._decimals = frozenset(name for linq_map in self.maps for name in _decimal_fields(linq_map))
 
     def _check_shapes(self, definition: IndexDefinition) -> None:
+        """Raise CompilationError unless all maps return the same fields."""
         first = self.maps[0]
-        for text, each in zip(definition.maps, self.maps, strict=True):
-            if set(each.fields) != set(first.fields):
+        for text, linq_map in zip(definition.maps, self.maps, strict=True):
+            if set(linq_map.fields) != set(first.fields):
                 raise CompilationError(
                     f"Map and Reduce functions of the index '{definition.name}' must return the same fields: "
-                    f"one returns {', '.join(sorted(first.fields))}, another {', '.join(sorted(each.fields))}",
+                    f"one returns {', '.join(sorted(first.fields))}, another {', '.join(sorted(linq_map.fields))}",
                     "Maps",
                     text,
                 )
@@ -157,44 +160,51 @@ class LinqMaps:
     def run(
         self, documents: Sequence[MapInput], collection: str, snapshot: DocumentSnapshot, *, as_rows: bool
     ) -> list[Mapped | PynoriError]:
-        maps = [each for each in self.maps if _reads(each, collection)]
+        maps = [linq_map for linq_map in self.maps if _reads(linq_map, collection)]
         value_of = self._value_of if self.reads_values else None
-        outcomes = [_run_programs(_named(maps, each), each, snapshot, as_rows, value_of) for each in documents]
-        for each in outcomes:
-            if isinstance(each, Mapped):
-                each.entries = [self._completed(entry) for entry in each.entries]
+        outcomes = [_run_programs(_maps_for_input(maps, item), item, snapshot, as_rows, value_of) for item in documents]
+        for outcome in outcomes:
+            if isinstance(outcome, Mapped):
+                outcome.entries = [self._complete_entry(entry) for entry in outcome.entries]
         return outcomes
 
     def reads(self, collection: str, name: str) -> bool:
-        return any(_reads(each, collection) and _takes(each.name, name) for each in self.maps)
+        return any(_reads(linq_map, collection) and _name_matches(linq_map.name, name) for linq_map in self.maps)
 
-    def _completed(self, given: list[Field]) -> list[Field]:
+    def _complete_entry(self, fields: list[Field]) -> list[Field]:
         """Finish an entry: drop empty lists unless stored, fill in missing fields as null, and convert decimals."""
-        entry = [one for one in given if one[1] != [] or one[0] in self._stored]
-        if self._fill:
-            had = {name for name, _, _ in entry}
-            entry += [(name, None, None) for name in self._fill if name not in had]
+        entry = [one for one in fields if one[1] != [] or one[0] in self._stored]  # each is (name, value, options)
+        if self._fields_to_fill:
+            present_names = {name for name, _, _ in entry}
+            entry += [(name, None, None) for name in self._fields_to_fill if name not in present_names]
         return [self._exact(one) for one in entry] if self._decimals else entry
 
-    def _exact(self, given: Field) -> Field:
+    def _exact(self, entry_field: Field) -> Field:
         """Convert the value to a Decimal if the map casts this field to decimal."""
-        name, value, own = given
+        name, value, options = entry_field
         is_number = isinstance(value, int | float) and not isinstance(value, bool)
-        return (name, Decimal(str(value)), own) if name in self._decimals and is_number else given
+        return (name, Decimal(str(value)), options) if name in self._decimals and is_number else entry_field
 
     def native(self, collection: str) -> Program | None:
-        maps = [each for each in self.maps if _reads(each, collection)]
-        if len(maps) != 1 or self._fill or maps[0] in self._reading or self._stored & self._decimals:
+        maps = [linq_map for linq_map in self.maps if _reads(linq_map, collection)]
+        if (
+            len(maps) != 1
+            or self._fields_to_fill
+            or maps[0] in self._maps_reading_values
+            or self._stored & self._decimals
+        ):
             return None
         if any(isinstance(node, Mark) and node.kind not in ("field", "options") for node in walk(maps[0].stages)):
             return None
         return None if _reads_change_vector(maps[0]) else maps[0].program
 
     def row_programs(self, collection: str) -> list[Program] | None:
-        maps = [each for each in self.maps if _reads(each, collection)]
-        if any(each.program.has_marks or each.program.loads or _reads_change_vector(each) for each in maps):
+        maps = [linq_map for linq_map in self.maps if _reads(linq_map, collection)]
+        if any(
+            linq_map.program.has_marks or linq_map.program.loads or _reads_change_vector(linq_map) for linq_map in maps
+        ):
             return None
-        return [each.program for each in maps]
+        return [linq_map.program for linq_map in maps]
 
 
 class ScriptMaps:
@@ -207,8 +217,8 @@ class ScriptMaps:
         except JavaScriptError as error:
             raise CompilationError(str(error), "Maps", definition.maps[0]) from None
         self.source = self._map.source
-        found = self._map.collections
-        self.collections = None if found is None else tuple(found)
+        collections = self._map.collections
+        self.collections = None if collections is None else tuple(collections)
         self._value_of = value_of
         facts = facts_of(*definition.maps, *sources)
         self.reads_values = "cmpxchg" in facts.global_names
@@ -225,31 +235,31 @@ class ScriptMaps:
                     return attachment_text(snapshot, id)
                 except PynoriError as error:  # Only the document whose map asked for the attachment fails.
                     return encode({"error": str(error)})
-            found = snapshot.get(id)
-            return None if found is None else found.json
+            document = snapshot.get(id)
+            return None if document is None else document.json
 
-        made: list[Mapped | PynoriError] = []
-        named = None if self.source == MapSource.DOCUMENTS.value else collection
-        texts = [each.json for each in documents]
-        for outcome in self._map.map_batch(texts, load, collection=named, value_of=self._value_of):
+        results: list[Mapped | PynoriError] = []
+        extension_collection = None if self.source == MapSource.DOCUMENTS.value else collection
+        texts = [item.json for item in documents]
+        for outcome in self._map.map_batch(texts, load, collection=extension_collection, value_of=self._value_of):
             if isinstance(outcome, JavaScriptError):
-                made.append(outcome)
+                results.append(outcome)
                 continue
             mapped = Mapped(loaded=[id for id, _ in outcome.references if id], values=outcome.values)
             if as_rows:
                 mapped.rows = outcome.entries
             else:
                 try:
-                    mapped.entries = [[script_field(each) for each in entry_fields(one)] for one in outcome.entries]
+                    mapped.entries = [[script_field(item) for item in entry_fields(entry)] for entry in outcome.entries]
                 except ValueError as error:  # a number in it is beyond a double
-                    made.append(InvalidJson(f"an entry cannot be read: {error}"))
+                    results.append(InvalidJson(f"an entry cannot be read: {error}"))
                     continue
-            made.append(mapped)
-        return made
+            results.append(mapped)
+        return results
 
     def reads(self, collection: str, name: str) -> bool:
         is_read = self.collections is None or lower(collection) in map(lower, self.collections)
-        return is_read and any(_takes(each.name, name) for each in self._map.descriptions)
+        return is_read and any(_name_matches(description.name, name) for description in self._map.descriptions)
 
     def native(self, collection: str) -> Program | None:
         return None
@@ -288,12 +298,12 @@ def _run_programs(
         # Only running a map reveals which values it reads. Fetch those and run it again, until none is missing.
         for _ in range(SCRIPT_LOAD_ROUNDS_MAX):
             mapped, references = _run_once(maps, source, document.id, snapshot, as_rows, values)
-            asked = [key for key, kind in references if kind == COMPARE_EXCHANGE and key not in values]
-            if value_of is None or not asked:
+            missing_keys = [key for key, kind in references if kind == COMPARE_EXCHANGE and key not in values]
+            if value_of is None or not missing_keys:
                 mapped.loaded = followed(references)
                 mapped.values = {key: value for key, value in values.items() if not key.startswith(QUESTION)}
                 return mapped
-            for key in asked:
+            for key in missing_keys:
                 values[key] = attachment_text(snapshot, key) if key.startswith(QUESTION) else value_of(key) or ABSENT
     except (BadRequest, JavaScriptError, Corrupt) as error:
         return error
@@ -316,13 +326,13 @@ def _run_once(
     keywords: dict[str, Any] = {
         "id": id, "snapshot": snapshot, "references": references, "parameters": parameters
     }  # fmt: skip
-    for each in maps:
+    for linq_map in maps:
         if as_rows:
-            mapped.rows += each.program.documents(source, **keywords)
+            mapped.rows += linq_map.program.documents(source, **keywords)
         else:
             mapped.entries += [
                 [(name, value, None) for name, value in entry.items()]
-                for entry in each.program.entries(source, **keywords)
+                for entry in linq_map.program.entries(source, **keywords)
             ]
     return mapped, references
 
@@ -344,17 +354,17 @@ def script_field(each: EntryField) -> Field:
             value = Point(*each.spatial)
     elif each.boost is not None:
         value = Boosted(value, each.boost)
-    own = None
+    options = None
     if each.indexing is not None or each.is_stored is not None:
         storage = None if each.is_stored is None else "Yes" if each.is_stored else "No"
-        given = {"Storage": storage, "Indexing": each.indexing}
-        own = FieldOptions.from_json(each.name, given)
-    return each.name, value, own
+        options_json = {"Storage": storage, "Indexing": each.indexing}
+        options = FieldOptions.from_json(each.name, options_json)
+    return each.name, value, options
 
 
-def _decimal_fields(each: MapDefinition) -> list[str]:
+def _decimal_fields(linq_map: MapDefinition) -> list[str]:
     """The fields that a map casts to decimal."""
-    outputs = [node for node in walk(each.stages) if isinstance(node, Output)]
+    outputs = [node for node in walk(linq_map.stages) if isinstance(node, Output)]
     return [name for output in outputs for name, value in output.fields if _is_decimal(value)]
 
 
@@ -366,15 +376,15 @@ def _is_decimal(node: Expression) -> bool:
     return isinstance(node, Cast) and node.type == "decimal"
 
 
-def _reads_values(each: MapDefinition) -> bool:
+def _reads_values(linq_map: MapDefinition) -> bool:
     """Whether a map reads compare-exchange values."""
-    loads = (node for node in walk(each.stages) if isinstance(node, LoadNode))
+    loads = (node for node in walk(linq_map.stages) if isinstance(node, LoadNode))
     return any(node.collection == Literal(COMPARE_EXCHANGE) for node in loads)
 
 
-def _reads_change_vector(each: MapDefinition) -> bool:
+def _reads_change_vector(linq_map: MapDefinition) -> bool:
     """Return whether a map reads the change vector. That is only in a document's JSON, not in its stored body."""
-    return Literal("@change-vector") in walk(each.stages)
+    return Literal("@change-vector") in walk(linq_map.stages)
 
 
 def creates_fields(stages: Stage) -> bool:
@@ -382,9 +392,9 @@ def creates_fields(stages: Stage) -> bool:
     return any(isinstance(node, Mark) and node.kind == "field" for node in walk(stages))
 
 
-def _loaded_by(each: MapDefinition) -> Collection[str | None]:
+def _loaded_by(linq_map: MapDefinition) -> Collection[str | None]:
     """The collections that a map loads from, in lower case; None among them: any."""
-    named = [node.collection for node in walk(each.stages) if isinstance(node, LoadNode) and node.is_followed]
+    named = [node.collection for node in walk(linq_map.stages) if isinstance(node, LoadNode) and node.is_followed]
     texts = [node.value if isinstance(node, Literal) and isinstance(node.value, str) else None for node in named]
     return _to_follow(name for name in texts if name != COMPARE_EXCHANGE)
 
@@ -394,27 +404,33 @@ def _to_follow(named: Iterable[str | None]) -> frozenset[str | None]:
 
     A load can also return a document without a collection, so `@empty` is added.
     """
-    found = {None if name is None or lower(name) == "@all_docs" else lower(name) for name in named}
-    return frozenset(found and {*found, "@empty"})
+    collections = {None if name is None or lower(name) == "@all_docs" else lower(name) for name in named}
+    return frozenset({*collections, "@empty"}) if collections else frozenset()
 
 
-def _reads(each: MapDefinition, collection: str) -> bool:
-    return each.collection is None or lower(collection) in map(lower, (each.collection, *each.more_collections))
+def _reads(linq_map: MapDefinition, collection: str) -> bool:
+    return linq_map.collection is None or lower(collection) in map(
+        lower, (linq_map.collection, *linq_map.more_collections)
+    )
 
 
-def _takes(wanted: str | None, name: str) -> bool:
+def _name_matches(wanted: str | None, name: str) -> bool:
     return wanted is None or lower(wanted) == lower(name)
 
 
-def _named(maps: list[MapDefinition], given: MapInput) -> list[MapDefinition]:
-    return [each for each in maps if _takes(each.name, given.name)] if isinstance(given, MapItem) else maps
+def _maps_for_input(maps: list[MapDefinition], map_input: MapInput) -> list[MapDefinition]:
+    return (
+        [linq_map for linq_map in maps if _name_matches(linq_map.name, map_input.name)]
+        if isinstance(map_input, MapItem)
+        else maps
+    )
 
 
-def _joined(names: Sequence[str | None]) -> tuple[str, ...] | None:
+def _distinct_names(names: Sequence[str | None]) -> tuple[str, ...] | None:
     """Return the names without case-insensitive duplicates, or None if one of them is None."""
-    found: dict[str, str] = {}
+    by_lower_name: dict[str, str] = {}
     for name in names:
         if name is None:
             return None
-        found.setdefault(lower(name), name)
-    return tuple(found.values())
+        by_lower_name.setdefault(lower(name), name)
+    return tuple(by_lower_name.values())

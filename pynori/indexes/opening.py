@@ -61,11 +61,11 @@ def choose_environments(
 
     # If several have the same content, the earlier ones were about to be removed.
     newest_first = sorted(environments, key=lambda environment: environment.owner.created, reverse=True)
-    own = next(filter(fits, newest_first), None)
+    matching = next(filter(fits, newest_first), None)
     readable = [environment for environment in newest_first if not isinstance(environment.store, str)]
-    if has_output(definition) and own in readable[1:]:
-        return None, own  # a later one has taken over its output collection
-    return own, next((environment for environment in readable if not fits(environment)), None)
+    if has_output(definition) and matching in readable[1:]:
+        return None, matching  # a later one has taken over its output collection
+    return matching, next((environment for environment in readable if not fits(environment)), None)
 
 
 class IndexOpener:
@@ -117,7 +117,10 @@ class IndexOpener:
         """Return whether an index has changes that the database lacks, as when its folder was put back."""
         with contextlib.suppress(EngineError, ValueError), store.read() as snapshot:
             positions = IndexProgress.read(snapshot).collections.values()
-            return any(max(at.document_etag, at.tombstone_etag) > self._database.last_etag for at in positions)
+            return any(
+                max(position.document_etag, position.tombstone_etag) > self._database.last_etag
+                for position in positions
+            )
         return False  # opening the index reports the damage
 
     @contextlib.contextmanager
@@ -161,6 +164,7 @@ class IndexOpener:
         return self._assemble(definition, store, path, created)
 
     def _assemble(self, definition: Definition, store: IndexStore, path: Path | None, created: str) -> Index:
+        """Compile the definition and build the Index on an open store. If that fails, return a faulty one."""
         references = None
         output_permit = OutputPermit()
         try:

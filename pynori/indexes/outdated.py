@@ -46,14 +46,19 @@ def _differs_in_4(definition: Mapping[str, Any]) -> bool:
         paths = [*definition["MapFields"], *definition["GroupByFields"], *(field["Path"] for field in fields)]
         has_words = any("Search" in field["Indexings"] or field["Spatial"] for field in fields)
         return has_words or any("." in path and not path.startswith("vector.") for path in paths)
-    reduce, is_script = definition["Reduce"] or "", definition["Type"].startswith("JavaScript")
+    reduce = definition["Reduce"] or ""
+    is_script = definition["Type"].startswith("JavaScript")
     texts = (*definition["Maps"], reduce, *(definition["AdditionalSources"].values() if is_script else ()))
     options = definition["Fields"].values()
-    is_special = any(
+    has_words_or_shapes = any(
         field.get("Spatial") or field.get("Analyzer") or field.get("Indexing") == "Search" for field in options
     )
-    is_special |= any("analyzers" in name.lower() for name in definition["Configuration"])
-    return is_special or any(map(_CHANGED_IN_4.search, texts)) or bool(not is_script and _MAKES_LISTS.search(reduce))
+    has_words_or_shapes |= any("analyzers" in name.lower() for name in definition["Configuration"])
+    return (
+        has_words_or_shapes
+        or any(map(_CHANGED_IN_4.search, texts))
+        or bool(not is_script and _MAKES_LISTS.search(reduce))
+    )
 
 
 def _differs_in_5(definition: Mapping[str, Any]) -> bool:

@@ -81,7 +81,7 @@ class OutputWriter:
         self._permit = permit or OutputPermit()
         self._collection = collection
         self._pattern = pattern
-        self._referring = referring or f"{collection}/References"
+        self._reference_collection = referring or f"{collection}/References"
         self._waiting: list[tuple[str, bytes | None]] = []
 
     def put(self, group_id: str, json: bytes | None) -> None:
@@ -93,9 +93,9 @@ class OutputWriter:
 
         Return (id, reason) for each document that could not be written. Such a document does not hold up the others.
         """
-        waiting, self._waiting = self._waiting, []
+        queued, self._waiting = self._waiting, []
         left_out: list[tuple[str, str]] = []
-        for part in _in_parts(waiting):
+        for part in _in_parts(queued):
             batch = self._batch()
             written: dict[str, bytes | None] = dict(part)
             for id, json in part:
@@ -109,13 +109,13 @@ class OutputWriter:
                     batch.delete(id)
             if self._pattern is not None:
                 for id, changes in self._reference_changes(written.items(), self._pattern).items():
-                    obstacle = self._why_no_id(id) or self._change_reference(batch, id, changes)
+                    obstacle = self._why_invalid_id(id) or self._change_reference(batch, id, changes)
                     if obstacle and any(changes.values()):
                         left_out.append((id, f"the reference document was not written: {obstacle}"))
             self._permit.write(self._database, batch)
         return left_out
 
-    def _why_no_id(self, text: str) -> str | None:
+    def _why_invalid_id(self, text: str) -> str | None:
         """Why a text that the pattern has made from users' values cannot be an id; None if it can."""
         if text.endswith("/"):
             return "an id must not end in /"
@@ -155,16 +155,20 @@ class OutputWriter:
         listed = [] if stored is None else _listed_in(msgspec.json.decode(stored.json))
         if listed is None:
             return ID_IS_TAKEN
-        expected: str | None = "" if stored is None else stored.change_vector
-        if stored is not None and stored.collection.lower() != self._referring.lower():
-            batch.delete(id, expected)  # it was left by an index with another collection
-            listed, expected = [], None
-        kept = [result for result in listed if changes.get(result, True)]
-        kept += [result for result, belongs in changes.items() if belongs and result not in listed]
-        if listed and not kept:
-            batch.delete(id, expected)
-        elif kept != listed:
-            batch.put(id, in_collection(msgspec.json.encode({"ReduceOutputs": kept}), self._referring), expected)
+        expected_change_vector: str | None = "" if stored is None else stored.change_vector
+        if stored is not None and stored.collection.lower() != self._reference_collection.lower():
+            batch.delete(id, expected_change_vector)  # it was left by an index with another collection
+            listed, expected_change_vector = [], None
+        updated = [result for result in listed if changes.get(result, True)]
+        updated += [result for result, belongs in changes.items() if belongs and result not in listed]
+        if listed and not updated:
+            batch.delete(id, expected_change_vector)
+        elif updated != listed:
+            batch.put(
+                id,
+                in_collection(msgspec.json.encode({"ReduceOutputs": updated}), self._reference_collection),
+                expected_change_vector,
+            )
         return None
 
     def _read(self, id: str) -> StoredDocument | None:
@@ -188,14 +192,14 @@ class OutputWriter:
                 batch.delete(id, change_vector)
             self._permit.write(self._database, batch)
         references = [
-            (document["@metadata"]["@id"], own)
-            for document in self._documents_of(self._referring)
-            if (own := [id for id in _listed_in(document) or () if is_result_id(id, self._collection)])
+            (document["@metadata"]["@id"], result_ids)
+            for document in self._documents_of(self._reference_collection)
+            if (result_ids := [id for id in _listed_in(document) or () if is_result_id(id, self._collection)])
         ]
         for references_part in _in_parts(references):
             batch = self._batch()
-            for id, own in references_part:
-                self._change_reference(batch, id, dict.fromkeys(own, False))
+            for id, result_ids in references_part:
+                self._change_reference(batch, id, dict.fromkeys(result_ids, False))
             self._permit.write(self._database, batch)
 
     def _documents_of(self, collection: str) -> Iterator[dict[str, Any]]:

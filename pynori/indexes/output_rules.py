@@ -74,14 +74,14 @@ def _reads(feeder: Feeder) -> frozenset[str] | None:
     """The collections that a feeder reads or loads from, in lower case; None: any."""
     if feeder.collections is None or None in feeder.loaded_collections:
         return None
-    loaded = {each for each in feeder.loaded_collections if each is not None}
-    return frozenset({lower(each) for each in feeder.collections} | loaded)
+    loaded = {name for name in feeder.loaded_collections if name is not None}
+    return frozenset({lower(name) for name in feeder.collections} | loaded)
 
 
 def _check_no_others(database: Database, collection: str) -> None:
     """Refuse a collection that holds documents which no index has made."""
-    with closing(database.stream(collection=collection, page_size=LOOKED_AT_MAX)) as found:
-        for json in found:
+    with closing(database.stream(collection=collection, page_size=LOOKED_AT_MAX)) as documents:
+        for json in documents:
             id = msgspec.json.decode(json)["@metadata"]["@id"]
             if not is_result_id(id, collection):
                 raise IndexInvalid(
@@ -102,8 +102,8 @@ def _check_unread(
     reached, waiting = {start}, [start]
     while waiting:
         collection = waiting.pop()
-        for name, names in reads.items():
-            if names is not None and collection not in names:
+        for name, read_collections in reads.items():
+            if read_collections is not None and collection not in read_collections:
                 continue
             if name == definition.name.lower():
                 raise IndexInvalid(

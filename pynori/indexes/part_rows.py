@@ -71,6 +71,7 @@ class PartRows:
             further = self._reducer.with_other_numbers(rows[0])
             trials += [rows, [result], [*rows, further], [result, further]]
         outcomes = self._reducer.try_each(trials) if trials else []
+        # Each group has made two pairs of trials: rows against result, alone and then beside the further row.
         are_same = [
             of_rows is not None and of_rows == of_result
             for of_rows, of_result in zip(outcomes[::2], outcomes[1::2], strict=True)

@@ -76,8 +76,8 @@ class IndexProgress(msgspec.Struct):
 
     def etag_of(self, collection: str) -> int:
         """The etag up to which items of the collection are in the index."""
-        found = self.collections.get(lower(collection))
-        return 0 if found is None else found.etag
+        position = self.collections.get(lower(collection))
+        return 0 if position is None else position.etag
 
     def fails_too_often(self, is_behind: bool) -> bool:
         """Return whether the index should stop because too large a share of its documents or groups fails.
@@ -108,13 +108,14 @@ def check_shards(index_name: str, maps: Sequence[Sequence[int]], groups: Sequenc
     errors) for the documents of each shard, and `groups` the same for the merged groups.
     """
     error_count = sum(errors for _, errors in maps)
-    if not error_count and not groups[1]:
+    group_attempts, group_errors = groups[0], groups[1]
+    if not error_count and not group_errors:
         return
     counts = IndexProgress(
         map_attempts=sum(attempts for attempts, _ in maps),
         map_errors=error_count,
-        reduce_attempts=groups[0],
-        reduce_errors=groups[1],
+        reduce_attempts=group_attempts,
+        reduce_errors=group_errors,
     )
     if counts.fails_too_often(is_behind=False):
         raise OperationFailed(

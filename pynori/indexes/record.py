@@ -91,8 +91,8 @@ class IndexRecord:
 
     async def put(self, definitions: Iterable[IndexDefinition], source: str) -> int:
         """Store all definitions or none; returns the raft index. Raises IndexNotCreated when one is locked."""
-        fields = {"definitions": [each.to_json() for each in definitions], "source": source}
-        raft_index, _ = await self._change("index.put", 2, **fields, created_at=wire_time(self._clock.now()))
+        fields = {"definitions": [definition.to_json() for definition in definitions], "source": source}
+        raft_index, _ = await self._change("index.put", version=2, **fields, created_at=wire_time(self._clock.now()))
         return raft_index
 
     async def put_automatic(self, definition: AutoIndexDefinition) -> None:
@@ -108,8 +108,8 @@ class IndexRecord:
         # Version 2 of the command respects locks, which automatic indexes do not have. Use version 1 for those, because
         # a node deletes them on its own, even in a cluster with nodes that know only that version.
         _, automatic = self._definitions.index_tables(self._database)
-        _, found = await self._change("index.delete", 1 if name in automatic else 2, name=name)
-        return bool(found)
+        _, was_deleted = await self._change("index.delete", 1 if name in automatic else 2, name=name)
+        return bool(was_deleted)
 
     async def note_rolled(self, name: str, node: str) -> None:
         """Tell the cluster that a rolling deployment is done on a node."""

@@ -165,7 +165,7 @@ class StaticReduceFeeder(GroupFeeder):
                 results_json = self._put_group(writer, group.entry_id, row)
             except (PynoriError, ValueError) as error:
                 result.refuse("", "Reduce", str(error))
-        end = len(results_json)
+        end = len(results_json)  # grows to the number of results that the group has now or had before
         if not results_json:
             writer.put(group.entry_id, [])
             end = 1
@@ -211,13 +211,13 @@ class StaticReduceFeeder(GroupFeeder):
                     self._groups.delete(document.id)
                     result.refuse(document.id, "Map", str(outcome))
                     continue
-                own = [(next(keys), row) for row in outcome.rows]
-                failed = _put_rows(self._groups, document.id, own)
-                if failed is not None:
+                keyed_rows = [(next(keys), row) for row in outcome.rows]
+                failure = _put_rows(self._groups, document.id, keyed_rows)
+                if failure is not None:
                     self._groups.delete(document.id)
-                    result.refuse(document.id, "Reduce", str(failed))
+                    result.refuse(document.id, "Reduce", str(failure))
                     continue
-                result.outputs_max = max(result.outputs_max, len(own))
+                result.outputs_max = max(result.outputs_max, len(keyed_rows))
                 if self.references is not None:
                     self.references.note(document.id, outcome.loaded, outcome.values)
         return result

@@ -88,11 +88,11 @@ class LinqReducer:
         nested = [name for name, options in definition.fields.items() if options.vector or options.spatial]
         self._reduce = parse_reduce(definition.reduce, sources=definition.additional_sources, nested=nested)
         if isinstance(maps, LinqMaps):
-            given, taken = set(maps.maps[0].fields), set(self._reduce.fields)
-            if given != taken:
+            map_fields, reduce_fields = set(maps.maps[0].fields), set(self._reduce.fields)
+            if map_fields != reduce_fields:
                 raise CompilationError(
                     f"Map and Reduce functions of the index '{definition.name}' must return the same fields: the map "
-                    f"returns {', '.join(sorted(given))}, the reduce {', '.join(sorted(taken))}",
+                    f"returns {', '.join(sorted(map_fields))}, the reduce {', '.join(sorted(reduce_fields))}",
                     "Reduce",
                     definition.reduce,
                 )
@@ -112,13 +112,13 @@ class LinqReducer:
         return ProgramRows(programs, self._reduce.key_program, encode)
 
     def keys(self, rows: Sequence[bytes]) -> list[bytes | PynoriError]:
-        made: list[bytes | PynoriError] = []
+        keys: list[bytes | PynoriError] = []
         for row in rows:
             try:
-                made.append(encode(self._reduce.key_program.value(Document.from_bytes(row))))
+                keys.append(encode(self._reduce.key_program.value(Document.from_bytes(row))))
             except EngineError as error:
-                made.append(from_engine(error))
-        return made
+                keys.append(from_engine(error))
+        return keys
 
     def reduce(self, jobs: Jobs) -> list[bytes | BaseException]:
         raise AssertionError("a reduce in C# is native")
@@ -154,8 +154,10 @@ class LinqReducer:
         results = [(fields, json)]
         if self.fans_out:
             texts = msgspec.json.decode(json, type=dict[str, list[msgspec.Raw]])[RESULTS_FIELD]
-            results = [(each, bytes(text)) for each, text in zip(fields[RESULTS_FIELD], texts, strict=True) if each]
-        return [with_marks(*each) for each in results] if self._reduce.has_marks else results
+            results = [
+                (result, bytes(text)) for result, text in zip(fields[RESULTS_FIELD], texts, strict=True) if result
+            ]
+        return [with_marks(*result) for result in results] if self._reduce.has_marks else results
 
 
 class ScriptReducer:
@@ -180,12 +182,15 @@ class ScriptReducer:
         return None
 
     def keys(self, rows: Sequence[bytes]) -> list[bytes | PynoriError]:
-        found = self._reduce.keys(rows)
-        return [key if isinstance(key, JavaScriptError) else key.encode() for key in found]
+        keys = self._reduce.keys(rows)
+        return [key if isinstance(key, JavaScriptError) else key.encode() for key in keys]
 
     def reduce(self, jobs: Jobs) -> list[bytes | BaseException]:
-        nothing = OperationFailed("the reduce must return an object")
-        return [nothing if each is None else each for each in self._reduce.reduce_batch([rows for _, rows in jobs])]
+        no_object_error = OperationFailed("the reduce must return an object")
+        return [
+            no_object_error if result is None else result
+            for result in self._reduce.reduce_batch([rows for _, rows in jobs])
+        ]
 
     def complete(self, reduced: bytes, part: Sequence[bytes]) -> bytes:
         return reduced

@@ -46,15 +46,18 @@ class Refeeding:
 
         changed: etag of the last change of each collection, by lower-case name.
         """
-        loaded, reached, due = self._feeder.loaded_collections, progress.references, self._references.due
-        names = set(changed) if None in loaded else {each for each in loaded if each is not None}
+        loaded = self._feeder.loaded_collections
+        reached = progress.references
+        due = self._references.due
+        names = set(changed) if None in loaded else {collection for collection in loaded if collection is not None}
         for name in sorted(names):
             since = reached.get(name, 0)
             if name not in due and since < changed.get(name, 0):
                 due[name] = self._referring(name, since, last_etag)
             if name in due:
                 since = self._put_due(name, since)
-            reached[name] = since if name in due or since < changed.get(name, 0) else last_etag
+            is_behind = name in due or since < changed.get(name, 0)
+            reached[name] = since if is_behind else last_etag
         self.result.more = any(reached[name] < last_etag for name in names)
 
     def by_values(self, value_of: Callable[[str], bytes | None], changes: int, seen: int) -> int:
@@ -64,10 +67,11 @@ class Refeeding:
         is current. Return the new `seen`.
         """
         references = self._references
-        if None not in references.due:
+        if None not in references.due:  # the key None stands for compare-exchange values
             after, begun_at = references.values_compared or (None, changes)
             ids, after = references.with_other_values(value_of, after, limits.INDEX_REFED_DOCUMENTS_MAX)
             references.values_compared = None if after is None else (after, begun_at)
+            # The index counts as current up to `begun_at` only once all terms have been compared.
             references.due[None] = deque(ids), begun_at if after is None else seen
         seen = self._put_due(None, seen)
         self.result.more = seen != changes
@@ -81,7 +85,7 @@ class Refeeding:
             step = items[start : start + IDS_STEP]
             ids |= dict.fromkeys(self._references.referring([id for id, _ in step]))
             if len(ids) >= limits.INDEX_REFED_DOCUMENTS_MAX:
-                return deque(ids), step[-1][1]
+                return deque(ids), _etag_of(step[-1])
         return deque(ids), last_etag if until is None else until
 
     def _put_due(self, name: str | None, since: int) -> int:
@@ -111,16 +115,16 @@ def _changed_items(
     count = min(limits.INDEX_BATCH_DOCUMENTS_MAX, limits.INDEX_REFED_DOCUMENTS_MAX)
     departed = [(id, etag) for etag, id, _ in documents.departed_since(collection, since, count=count)]
     until = departed[-1][1] if len(departed) == count else None
-    found: list[tuple[str, int]] = []
+    written: list[tuple[str, int]] = []
     with documents.items_since(since) as items:
         for item in items:
-            if len(found) == count or (until is not None and item.etag > until):
-                until = found[-1][1] if len(found) == count else until
+            if len(written) == count or (until is not None and item.etag > until):
+                until = written[-1][1] if len(written) == count else until
                 break
             if lower(item.collection) == collection:
-                found.append((item.id, item.etag))
-    changed = sorted((*found, *departed), key=_etag_of)
-    return [each for each in changed if until is None or each[1] <= until], until
+                written.append((item.id, item.etag))
+    changed = sorted((*written, *departed), key=_etag_of)
+    return [(id, etag) for id, etag in changed if until is None or etag <= until], until
 
 
 def _etag_of(changed: tuple[str, int]) -> int:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from pynori.errors import CompilationError
 
@@ -22,23 +22,31 @@ _STRFTIME: Final = {
 }  # fmt: skip
 
 
+class _Placeholder(NamedTuple):
+    """A `{path:format}` of a pattern. The format may be empty."""
+
+    path: str
+    form: str
+
+
 class ReferencePattern:
     """A parsed pattern. The constructor raises CompilationError if its text is malformed."""
 
     def __init__(self, text: str) -> None:
         self.text = text
-        self._parts: list[str | tuple[str, str]] = []
+        self._parts: list[str | _Placeholder] = []
         end = 0
         for match in _BRACE.finditer(text):
-            self._parts += [text[end : match.start()], (match.group(1).strip(), (match.group(2) or "").strip())]
+            placeholder = _Placeholder(match.group(1).strip(), (match.group(2) or "").strip())
+            self._parts += [text[end : match.start()], placeholder]
             end = match.end()
         self._parts.append(text[end:])
         if any("{" in part or "}" in part for part in self._parts if isinstance(part, str)):
             raise CompilationError(f"the pattern '{text}' has an unmatched brace", PROPERTY, text)
-        if not any(isinstance(part, tuple) for part in self._parts):
+        if not any(isinstance(part, _Placeholder) for part in self._parts):
             raise CompilationError(f"the pattern '{text}' must name a field in braces", PROPERTY, text)
         for part in self._parts:
-            form = part[1] if isinstance(part, tuple) else ""
+            form = part.form if isinstance(part, _Placeholder) else ""
             rest = _DATE_PART.sub("", form)
             if form and not _NUMBER.fullmatch(form) and (rest == form or re.search("[A-Za-z]", rest)):
                 message = f"the pattern '{text}' has the unknown format '{form}'"
@@ -52,9 +60,9 @@ class ReferencePattern:
                 id += part
                 continue
             value: Any = result
-            for name in part[0].split("."):
+            for name in part.path.split("."):
                 value = value.get(name) if isinstance(value, Mapping) else None
-            text = _format_value(value, part[1])
+            text = _format_value(value, part.form)
             if text is None:
                 return None
             id += text
@@ -79,11 +87,14 @@ def _date_part(timestamp: datetime, part: str) -> str:
     pattern = _STRFTIME.get(part)
     if pattern is not None:
         return timestamp.strftime(pattern) if part != "yyyy" else f"{timestamp.year:04d}"
-    return str(
-        {"M": timestamp.month, "d": timestamp.day, "H": timestamp.hour, "m": timestamp.minute, "s": timestamp.second}[
-            part
-        ]
-    )
+    numbers = {
+        "M": timestamp.month,
+        "d": timestamp.day,
+        "H": timestamp.hour,
+        "m": timestamp.minute,
+        "s": timestamp.second,
+    }
+    return str(numbers[part])
 
 
 def _parse_timestamp(value: Any) -> datetime | None:

@@ -49,7 +49,7 @@ class References:
 
         `values` has the JSON of the compare-exchange values that it read, by key.
         """
-        ids = [lower(each) for each in dict.fromkeys(loaded)]
+        ids = [lower(id) for id in dict.fromkeys(loaded)]
         self._noted[document_id] = ids, [value_term(key, value) for key, value in values.items()]
 
     def commit(self) -> None:
@@ -81,7 +81,7 @@ class References:
             field = snapshot.field(FIELD)
             if field is None:
                 return []
-            return snapshot.documents(snapshot.in_(field.number, [lower(each) for each in loaded]))
+            return snapshot.documents(snapshot.in_(field.number, [lower(id) for id in loaded]))
 
     def all(self) -> Iterator[tuple[str, list[str]]]:
         """Yield each document with the ids that it loads, as of the last commit. Any thread may call it."""
@@ -110,7 +110,7 @@ class References:
             while field is not None and (terms := snapshot.terms(field.number, after=after or "")):
                 for term, _ in terms:
                     after = str(term)
-                    if _has_moved(after, value_of):
+                    if _has_changed(after, value_of):
                         ids += snapshot.documents(snapshot.equal(field.number, after))
                     if len(ids) >= count_enough:
                         return ids, after
@@ -129,7 +129,7 @@ def value_term(key: str, value: bytes) -> str:
     return term.encode()[:TERM_SIZE_MAX].decode(errors="ignore")
 
 
-def _has_moved(term: str, value_of: Callable[[str], bytes | None]) -> bool:
+def _has_changed(term: str, value_of: Callable[[str], bytes | None]) -> bool:
     """Return whether the value of a term has changed. A key that may be truncated always counts as changed."""
     key = term[HASH_SIZE:]
     return len(term.encode()) > TERM_SIZE_MAX - 4 or term != value_term(key, value_of(key) or ABSENT)

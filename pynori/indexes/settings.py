@@ -131,20 +131,18 @@ def check_configuration(index: str, configuration: Mapping[str, str]) -> None:
     value. `check_names` is the stricter check for a new definition.
     """
     for key, value in configuration.items():
-        if key.lower() not in (
-            _CANDIDATES,
-            _SIMILARITY,
-            _SUPERSEDED,
-        ):  # a stored definition may hold any value for these
+        if key.lower() not in (_CANDIDATES, _SIMILARITY, _SUPERSEDED):
             _check_value(index, key, value)
 
 
 def _check_value(index: str, key: str, value: str) -> None:
     if _is_unusable(key, value):
         raise InvalidArgument(f"Index '{index}': {_why_unusable(key, value)}")
-    allowed = _WORDS.get(key.lower())
-    if allowed is not None and not allowed[0](value.strip().lower()):
-        raise InvalidArgument(f"Index '{index}': the setting '{key}' must be {allowed[1]}, got '{value[:40]}'")
+    if key.lower() not in _WORDS:
+        return
+    is_valid, expected = _WORDS[key.lower()]
+    if not is_valid(value.strip().lower()):
+        raise InvalidArgument(f"Index '{index}': the setting '{key}' must be {expected}, got '{value[:40]}'")
 
 
 def check_names(index: str, configuration: Mapping[str, str]) -> None:
@@ -154,18 +152,18 @@ def check_names(index: str, configuration: Mapping[str, str]) -> None:
         if key.lower() not in SETTING_NAMES:
             import difflib
 
-            near = difflib.get_close_matches(key.lower(), SETTING_NAMES, 1, 0.8)
-            meant = f"; did you mean {SETTING_NAMES[near[0]]}" if near else ""
+            close_names = difflib.get_close_matches(key.lower(), SETTING_NAMES, 1, 0.8)
+            hint = f"; did you mean {SETTING_NAMES[close_names[0]]}" if close_names else ""
             raise IndexNotCreated(
                 f"Could not create index '{index}' because the configuration option key '{key[:100]}' is not "
-                f"recognized{meant}"
+                f"recognized{hint}"
             )
 
 
 def passed_over(configuration: Mapping[str, str]) -> list[str]:
     """Return the names of a definition's settings that Pynori ignores."""
-    known = (*_NUMBERS, *_CONTENT, *_WORDS, INCLUDE_SCORE, ARCHIVED_DEFAULT)
-    return sorted(key for key in configuration if key.lower() not in known)
+    obeyed = (*_NUMBERS, *_CONTENT, *_WORDS, INCLUDE_SCORE, ARCHIVED_DEFAULT)
+    return sorted(key for key in configuration if key.lower() not in obeyed)
 
 
 def _is_switch(value: str) -> bool:

@@ -45,9 +45,9 @@ class SameBucketMaps:
         self, documents: Sequence[MapInput], collection: str, snapshot: DocumentSnapshot, *, as_rows: bool
     ) -> list[Mapped | PynoriError]:
         outcomes, foreign_ids = self._run(documents, collection, snapshot, as_rows)
-        for number, (document, outcome) in enumerate(zip(documents, outcomes, strict=True)):
+        for position, (document, outcome) in enumerate(zip(documents, outcomes, strict=True)):
             if isinstance(outcome, WrongShard):
-                outcomes[number] = _refusal(_owner(document), "a document of another shard")
+                outcomes[position] = _refusal(_owner(document), "a document of another shard")
                 continue
             if not isinstance(outcome, PynoriError):
                 loaded = outcome.loaded
@@ -56,7 +56,7 @@ class SameBucketMaps:
             else:
                 continue
             if loaded and (stray := first_stray(_owner(document), loaded)) is not None:
-                outcomes[number] = _refusal(_owner(document), f"'{stray[:200]}'")
+                outcomes[position] = _refusal(_owner(document), f"'{stray[:200]}'")
         return outcomes
 
     def _run(
@@ -68,7 +68,7 @@ class SameBucketMaps:
         def read_elsewhere(id: str, conflict_raises: bool) -> Any:
             byte, bit = divmod(id_bucket(id), 8)
             if self._buckets[byte] >> bit & 1:
-                return NotImplemented
+                return NotImplemented  # this shard holds the bucket, so the snapshot reads the document itself
             foreign_ids.append(id)
             return None
 

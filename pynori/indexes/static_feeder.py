@@ -66,7 +66,8 @@ class StaticMapFeeder:
             return self._interpret(writer, documents, collection, since_etag, documents_max, etags)
         assert self._entries is not None, "start comes first"
         result = FeedResult(since_etag, more=True)
-        step, bytes_left = 1, INDEX_BATCH_SIZE_BYTES_MAX
+        step = 1  # how many documents Python takes when the engine declines one
+        bytes_left = INDEX_BATCH_SIZE_BYTES_MAX
         documents_max = documents_max if etags is None else min(documents_max, len(etags))
 
         def rest() -> memoryview | None:
@@ -101,10 +102,10 @@ class StaticMapFeeder:
     ) -> FeedResult:  # fmt: skip
         result = FeedResult(since_etag)
         count = min(documents_max, INDEX_SCRIPT_DOCUMENTS_MAX)
-        found = each_document(
+        scanned = each_document(
             documents, collection, since_etag, count, result, etags, self._definition.reads_attachments
         )
-        return self.put(writer, documents, collection, found, result)
+        return self.put(writer, documents, collection, scanned, result)
 
     def feed_ids(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, ids: Sequence[str]
@@ -127,6 +128,7 @@ class StaticMapFeeder:
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, found: Iterable[MapInput],
         result: FeedResult,
     ) -> FeedResult:  # fmt: skip
+        """Run the maps on documents and write their entries. A document that fails is removed, and its error noted."""
         assert self._entries is not None, "start comes first"
         keep_empty = self._definition.keeps_empty
         for part in in_parts(found, INDEX_SCRIPT_DOCUMENTS_MAX):
@@ -153,6 +155,7 @@ class StaticMapFeeder:
         return self._native[key]
 
     def _make_native(self, writer: IndexWriter, collection: str) -> ExpressionFeed | None:
+        """Return the engine's feed for a collection, or None if Python has to index its documents."""
         program = self._maps.native(collection)
         if program is None or self._definition.keeps_empty or self._definition.may_embed:
             return None

@@ -44,9 +44,9 @@ def summary_json(index: Index, last_etag: int) -> msgspec.Raw:
 
 def full(index: Index, database: Database) -> dict[str, Any]:
     """Return the complete statistics of one index."""
-    done = index.progress
+    counts = index.progress
     definition = index.definition
-    output = definition if isinstance(definition, IndexDefinition) else None
+    static = definition if isinstance(definition, IndexDefinition) else None
     entries = 0
     if index.store is not None:
         try:
@@ -54,33 +54,33 @@ def full(index: Index, database: Database) -> dict[str, Any]:
                 entries = snapshot.entry_count
         except PynoriError:
             entries = 0  # A failed index cannot be read.
-    reduced = index.is_map_reduce
+    is_map_reduce = index.is_map_reduce
     return {
         **summary(index, index.is_stale()),
-        "MapAttempts": done.map_attempts,
-        "MapSuccesses": done.map_attempts - done.map_errors,
-        "MapErrors": done.map_errors,
-        "MapReferenceAttempts": done.reference_attempts,
-        "MapReferenceSuccesses": done.reference_attempts,
+        "MapAttempts": counts.map_attempts,
+        "MapSuccesses": counts.map_attempts - counts.map_errors,
+        "MapErrors": counts.map_errors,
+        "MapReferenceAttempts": counts.reference_attempts,
+        "MapReferenceSuccesses": counts.reference_attempts,
         "MapReferenceErrors": 0,
-        "ReduceAttempts": done.reduce_attempts if reduced else None,
-        "ReduceSuccesses": done.reduce_attempts - done.reduce_errors if reduced else None,
-        "ReduceErrors": done.reduce_errors if reduced else None,
-        "ReduceOutputCollection": None if output is None else output.output_collection,
-        "ReduceOutputReferencePattern": None if output is None else output.output_pattern,
-        "PatternReferencesCollectionName": None if output is None else output.output_pattern_collection,
+        "ReduceAttempts": counts.reduce_attempts if is_map_reduce else None,
+        "ReduceSuccesses": counts.reduce_attempts - counts.reduce_errors if is_map_reduce else None,
+        "ReduceErrors": counts.reduce_errors if is_map_reduce else None,
+        "ReduceOutputCollection": None if static is None else static.output_collection,
+        "ReduceOutputReferencePattern": None if static is None else static.output_pattern,
+        "PatternReferencesCollectionName": None if static is None else static.output_pattern_collection,
         "MappedPerSecondRate": round(index.mapped_per_second, 1),
         "ReducedPerSecondRate": 0.0,
-        "MaxNumberOfOutputsPerDocument": done.outputs_max,
+        "MaxNumberOfOutputsPerDocument": counts.outputs_max,
         "Collections": _collections(index, database),
         "LastQueryingTime": None if index.last_query is None else wire_time(index.last_query),
         "CreatedTimestamp": index.created,
         "Status": index.status,
         "EntriesCount": entries,
         "ErrorsCount": len(index.errors) + len(index.merge_errors),
-        "IsInvalidIndex": done.failure is not None or index.broken is not None,
+        "IsInvalidIndex": counts.failure is not None or index.broken is not None,
         "IsTestIndex": False,
-        "IgnoredSettings": [] if output is None else passed_over(output.configuration),
+        "IgnoredSettings": [] if static is None else passed_over(static.configuration),
         "SearchEngineType": "Corax",
         "Memory": {"DiskSize": {"HumaneSize": "", "SizeInBytes": index.disk_size_bytes()}},
     }
@@ -102,8 +102,8 @@ def progress(index: Index, database: Database) -> dict[str, Any]:
 def errors(index: Index) -> dict[str, Any]:
     """The documents that could not be indexed, the oldest error first."""
     shown = [
-        {"Timestamp": each.timestamp, "Document": each.document, "Action": each.action, "Error": each.error}
-        for each in (*index.errors, *index.merge_errors)
+        {"Timestamp": error.timestamp, "Document": error.document, "Action": error.action, "Error": error.error}
+        for error in (*index.errors, *index.merge_errors)
     ]
     if index.broken is not None:
         shown.append({"Timestamp": index.created, "Document": "", "Action": "Critical", "Error": index.broken})
@@ -112,25 +112,25 @@ def errors(index: Index) -> dict[str, Any]:
 
 def performance(index: Index) -> dict[str, Any]:
     """The last batches, oldest first."""
-    return {"Name": index.name, "Performance": [each.to_json() for each in index.batches]}
+    return {"Name": index.name, "Performance": [batch.to_json() for batch in index.batches]}
 
 
 def _collections(index: Index, database: Database) -> dict[str, Any]:
-    last = index.source_etags(database.collection_etags())
+    source_etags = index.source_etags(database.collection_etags())
     if index.collections is None:
-        names = [name for name in last if name in index.progress.collections]
+        names = [name for name in source_etags if name in index.progress.collections]
     else:
         names = list(index.collections)
     shown = {}
     for name in names:
-        at = index.progress.collections.get(lower(name))
-        document_etag = 0 if at is None else at.document_etag
-        tombstone_etag = 0 if at is None else at.tombstone_etag
-        wanted = last.get(lower(name), 0)
+        position = index.progress.collections.get(lower(name))
+        document_etag = 0 if position is None else position.document_etag
+        tombstone_etag = 0 if position is None else position.tombstone_etag
+        last_etag = source_etags.get(lower(name), 0)
         shown[name] = {
-            "LastProcessedDocumentEtag": min(document_etag, wanted),
-            "LastProcessedTombstoneEtag": min(tombstone_etag, wanted),
-            "DocumentLag": max(0, wanted - document_etag),
-            "TombstoneLag": max(0, wanted - tombstone_etag),
+            "LastProcessedDocumentEtag": min(document_etag, last_etag),
+            "LastProcessedTombstoneEtag": min(tombstone_etag, last_etag),
+            "DocumentLag": max(0, last_etag - document_etag),
+            "TombstoneLag": max(0, last_etag - tombstone_etag),
         }
     return shown

@@ -34,7 +34,7 @@ def with_stated_rule(stored: Mapping[str, Any], settings: Mapping[str, str | Non
     Otherwise, deploying the definition again would apply that default and could change the rule.
     """
     has_default = any(
-        archived_rule_in(each, ARCHIVED_DEFAULT) for each in (stored.get("Configuration") or {}, settings)
+        archived_rule_in(source, ARCHIVED_DEFAULT) for source in (stored.get("Configuration") or {}, settings)
     )
     return {ARCHIVED: ARCHIVED_RULES[0], **stored} if has_default else stored
 
@@ -45,13 +45,13 @@ def checked_tables(record: Mapping[str, Any]) -> dict[str, Any]:
     Automatic indexes and the history are emptied. Queries recreate the former. Raises: InvalidArgument,
     CompilationError.
     """
-    given = record.get("Indexes") or {}
-    if not isinstance(given, Mapping) or not all(isinstance(each, Mapping) for each in given.values()):
+    table = record.get("Indexes") or {}
+    if not isinstance(table, Mapping) or not all(isinstance(definition, Mapping) for definition in table.values()):
         raise InvalidArgument("'Indexes' of a database record must be an object of definitions")
     settings = record.get("Settings") or {}
     indexes = {
-        str(name): IndexDefinition.from_json({**each, "Name": name}).with_default_archived(settings).to_json()
-        for name, each in given.items()
+        str(name): IndexDefinition.from_json({**definition, "Name": name}).with_default_archived(settings).to_json()
+        for name, definition in table.items()
     }
     return {"Indexes": indexes, "AutoIndexes": {}, "IndexesHistory": {}}
 
@@ -60,19 +60,23 @@ def definitions_of(
     static: Mapping[str, Any], automatic: Mapping[str, Any], analyzers: Mapping[str, str]
 ) -> dict[str, Definition]:
     """Parse a record's tables into definitions by lower-case name. `analyzers` has custom analyzers' code."""
-    found: dict[str, Definition] = {}
+    definitions: dict[str, Definition] = {}
     for table in (static, automatic):
         for name, stored in table.items():
             # A record may hold "" for a lock or a priority that a request has left out.
-            given = {key: value for key, value in stored.items() if value != "" or key not in ("LockMode", "Priority")}
+            cleaned = {
+                key: value for key, value in stored.items() if value != "" or key not in ("LockMode", "Priority")
+            }
             try:
                 if table is static:
-                    found[name.lower()] = IndexDefinition.from_json(given, name).with_analyzers(analyzers)
+                    definitions[name.lower()] = IndexDefinition.from_json(cleaned, name).with_analyzers(analyzers)
                 else:
-                    found[name.lower()] = AutoIndexDefinition.from_json(given)
+                    definitions[name.lower()] = AutoIndexDefinition.from_json(cleaned)
             except (PynoriError, LookupError, TypeError, ValueError) as error:
-                found[name.lower()] = UnreadableDefinition(name, (f"its stored definition cannot be read: {error}",))
-    return found
+                definitions[name.lower()] = UnreadableDefinition(
+                    name, (f"its stored definition cannot be read: {error}",)
+                )
+    return definitions
 
 
 def definition_json(definition: Definition) -> bytes:

@@ -100,23 +100,26 @@ def try_definition(definition: IndexDefinition, database: Database, documents_ma
     feeder = make_feeder(definition, database)
     maps = maps_for(definition, database)
     reducer = make_reducer(definition, maps, database.scripts, database.id) if definition.is_map_reduce else None
-    trial, is_complete = _Trial(maps, reducer, definition.type.startswith("JavaScript")), True
+    trial = _Trial(maps, reducer, is_script=definition.type.startswith("JavaScript"))
+    is_complete = True
     with closing(database.snapshot()) as snapshot:
         collections = collections_to_read(feeder, snapshot)
         keys = _take_one(trial, snapshot, collections, id) if id else None
-        for collection in collections if keys is None or keys else ():
+        if keys is not None and not keys:  # the requested document is in no group, so the others do not matter
+            collections = []
+        for collection in collections:
             read = FeedResult(0)
             size = 1 if maps.source == "TimeSeries" else _PART_DOCUMENTS  # a segment has many entries
             for part in in_parts(_inputs(maps, snapshot, collection, documents_max, read), size):
                 if trial.size_bytes > _ROWS_SIZE_BYTES_MAX:
                     read.more = True
                     break
-                others = [each for each in part if each.id.lower() != id.lower()]
+                others = [item for item in part if item.id.lower() != id.lower()]
                 trial.documents += len(others)
                 for document, mapped in trial.outputs(snapshot, collection, others):
                     trial.take(document, mapped, keys)
             is_complete &= not read.more
-    groups = list(_reduced(trial, reducer)) if reducer else None
+    groups = list(_reduce_groups(trial, reducer)) if reducer else None
     return {
         "Documents": trial.documents, "IsComplete": is_complete, "Entries": trial.entries, "Groups": groups,
         "Errors": trial.errors,
@@ -126,14 +129,14 @@ def try_definition(definition: IndexDefinition, database: Database, documents_ma
 def _take_one(trial: _Trial, snapshot: DocumentSnapshot, collections: list[str], id: str) -> set[bytes]:
     """Map the document with this id, and return the keys of its groups. Raise InvalidArgument if it is missing."""
     for collection in collections:
-        if found := list(_inputs_of(trial.maps, snapshot, collection, id)):
-            trial.documents += len(found)
-            for document, mapped in trial.outputs(snapshot, collection, found):
+        if inputs := list(_inputs_of(trial.maps, snapshot, collection, id)):
+            trial.documents += len(inputs)
+            for document, mapped in trial.outputs(snapshot, collection, inputs):
                 trial.take(document, mapped, None)
             return set(trial.groups)
     having = {"Counters": " with such a counter", "TimeSeries": " with such a time series"}.get(trial.maps.source, "")
-    place = ", ".join(collections)[:200] or "the database"
-    raise InvalidArgument(f"there is no document '{id[:200]}'{having} in {place}")
+    searched = ", ".join(collections)[:200] or "the database"
+    raise InvalidArgument(f"there is no document '{id[:200]}'{having} in {searched}")
 
 
 def _inputs(
@@ -165,15 +168,15 @@ def _items(maps: Maps, snapshot: DocumentSnapshot, collection: str, rows: list[S
     kind = KINDS[maps.source]
     for row in rows:
         if not row.deleted and lower(row.collection) == lower(collection):
-            shown = map_input(snapshot, kind, row)
-            if shown is not None and maps.reads(collection, shown["Name"]):
-                yield MapItem(shown["DocumentId"], msgspec.json.encode(shown), shown["Name"])
+            map_object = map_input(snapshot, kind, row)
+            if map_object is not None and maps.reads(collection, map_object["Name"]):
+                yield MapItem(map_object["DocumentId"], msgspec.json.encode(map_object), map_object["Name"])
 
 
-def _reduced(trial: _Trial, reducer: Reducer) -> Iterator[dict[str, Any]]:
+def _reduce_groups(trial: _Trial, reducer: Reducer) -> Iterator[dict[str, Any]]:
     with closing(IndexStore.create(None)) as store, store.write() as writer:
         groups = ReduceStore(writer)
-        listed = ((key, *each) for key, rows in trial.groups.items() for each in rows)
+        listed = ((key, *contribution) for key, rows in trial.groups.items() for contribution in rows)
         for number, (key, document, row) in enumerate(listed):
             try:
                 groups.put(str(number), [(key, row)])

@@ -55,16 +55,17 @@ class VectorWriter:
 
         If the field has no options, strings are embedded and anything else is read as floats. Raises: ValueError.
         """
-        given = list(items_of(value))
-        if not given:
+        raw_items = list(items_of(value))
+        if not raw_items:
             return
-        options = options or VectorFieldOptions(TEXT if isinstance(given[0], str) else SINGLE)
+        options = options or VectorFieldOptions(TEXT if isinstance(raw_items[0], str) else SINGLE)
         number = self._writer.field(name)
         added = self._added.setdefault(number, {})
         earlier = added.get(taken.get(number)) if isinstance(taken.get(number), int) else None
-        items = [*(earlier.items if earlier else ()), *(_item(each, options.source) for each in given)]
+        items = [*(earlier.items if earlier else ()), *(_item(raw_item, options.source) for raw_item in raw_items)]
         if len(items) > VECTOR_ENTRY_VECTORS_MAX:
             raise ValueError(f"'{name}' has more vectors than VECTOR_ENTRY_VECTORS_MAX ({VECTOR_ENTRY_VECTORS_MAX})")
+        # The term is a positive integer of 63 bits.
         term = taken[number] = xxh3_64_of(msgspec.msgpack.encode(items)) >> 1 or 1
         added[term] = _Value(name, number, term, options, items)
 
@@ -82,22 +83,23 @@ class VectorWriter:
         Raises: OperationFailed when texts cannot be embedded now.
         """
         changed = {id: list(self._changed(id, entries)) for id, entries in self._waiting.items()}
-        new, had_fields = [value for values in changed.values() for _, value in values], bool(self._lists)
+        new = [value for values in changed.values() for _, value in values]
+        had_fields = bool(self._lists)
         self._drop_replaced_fields(new)
         embedded = self._embed(new)
         for id, values in changed.items():
             try:
                 for entry, value in values:
-                    vectors = [embedded[each] if isinstance(each, str) else each for each in value.items]
-                    packed = [self._packed(value, each) for each in vectors]
+                    vectors = [embedded[item] if isinstance(item, str) else item for item in value.items]
+                    packed = [self._packed(value, vector) for vector in vectors]
                     self._lists[value.name].put(entry, value.term, packed)
             except ValueError as error:
                 self._writer.put(id, [])
                 result.refuse(id, action, str(error))
-        for each in self._lists.values():
-            each.finish()
+        for list_writer in self._lists.values():
+            list_writer.finish()
         if self._lists or had_fields:
-            fields = {name: each.field for name, each in self._lists.items()}
+            fields = {name: list_writer.field for name, list_writer in self._lists.items()}
             self._writer.set_meta(FIELDS_KEY, msgspec.json.encode(fields))
         self._waiting, self._lists = {}, {}  # the feeder keeps this object until its next commit
         return result
@@ -109,6 +111,7 @@ class VectorWriter:
                 yield added[term]
 
     def _changed(self, document_id: str, entries: list[list[_Value]]) -> Iterator[tuple[int, _Value]]:
+        """Yield each value that the index does not hold yet, with the id of its entry."""
         # Not strict, because a document that was deleted later in this commit has no entries.
         for entry, values in zip(self._writer.entries_of(document_id), entries, strict=False):
             for value in values:
@@ -117,13 +120,13 @@ class VectorWriter:
 
     def _drop_replaced_fields(self, new: list[_Value]) -> None:
         """Drop each field whose vectors are all being replaced, so that its dimensions and its model may change."""
-        for (name, number), count in Counter((each.name, each.number) for each in new).items():
+        for (name, number), count in Counter((value.name, value.number) for value in new).items():
             if name in self._lists and count == count_with_field(self._writer, number):
                 self._lists.pop(name).drop()
 
     def _embed(self, values: list[_Value]) -> dict[str, Vector | ValueError]:
-        texts = dict.fromkeys(each for value in values for each in value.items if isinstance(each, str))
-        model = next((each.field.model for each in self._lists.values() if each.field.model), "")
+        texts = dict.fromkeys(item for value in values for item in value.items if isinstance(item, str))
+        model = next((item.field.model for item in self._lists.values() if item.field.model), "")
         return embedder_for(self._embedder, model).vectors(list(texts)) if texts else {}
 
     def _packed(self, value: _Value, vector: Vector | ValueError) -> bytes:

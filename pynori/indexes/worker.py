@@ -61,6 +61,7 @@ class IndexThreads:
         self._script_executor = executor or ThreadPoolExecutor(limits.SCRIPT_THREADS_MAX, "pynori-index", _stand_back)
         self._for_scripts: WeakValueDictionary[str, IndexThreads] = WeakValueDictionary()
         self._free = limits.INDEX_THREADS
+        # A heap of the waiting batches: the rank, the number of arrival, and the future that admits the batch.
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
         self._numbers = itertools.count()
 
@@ -86,15 +87,15 @@ class IndexThreads:
         if self._free:
             self._free -= 1
         else:
-            turn = asyncio.get_running_loop().create_future()
+            admission = asyncio.get_running_loop().create_future()
             rank = RANKS[priority] - len(RANKS) * background_of(database_id).priority
-            heapq.heappush(self._waiting, (rank, next(self._numbers), turn))
+            heapq.heappush(self._waiting, (rank, next(self._numbers), admission))
             if job is not None:
-                job.close = lambda: None if turn.done() else turn.set_exception(OperationCanceled(STOPS))
+                job.close = lambda: None if admission.done() else admission.set_exception(OperationCanceled(STOPS))
             try:
-                await turn
+                await admission
             except asyncio.CancelledError:
-                if turn.done() and not turn.cancelled():
+                if admission.done() and not admission.cancelled():
                     self._release()
                 raise
         executor = self._idle.pop()
@@ -107,9 +108,9 @@ class IndexThreads:
     def _release(self) -> None:
         """Give the thread to the next batch."""
         while self._waiting:
-            _, _, turn = heapq.heappop(self._waiting)
-            if not turn.done():
-                turn.set_result(None)
+            _, _, admission = heapq.heappop(self._waiting)
+            if not admission.done():
+                admission.set_result(None)
                 return
         self._free += 1
 
@@ -135,13 +136,13 @@ class IndexWorker:
         self._threads = threads
         self._job = Job(f"indexes/{database.id}")  # Makes batches with scripts cancellable. Others are short.
         self._clock = clock
-        self._moved_on = moved  # called after each batch
+        self._on_moved = moved  # called after each batch
         self._woken = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._stopping = False
         self._last_commit_ms = -1e9
         self._is_streaming = False  # the last batch has caught up with many writes
-        # The bytes that the store had written when `_keep_rate` last counted them.
+        # The bytes that the store had written when `_throttle_writes` last counted them.
         self._written_bytes: int | None = None
         self._changed_bytes_max: int = limits.INDEX_BATCH_CHANGED_BYTES_MAX
         # The outcome of the last batch while its commit is not yet durable. The index has not been told of it.
@@ -149,7 +150,7 @@ class IndexWorker:
         self._backlog: Backlog | None = None  # as the last batch has left it
         self._failure: str | None = None  # why the index has stopped for its errors
         index.wake = self.wake
-        index.tell_broken = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, self._is_broken)
+        index.tell_broken = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, self._report_stopped)
 
     def start(self) -> None:
         self.wake()
@@ -179,9 +180,9 @@ class IndexWorker:
             await self._woken.wait()
             self._woken.clear()
             while not self._stopping and self._has_work():
-                await self._keep_distance()
+                await self._wait_for_interval()
                 await self._let_writes_gather()
-                await self._keep_rate()
+                await self._throttle_writes()
                 if self._stopping or not await self._batch():
                     break
             await self._settle()
@@ -194,7 +195,7 @@ class IndexWorker:
         except Corrupt:
             return False  # the database reports its own damage, and is opened again after a lost page
 
-    async def _keep_distance(self) -> None:
+    async def _wait_for_interval(self) -> None:
         """Wait until the interval since the last commit has passed."""
         index = self._index
         while not self._stopping:
@@ -218,11 +219,11 @@ class IndexWorker:
         if not self._is_streaming or index.definition.priority == "High":
             return
         with suppress(DatabaseClosed, Corrupt):
-            first = seen = self._database.last_etag
+            first_etag = latest_etag = self._database.last_etag
             while not (self._stopping or index.hurry) and not self._is_due():
                 await asyncio.sleep(limits.INDEX_STREAM_STEP_MS / 1_000)
-                before, seen = seen, self._database.last_etag
-                if seen == before or seen - first >= limits.INDEX_BATCH_DOCUMENTS_ENOUGH:
+                previous_etag, latest_etag = latest_etag, self._database.last_etag
+                if latest_etag == previous_etag or latest_etag - first_etag >= limits.INDEX_BATCH_DOCUMENTS_ENOUGH:
                     return
 
     def _is_due(self) -> bool:
@@ -230,9 +231,10 @@ class IndexWorker:
         intervals = 2 if self._threads.is_crowded else 1
         return self._clock.monotonic_ms() >= self._last_commit_ms + intervals * limits.INDEX_BATCH_INTERVAL_LOW_MS
 
-    async def _keep_rate(self) -> None:
+    async def _throttle_writes(self) -> None:
         """Charge the index's writes to the database's limit on background I/O, and wait while that is exceeded."""
-        background, store = background_of(self._database.id), self._index.store
+        background = background_of(self._database.id)
+        store = self._index.store
         if not background.bytes_per_s or store is None:
             self._written_bytes = None
             return
@@ -255,11 +257,11 @@ class IndexWorker:
         store, feeder = index.store, index.feeder
         if store is None or feeder is None:
             return False
-        at: BatchOutcome | Index = self._sealed or index
+        previous: BatchOutcome | Index = self._sealed or index
         before = None if self._sealed is None else self._sealed.sealed
         call = functools.partial(
-            run_batch, self._database, store, feeder, index.references, at.progress, at.errors, self._clock,
-            _within_budget(index, self._changed_bytes_max), at.values_seen, before, index.definition.archived,
+            run_batch, self._database, store, feeder, index.references, previous.progress, previous.errors, self._clock,
+            _within_budget(index, self._changed_bytes_max), previous.values_seen, before, index.definition.archived,
             self._backlog,
         )  # fmt: skip
         try:
@@ -274,17 +276,18 @@ class IndexWorker:
             if isinstance(error, TooLarge) and self._changed_bytes_max > limits.INDEX_BATCH_CHANGED_BYTES_MIN:
                 self._changed_bytes_max //= 2
                 return True
-            return not isinstance(error, OperationCanceled) and await self._failed(error)
+            return not isinstance(error, OperationCanceled) and await self._handle_failure(error)
         except Exception as error:
             # A defect of ours in one index must not end the others.
             log.error("indexes", f"index {index.name} failed: {error}", error=error, db=self._database.name)
-            self._break(f"{type(error).__name__}: {error}")
+            self._mark_broken(f"{type(error).__name__}: {error}")
             return False
         self._last_commit_ms = self._clock.monotonic_ms()
         self._is_streaming = not outcome.more and outcome.documents >= limits.INDEX_STREAM_DOCUMENTS_MIN
         if self._sealed is not None:
             self._take(self._sealed)
-        self._sealed, self._backlog = outcome, outcome.backlog
+        self._sealed = outcome
+        self._backlog = outcome.backlog
         if outcome.sealed is None or self._fails_too_often(outcome):
             return await self._settle()
         return True
@@ -298,7 +301,7 @@ class IndexWorker:
             if outcome.sealed is not None:
                 await self._threads.run(functools.partial(settled, outcome), self._index.definition.priority)
         except EngineError as error:
-            return await self._failed(error)
+            return await self._handle_failure(error)
         self._sealed = None
         self._take(outcome)
         return True
@@ -312,7 +315,7 @@ class IndexWorker:
             outcome.progress.failure = self._failure
         index.batch_failure = None
         index.take(outcome)
-        self._moved_on(index)
+        self._on_moved(index)
 
     def _fails_too_often(self, outcome: BatchOutcome) -> bool:
         """Return whether the index must stop. In a shard, the documents of all shards decide that: see `give_up`."""
@@ -322,13 +325,13 @@ class IndexWorker:
         """Stop the index, because of the attempts and errors of all shards together."""
         self._note_failure(counts, self._index.errors)
         self._index.progress.failure = self._failure
-        self._is_broken()
+        self._report_stopped()
 
     def _note_failure(self, counts: IndexProgress, errors: list[IndexingError]) -> None:
-        self._failure = _too_many(counts, errors)
+        self._failure = _describe_too_many_errors(counts, errors)
         log.error("indexes", f"index {self._index.name}: {self._failure}", db=self._database.name)
 
-    async def _failed(self, error: Exception) -> bool:
+    async def _handle_failure(self, error: Exception) -> bool:
         """Record the failure of a batch, and return whether to try again, after a pause."""
         index = self._index
         # The batch that was not yet durable may be lost. If it is not, indexing its documents again is harmless.
@@ -337,12 +340,12 @@ class IndexWorker:
             return False
         log.error("indexes", f"a batch of index {index.name} failed: {error}", db=self._database.name)
         now = wire_time(self._clock.now())
-        kept = IndexingError(now, "", "Map", str(error)[: limits.INDEX_ERROR_SIZE_MAX])
-        index.batch_failure = kept.error
-        index.errors = [*index.errors, kept][-limits.INDEX_ERRORS_KEPT_MAX :]
+        indexing_error = IndexingError(now, "", "Map", str(error)[: limits.INDEX_ERROR_SIZE_MAX])
+        index.batch_failure = indexing_error.error
+        index.errors = [*index.errors, indexing_error][-limits.INDEX_ERRORS_KEPT_MAX :]
         if isinstance(error, CorruptError | InvariantError):
             index.is_damaged = True
-            self._break(str(error))
+            self._mark_broken(str(error))
             return False
         if isinstance(error, UnknownOutcome | Poisoned):
             self._reopen(index)
@@ -358,14 +361,14 @@ class IndexWorker:
             pass
         return not self._stopping
 
-    def _break(self, why: str) -> None:
+    def _mark_broken(self, why: str) -> None:
         self._index.broken = why
-        self._is_broken()
+        self._report_stopped()
 
-    def _is_broken(self) -> None:
+    def _report_stopped(self) -> None:
         """Notify waiters and the owner of the indexes that this index has stopped."""
         self._index.move()
-        self._moved_on(self._index)
+        self._on_moved(self._index)
 
 
 def _within_budget(index: Index, changed_bytes_max: int) -> WorkSettings:
@@ -386,6 +389,6 @@ def _within_budget(index: Index, changed_bytes_max: int) -> WorkSettings:
     )
 
 
-def _too_many(progress: IndexProgress, errors: list[IndexingError]) -> str:
+def _describe_too_many_errors(progress: IndexProgress, errors: list[IndexingError]) -> str:
     last = errors[-1].error if errors else "unknown"
     return f"{progress.describe_failures()}. The last error: {last}"
