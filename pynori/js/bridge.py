@@ -145,7 +145,7 @@ def call_all(
     JavaScriptError if the program does not compile.
     """
     calls = _Calls(runner, program, inputs, load, value_of)
-    calls.run(range(len(inputs)), 1)
+    calls.run(range(len(inputs)), round=1)
     return calls.outcomes
 
 
@@ -165,6 +165,7 @@ class _Calls:
         self.outcomes: list[Any] = [None] * len(inputs)
 
     def run(self, positions: Iterable[int], round: int) -> None:
+        """Run the calls at some positions, a part at a time. `round` counts their attempts, from 1."""
         part: dict[int, ProgramCall] = {}
         size = 0
         for position in positions:
@@ -182,22 +183,28 @@ class _Calls:
         """Run the calls to their ends, and empty the part."""
         self._part_loaded_bytes = 0
         answers = self._runner.run(self._program, list(part.values()))
-        asking = [position for position, answer in zip(part, answers, strict=True) if not self._ends(position, answer)]
+        asking = [
+            position
+            for position, answer in zip(part, answers, strict=True)
+            if not self._store_outcome(position, answer)
+        ]
         part.clear()
         if not asking:
             return
         if round >= SCRIPT_REPEATS and isinstance(self._runner, FetchingRunner):
-            for position in self._supplied(asking):
-                self._ends(position, self._run_fetching(self._runner, self._inputs[position]))
+            for position in self._supply_requested(asking):
+                self._store_outcome(position, self._run_fetching(self._runner, self._inputs[position]))
                 self._fetched.clear()
         elif round < SCRIPT_LOAD_ROUNDS_MAX:
-            self.run(self._supplied(asking), round + 1)
+            self.run(self._supply_requested(asking), round + 1)
         else:
-            often = f"more than SCRIPT_LOAD_ROUNDS_MAX ({SCRIPT_LOAD_ROUNDS_MAX}) times"
+            too_often = f"more than SCRIPT_LOAD_ROUNDS_MAX ({SCRIPT_LOAD_ROUNDS_MAX}) times"
             for position in asking:
-                self._ends(position, JavaScriptError(f"the script loads documents one after the other, {often}"))
+                self._store_outcome(
+                    position, JavaScriptError(f"the script loads documents one after the other, {too_often}")
+                )
 
-    def _ends(self, position: int, answer: bytes | JavaScriptError) -> bool:
+    def _store_outcome(self, position: int, answer: bytes | JavaScriptError) -> bool:
         """Store a call's result, and return whether the call is finished. It is not if it asks for more documents."""
         outcome = answer if isinstance(answer, JavaScriptError) else read_outcome(answer)
         self.outcomes[position] = outcome
@@ -206,7 +213,7 @@ class _Calls:
         self._inputs[position].loaded.clear()
         return True
 
-    def _supplied(self, positions: Iterable[int]) -> Iterator[int]:
+    def _supply_requested(self, positions: Iterable[int]) -> Iterator[int]:
         """Give each call what it has asked for, and yield it to be repeated. A call that exceeds a limit fails."""
         for position in positions:
             input, outcome = self._inputs[position], self.outcomes[position]
@@ -215,7 +222,7 @@ class _Calls:
             if failure is None:
                 yield position
             else:
-                self._ends(position, failure)
+                self._store_outcome(position, failure)
                 self._fetched.clear()
 
     def _run_fetching(self, runner: FetchingRunner, input: Input) -> bytes | JavaScriptError:

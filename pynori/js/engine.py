@@ -223,17 +223,18 @@ class ScriptContext:
         # Sources as they are compiled, then names, which for an index are sources too.
         sources = [null_safe(source, is_projection=program.kind == "project") for source in program.sources]
         names = [null_safe(name) for name in program.names]
-        plain = [NullSafe(text) for text in (*program.sources, *program.names)]
+        originals = [NullSafe(text) for text in (*program.sources, *program.names)]
         try:
             self._start(program.kind, [*sources, *names], len(sources), limits)
         except JavaScriptError:
-            if [*sources, *names] == plain:
+            if [*sources, *names] == originals:
                 raise
             # Compile the original text instead. An error then refers to what the user wrote, and if only the null-safe
             # rewrite was at fault, the program runs.
-            self._start(program.kind, plain, len(sources), limits)
+            self._start(program.kind, originals, len(sources), limits)
 
-    def _start(self, kind: str, texts: Sequence[NullSafe], sources: int, limits: ScriptLimits) -> None:
+    def _start(self, kind: str, texts: Sequence[NullSafe], source_count: int, limits: ScriptLimits) -> None:
+        """Create the interpreter and compile the program. `texts` has `source_count` sources, and then the names."""
         _load_engine()
         self._texts = texts
         self._interpreter = Interpreter(limits.stack_size_bytes, min(limits.memory_size_bytes, self._memory_max))
@@ -245,16 +246,16 @@ class ScriptContext:
             self.call("extend", extension.encode())
         define_time_ms = min(DEFINE_TIME_MS, GUARDED_DEFINE_TIME_MS) if limits.is_guarded else DEFINE_TIME_MS
         self.allow(replace(limits, time_ms=define_time_ms))
-        form = {
+        definition = {
             "kind": kind,
-            "sources": [one.text for one in texts[:sources]],
-            "names": [one.text for one in texts[sources:]],
+            "sources": [source.text for source in texts[:source_count]],
+            "names": [source.text for source in texts[source_count:]],
             "limits": (SCRIPT_WRITES_MAX, SCRIPT_INCLUDES_MAX, SCRIPT_OUTPUT_SIZE_MAX),
             "wanted": wanted_names(self._program.sources) if self._reads_partially else [],
             "stateless": kind in NAMING_KINDS and is_stateless(self._program.sources),
         }
         try:
-            answer = self.call("define", msgspec.json.encode(form))
+            answer = self.call("define", msgspec.json.encode(definition))
         except JavaScriptError as error:
             raise definition_error(error) from None
         self.described = msgspec.json.decode(answer)["described"]
@@ -291,6 +292,7 @@ class ScriptContext:
         self.spoilt = False
 
     def _failure(self, answer: bytes) -> JavaScriptError:
+        """Turn the prelude's report of a failed script into an error, with its column in the original source."""
         failure = decode_error(answer)
         if failure.error.startswith("InternalError: out of memory"):
             self.spoilt = True

@@ -50,13 +50,13 @@ class EntryField:
     """
 
     name: str
-    value: Any  # as msgspec reads JSON; of a spatial one None
+    value: Any  # the decoded JSON, or None for a spatial field
     indexing: str | None = None
     is_stored: bool | None = None
     term_vector: str | None = None
     boost: float | None = None
     spatial: str | tuple[float, float] | None = None  # well-known text, or latitude and longitude
-    is_spatial: bool = False  # made by createSpatialField, even when it holds no place
+    is_spatial: bool = False  # made by createSpatialField, even when it holds no location
 
 
 class JavaScriptMap:
@@ -69,11 +69,13 @@ class JavaScriptMap:
         self._program = Program("map", tuple(maps), tuple(additional_sources), realm)
         self.descriptions = [
             MapDescription(
-                one["source"], None if one["collections"] is None else tuple(one["collections"]), one["name"]
+                description["source"],
+                None if description["collections"] is None else tuple(description["collections"]),
+                description["name"],
             )
-            for one in runner.define(self._program)
+            for description in runner.define(self._program)
         ]
-        if len({one.source for one in self.descriptions}) > 1:
+        if len({description.source for description in self.descriptions}) > 1:
             raise JavaScriptError("all maps of an index must read the same source: documents, counters or time series")
 
     @property
@@ -84,13 +86,15 @@ class JavaScriptMap:
     @property
     def collections(self) -> list[str] | None:
         """The collections that are mapped, each once, as first spelt; None: every document."""
-        found: dict[str, str] = {}
-        for one in self.descriptions:
-            if one.collections is None or any(name.lower() == ALL_COLLECTIONS for name in one.collections):
+        by_lower_name: dict[str, str] = {}
+        for description in self.descriptions:
+            if description.collections is None or any(
+                name.lower() == ALL_COLLECTIONS for name in description.collections
+            ):
                 return None
-            for name in one.collections:
-                found.setdefault(name.lower(), name)
-        return list(found.values())
+            for name in description.collections:
+                by_lower_name.setdefault(name.lower(), name)
+        return list(by_lower_name.values())
 
     def map_batch(
         self, documents: Sequence[bytes], load: Load = load_nothing, *, collection: str | None = None,
@@ -104,8 +108,8 @@ class JavaScriptMap:
         collection, name: given for counters and time series, to choose the maps that apply to them.
         value_of: as in `call_all`.
         """
-        about = {"id": b"null", "collection": encode(collection), "name": encode(name)}
-        inputs = [Input({"self": document, **about}) for document in documents]
+        context = {"id": b"null", "collection": encode(collection), "name": encode(name)}
+        inputs = [Input({"self": document, **context}) for document in documents]
         outcomes = call_all(self._runner, self._program, inputs, load, value_of)
         return [
             outcome
@@ -134,10 +138,10 @@ class JavaScriptReduce:
             return list(outcome.keys)
         if len(entries) == 1:
             return [outcome]
-        # One of them fails: ask for each by itself.
+        # The call failed for some entry. Repeat it for each entry alone, so that only that entry gets the error.
         return [
-            one if isinstance(one, JavaScriptError) else one.keys[0]
-            for one in self._call([group_input([entry], keys=True) for entry in entries])
+            single if isinstance(single, JavaScriptError) else single.keys[0]
+            for single in self._call([group_input([entry], keys=True) for entry in entries])
         ]
 
     def reduce_batch(self, groups: Sequence[Sequence[bytes]]) -> list[bytes | JavaScriptError | None]:
@@ -160,6 +164,7 @@ class JavaScriptReduce:
 
 
 def group_input(entries: Sequence[bytes], keys: bool) -> Input:
+    """Return the input of one call of the reduce. With `keys`, the call gives each entry's key and reduces nothing."""
     return Input({"values": b"[%b]" % b",".join(entries), "keys": b"true" if keys else b"false"})
 
 
@@ -169,15 +174,15 @@ def group_input(entries: Sequence[bytes], keys: bool) -> Input:
 def entry_fields(entry: bytes) -> list[EntryField]:
     """The fields of an entry's JSON, dynamic ones under their own names."""
     fields: list[EntryField] = []
-    given = msgspec.json.decode(entry)
-    if "$boost" in given and isinstance(given.get("$value"), dict):
-        # The whole entry is boosted: so is each field that says nothing of its own.
-        whole = given["$boost"]
-        given = {
-            name: value if isinstance(value, dict) else {"$value": value, "$boost": whole}
-            for name, value in given["$value"].items()
+    members = msgspec.json.decode(entry)
+    if "$boost" in members and isinstance(members.get("$value"), dict):
+        # The whole entry is boosted. Pass the boost on to each field whose value is not an object.
+        entry_boost = members["$boost"]
+        members = {
+            name: value if isinstance(value, dict) else {"$value": value, "$boost": entry_boost}
+            for name, value in members["$value"].items()
         }
-    for name, value in given.items():
+    for name, value in members.items():
         if name == DYNAMIC_FIELDS:
             fields += dynamic_fields(value)
         else:
@@ -200,10 +205,10 @@ def entry_field(name: str, value: Any) -> EntryField:
         return EntryField(name, None, spatial=place(value["$spatial"]), is_spatial=True)
     if "$value" not in value:
         return EntryField(name, value)
-    own_name = value.get("$name")
-    inner = entry_field(own_name if isinstance(own_name, str) else name, value["$value"])
+    explicit_name = value.get("$name")
+    inner = entry_field(explicit_name if isinstance(explicit_name, str) else name, value["$value"])
     options = value.get("$options")
-    options = {str(key).lower(): one for key, one in options.items()} if isinstance(options, dict) else {}
+    options = {str(key).lower(): option for key, option in options.items()} if isinstance(options, dict) else {}
     boost = value.get("$boost")
     return EntryField(
         inner.name,
@@ -221,7 +226,7 @@ def place(value: Any) -> str | tuple[float, float] | None:
     """Return the argument of createSpatialField as well-known text or as coordinates, or None if it is neither."""
     if isinstance(value, str):
         return value
-    if isinstance(value, list) and len(value) == 2 and all(is_number(one) for one in value):
+    if isinstance(value, list) and len(value) == 2 and all(is_number(coordinate) for coordinate in value):
         return (float(value[0]), float(value[1]))
     return None
 

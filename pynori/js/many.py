@@ -68,8 +68,8 @@ class PlainCalls:
         self._loaded_bytes = 0  # by the calls of the current part
         self._steps = steps_of(program)
         self._is_proven = False  # the last calls in children were all plain
-        self._pause = 0  # How many more batches skip the engine, because recent calls were not plain.
-        self._begun: deque[tuple[Sequence[bytes], Answers]] = deque()
+        self._batches_to_skip = 0  # How many more batches skip the engine, because recent calls were not plain.
+        self._started_batches: deque[tuple[Sequence[bytes], Answers]] = deque()
 
     @property
     def is_simple(self) -> bool:
@@ -100,31 +100,33 @@ class PlainCalls:
             return False
         if sum(map(len, documents)) > SCRIPT_AHEAD_SIZE_BYTES_MAX:
             return False
-        calls = [self._call(part) for part in parts_of(documents)]
-        self._begun.append((documents, self._scripts.begin(self._program, calls).result))
+        calls = [self._make_call(part) for part in parts_of(documents)]
+        self._started_batches.append((documents, self._scripts.begin(self._program, calls).result))
         return True
 
     def forget_begun(self) -> None:
         """Give up the documents that were begun, so that `run` takes any others."""
-        self._begun.clear()
+        self._started_batches.clear()
 
     def run(self, documents: Sequence[bytes]) -> list[bytes]:
         """Return the JSON result for each document, or b"" where the call was not made.
 
         The documents must be JSON without line breaks. Raises ScriptWouldBlock on the event loop if a child is needed.
         """
-        if self._begun:
-            begun, wait = self._begun.popleft()
-            assert begun == documents, "documents are run in the order in which they were begun"
-            results = _results(list(parts_of(documents)), wait)
+        if self._started_batches:
+            started_documents, wait = self._started_batches.popleft()
+            assert started_documents == documents, "documents are run in the order in which they were begun"
+            results = _collect_results(list(parts_of(documents)), wait)
             self._is_proven = all(results)
             return results
         if not self.has_plain_arguments:
             return [b""] * len(documents)
         results = self.run_steps(documents)
-        left = [place for place, result in enumerate(results) if not result]
-        for place, result in zip(left, self.run_in_engine([documents[place] for place in left]), strict=True):
-            results[place] = result
+        unmade_positions = [position for position, result in enumerate(results) if not result]
+        for position, result in zip(
+            unmade_positions, self.run_in_engine([documents[position] for position in unmade_positions]), strict=True
+        ):
+            results[position] = result
         return results
 
     def run_in_engine(self, lines: Sequence[bytes]) -> list[bytes]:
@@ -133,15 +135,15 @@ class PlainCalls:
         A line is a document, or an array of a document, the values of the program's further names, and perhaps the
         fields that an index stores.
         """
-        if self._pause:
-            self._pause -= 1
+        if self._batches_to_skip:
+            self._batches_to_skip -= 1
             return [b""] * len(lines)
         if not lines or not self.has_plain_arguments:
             return [b""] * len(lines)
         if len(lines) == 1:
             return self._try_single(lines[0])
         results = self._run_children(lines) if len(lines) > SCRIPT_SHORT_CALLS_MAX else self._run_few(lines)
-        self._pause = 0 if all(results) else SCRIPT_MANY_PAUSE_BATCHES
+        self._batches_to_skip = 0 if all(results) else SCRIPT_MANY_PAUSE_BATCHES
         return results
 
     def run_joined(self, lines: bytes) -> bytes:
@@ -150,11 +152,11 @@ class PlainCalls:
         In the returned bytes, each result is preceded by a line break. From the first call that was not made, the
         results are empty or missing.
         """
-        call = self._call([lines])
+        call = self._make_call([lines])
         if len(call.text) > SCRIPT_SHORT_INPUT_SIZE_MAX:  # smaller parts may still run in this process
             return b"\n".join([b"", *self._run_few(lines.split(b"\n"))])
         try:
-            (answer,) = self._answers_loading(self._scripts, call)
+            (answer,) = self._call_with_loads(self._scripts, call)
         except JavaScriptError:
             return b""
         return b"" if isinstance(answer, JavaScriptError) else answer
@@ -164,13 +166,14 @@ class PlainCalls:
         if self._steps is None:
             return [b""] * len(documents)
         results = []
-        room_bytes = SCRIPT_PART_SIZE_BYTES  # by which the results may be larger than the documents
+        growth_left_bytes = SCRIPT_PART_SIZE_BYTES  # by which the results may be larger than the documents
         for part in parts_of(documents):
             jobs.check()
-            made = self._steps.run(lines := b"\n".join(part), self._arguments)
-            results += made.split(b"\n")
-            room_bytes -= len(made) - len(lines)
-            if room_bytes < 0:
+            lines = b"\n".join(part)
+            output = self._steps.run(lines, self._arguments)
+            results += output.split(b"\n")
+            growth_left_bytes -= len(output) - len(lines)
+            if growth_left_bytes < 0:
                 break
         return results + [b""] * (len(documents) - len(results))
 
@@ -179,7 +182,7 @@ class PlainCalls:
 
         The call never goes to a child, where a script that does not end would use up its time twice.
         """
-        call = self._call([line])
+        call = self._make_call([line])
         if self._load is None or len(call.text) > SCRIPT_SHORT_INPUT_SIZE_MAX or not self.is_short:
             return [b""]
         self._scripts.workers.check()
@@ -189,16 +192,16 @@ class PlainCalls:
         """Run part after part while all calls are plain, in this process if the program is short."""
         results: list[bytes] = []
         for part in parts_of(documents):
-            results += self._run_loading(self._scripts, part, self._call(part))
+            results += self._run_loading(self._scripts, part, self._make_call(part))
             if not all(results):
                 break
         return results + [b""] * (len(documents) - len(results))
 
     def _run_loading(self, runner: ProgramRunner, part: Sequence[bytes], call: ProgramCall) -> list[bytes]:
-        """Return the JSON for each document of a part, as `_answers_loading` makes it."""
-        return _results([part], partial(self._answers_loading, runner, call))
+        """Return the JSON for each document of a part, as `_call_with_loads` makes it."""
+        return _collect_results([part], partial(self._call_with_loads, runner, call))
 
-    def _answers_loading(self, runner: ProgramRunner, call: ProgramCall) -> list[bytes | JavaScriptError]:
+    def _call_with_loads(self, runner: ProgramRunner, call: ProgramCall) -> list[bytes | JavaScriptError]:
         """Make the call of a part, which may load documents up to the limits of one part."""
         self._loaded_bytes = 0
         if self._snapshot is None:
@@ -217,34 +220,35 @@ class PlainCalls:
         return document if len(document) <= SCRIPT_SHORT_INPUT_SIZE_MAX else None
 
     def _run_children(self, documents: Sequence[bytes]) -> list[bytes]:
+        """Run a large batch in child processes, and note whether all its calls were plain."""
         parts = list(parts_of(documents))
         # Try an unproven script on a single part, so that an endless loop uses up the time of only one call.
-        first = 0 if self._is_proven else 1
-        results = self._run_parts(parts[:first])
+        trial_part_count = 0 if self._is_proven else 1
+        results = self._run_parts(parts[:trial_part_count])
         if all(results):
-            results += self._run_parts(parts[first:])
+            results += self._run_parts(parts[trial_part_count:])
         self._is_proven = all(results)
         return results + [b""] * (len(documents) - len(results))
 
     def _run_parts(self, parts: Sequence[Sequence[bytes]]) -> list[bytes]:
-        calls = [self._call(part) for part in parts]
-        return _results(parts, partial(self._scripts.run_side_by_side, self._program, calls))
+        calls = [self._make_call(part) for part in parts]
+        return _collect_results(parts, partial(self._scripts.run_side_by_side, self._program, calls))
 
-    def _call(self, documents: Sequence[bytes]) -> ProgramCall:
-        """The lines that `run_many` in prelude.js takes."""
+    def _make_call(self, documents: Sequence[bytes]) -> ProgramCall:
+        """Build the call of `run_many` in prelude.js: the arguments on the first line, and then a document on each."""
         return ProgramCall(RUN_MANY, b"\n".join([self._arguments, *documents]), self._fetch)
 
 
-def _results(parts: Sequence[Sequence[bytes]], wait: Answers) -> list[bytes]:
-    """The JSON for each document of the parts; b"" where its call was not made."""
+def _collect_results(parts: Sequence[Sequence[bytes]], wait: Answers) -> list[bytes]:
+    """Wait for the calls of some parts, and return the JSON for each document, or b"" if its call was not made."""
     results = []
     try:
-        answers = wait()
+        outputs = wait()
     except JavaScriptError as error:
-        answers = [error] * len(parts)
-    for part, answer in zip(parts, answers, strict=True):
-        made = [] if isinstance(answer, JavaScriptError) else answer.split(b"\n")[1:]
-        results += made + [b""] * (len(part) - len(made))
+        outputs = [error] * len(parts)
+    for part, output in zip(parts, outputs, strict=True):
+        part_results = [] if isinstance(output, JavaScriptError) else output.split(b"\n")[1:]
+        results += part_results + [b""] * (len(part) - len(part_results))
     return results
 
 
@@ -253,8 +257,9 @@ def parts_of(documents: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
 
     A larger document is a part by itself.
     """
-    ends, start = list(accumulate(map(len, documents), initial=0)), 0
+    offsets = list(accumulate(map(len, documents), initial=0))  # the total size of the documents before each one
+    start = 0
     while start < len(documents):
-        end = max(start + 1, bisect_right(ends, ends[start] + SCRIPT_MANY_SIZE_BYTES) - 1)
+        end = max(start + 1, bisect_right(offsets, offsets[start] + SCRIPT_MANY_SIZE_BYTES) - 1)
         yield documents[start:end]
         start = end

@@ -59,32 +59,33 @@ class Chain:
     """A value (its `head`) and the accesses that follow it, up to the next operator."""
 
     head: str
-    is_new: bool = False  # behind `new`, and not called yet
-    is_written: bool = False
+    is_new: bool = False  # after `new`, and not called yet
+    is_written: bool = False  # it must stay as it is: the operand of a prefix ++ or --, or the tag of a template
     accesses: list[Access] = field(default_factory=list)
-    steps: int = 0
+    steps: int = 0  # all accesses so far, including those that stay as they are
     start: int | None = None  # position of the head, when calls may be put around it
     may_open_group: bool = False  # a parenthesis may be put before the head
 
     def insertions(self) -> list[tuple[int, str]]:
         """The positions and the texts that let its accesses pass through null."""
-        found = []
+        edits = []
         wrapped = []
         # The previous access was a call. That gives undefined for null, which must not count as a missing list.
         follows_method = False
         for access in self.accesses:
             is_of_list = access.name in LIST_METHODS if access.is_called else access.name == "length"
-            if self.start is None or (follows_method if is_of_list else access.is_called):
-                found.append((access.position, access.optional))
+            needs_no_helper = follows_method if is_of_list else access.is_called
+            if self.start is None or needs_no_helper:
+                edits.append((access.position, access.optional))
             else:
                 wrapped.append(access)
             follows_method = access.is_called
-        opened = ""
+        prefix = ""
         for access in wrapped:
             opening, closing = _wrapper(access, self.may_open_group or access is not wrapped[-1])
-            opened = opening + opened
-            found.append((access.position, closing))
-        return [(self.start, opened), *found] if self.start is not None and opened else found
+            prefix = opening + prefix
+            edits.append((access.position, closing))
+        return [(self.start, prefix), *edits] if self.start is not None and prefix else edits
 
 
 def _wrapper(access: Access, may_open_group: bool) -> tuple[str, str]:
@@ -102,8 +103,8 @@ class Frame:
 
     bracket: str  # ( [ { or ${
     chain: Chain | None = None
-    is_head: bool = False
-    is_object: bool = False
+    is_head: bool = False  # the parenthesis after a keyword such as `if`, which does not enclose a value
+    is_object: bool = False  # the brace opens an object, not a block
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,17 +130,17 @@ def null_safe(source: str, *, is_projection: bool = False) -> NullSafe:
         return NullSafe(source)
     insertions.sort()
     parts = []
-    at = 0
+    copied_up_to = 0
     for position, text in insertions:
-        parts += [source[at:position], text]
-        at = position
-    parts.append(source[at:])
-    starts = [0, *(match.end() for match in re.finditer("\n", source))]
-    places = []
+        parts += [source[copied_up_to:position], text]
+        copied_up_to = position
+    parts.append(source[copied_up_to:])
+    line_starts = [0, *(match.end() for match in re.finditer("\n", source))]
+    locations = []
     for position, text in insertions:
-        line = bisect_left(starts, position + 1)
-        places.append((line, position - starts[line - 1] + 1, len(text)))
-    return NullSafe("".join(parts), tuple(places))
+        line = bisect_left(line_starts, position + 1)
+        locations.append((line, position - line_starts[line - 1] + 1, len(text)))
+    return NullSafe("".join(parts), tuple(locations))
 
 
 class Reader:
@@ -152,42 +153,42 @@ class Reader:
         self._frames: list[Frame] = []
         self._chain: Chain | None = None
         self._after_value = False  # the last token ended a value
-        self._last = ""  # its text
-        self._member = False  # `.` or `?.` was last
+        self._last_token = ""  # its text
+        self._after_dot = False  # `.` or `?.` was last
         self._is_new = False  # `new` was last
         self._is_updated = False  # a prefix ++ or -- was last
-        self._found: list[tuple[int, str]] = []
+        self._insertions: list[tuple[int, str]] = []
 
     def read(self) -> list[tuple[int, str]]:
         """The positions and the text to add there; none when the reader cannot follow the source."""
         for token in tokens.tokenize(self._source):
             self._position = token.start
-            if not self._token(token):
+            if not self._read_token(token):
                 return []
         self._end_chain("")
-        return [] if self._frames else self._found
+        return [] if self._frames else self._insertions
 
-    def _token(self, token: Token) -> bool:
+    def _read_token(self, token: Token) -> bool:
         """Read one token; False when the reader cannot follow the source."""
         if token.kind == tokens.INVALID:
             return False
         if token.kind == tokens.TEMPLATE:
-            return self._template(token.text)
+            return self._read_template(token.text)
         if token.kind in (tokens.NAME, tokens.PROPERTY):
-            self._word(token.text)
+            self._read_word(token.text)
         elif token.kind != tokens.PUNCTUATION:
             self._start_chain(token.kind)
         elif token.text in CLOSING_BRACKETS:
-            self._open(token.text)
+            self._open_bracket(token.text)
         elif token.text in ")]}":
-            return self._close(token.text)
+            return self._close_bracket(token.text)
         else:
-            self._operator(token.text, token.begins_line)
+            self._read_operator(token.text, token.begins_line)
         return True
 
-    def _word(self, word: str) -> None:
-        if self._member:
-            self._member = False
+    def _read_word(self, word: str) -> None:
+        if self._after_dot:
+            self._after_dot = False
             self._after_value = True
             if self._chain is not None and self._chain.accesses:
                 self._chain.accesses[-1].name = word
@@ -196,57 +197,58 @@ class Reader:
             self._after_value = False
             self._is_new = word == "new"
         else:
-            may_open_group = not self._after_value and self._last in _BEFORE_GROUP
+            may_open_group = not self._after_value and self._last_token in _BEFORE_GROUP
             chain = self._start_chain(word)
             if self._is_projection and not chain.is_new:
                 chain.start = self._position
                 chain.may_open_group = may_open_group
-        self._last = word
+        self._last_token = word
 
-    def _operator(self, operator: str, new_line: bool) -> None:
+    def _read_operator(self, operator: str, new_line: bool) -> None:
         if operator in (".", "?."):
             chain = self._chain or self._start_chain("")
             if operator == ".":
-                self._access(".")
+                self._add_access(".")
             else:
                 chain.start = None  # who writes `?.` expects JavaScript's undefined
-            self._member = True
-            self._last = operator
+            self._after_dot = True
+            self._last_token = operator
             return
         is_postfix = operator in ("++", "--") and self._after_value and not new_line
         self._end_chain(operator if is_postfix or operator in ASSIGNMENTS else "")
         self._is_updated = operator in ("++", "--") and not is_postfix
         self._after_value = is_postfix
-        self._last = operator
+        self._last_token = operator
 
-    def _open(self, bracket: str) -> None:
-        continues = self._after_value or self._member
+    def _open_bracket(self, bracket: str) -> None:
+        continues_chain = self._after_value or self._after_dot
         if bracket == "{":
-            is_object = not self._after_value and self._last not in _BEFORE_BLOCK
+            is_object = not self._after_value and self._last_token not in _BEFORE_BLOCK
             self._end_chain("")
             self._frames.append(Frame("{", None, is_object=is_object))
-        elif continues and not (bracket == "(" and self._last in HEADS):
+        elif continues_chain and not (bracket == "(" and self._last_token in HEADS):
             chain = self._chain or Chain("")
-            if bracket == "[" and not self._member:
+            if bracket == "[" and not self._after_dot:
                 self._chain = chain
-                self._access("[")
+                self._add_access("[")
             if bracket == "(":
                 chain.is_new = False
                 if chain.accesses:
                     chain.accesses[-1].is_called = True
             self._frames.append(Frame(bracket, chain))
         else:
-            is_head = bracket == "(" and self._last in HEADS
+            is_head = bracket == "(" and self._last_token in HEADS
             is_new = self._is_new
             self._end_chain("")
             # `new (expression)`: what follows the group belongs to `new` until it is called.
             self._frames.append(Frame(bracket, Chain("group", is_new=is_new), is_head=is_head))
         self._chain = None
-        self._member = self._after_value = False
+        self._after_dot = self._after_value = False
         self._is_new = self._is_updated = False
-        self._last = bracket
+        self._last_token = bracket
 
-    def _close(self, bracket: str) -> bool:
+    def _close_bracket(self, bracket: str) -> bool:
+        """Resume the chain that the opening bracket interrupted. Return False if the brackets do not match."""
         self._end_chain("")
         if not self._frames:
             return False
@@ -256,10 +258,10 @@ class Reader:
         self._after_value = not frame.is_head and (bracket != "}" or frame.is_object)
         if self._after_value:
             self._chain = frame.chain or Chain("group")
-        self._last = bracket
+        self._last_token = bracket
         return True
 
-    def _template(self, piece: str) -> bool:
+    def _read_template(self, piece: str) -> bool:
         """Read the text of a template up to its end or the next expression in it."""
         if piece[0] == "`" and self._after_value and self._chain is not None:
             self._chain.is_written = True  # a tagged template may not be optional
@@ -271,18 +273,20 @@ class Reader:
             return True
         self._frames.append(Frame("${"))
         self._after_value = False
-        self._last = "("
+        self._last_token = "("
         return True
 
     def _start_chain(self, head: str) -> Chain:
-        is_new, is_updated = self._is_new, self._is_updated
+        is_new = self._is_new  # `_end_chain` resets both
+        is_updated = self._is_updated
         self._end_chain("")
         self._chain = Chain(head, is_new, is_updated)
         self._after_value = True
-        self._last = head
+        self._last_token = head
         return self._chain
 
-    def _access(self, kind: str) -> None:
+    def _add_access(self, kind: str) -> None:
+        """Add the `.` or `[` at the present position to the chain, unless that access must stay as it is."""
         chain = self._chain
         assert chain is not None
         chain.steps += 1
@@ -290,14 +294,14 @@ class Reader:
             return
         chain.accesses.append(Access(self._position, "?" if kind == "." else "?."))
 
-    def _end_chain(self, behind: str) -> None:
+    def _end_chain(self, next_token: str) -> None:
         """End the current chain, and record its insertions unless it is being written to.
 
-        `behind` is the token after the chain, if that may be an assignment operator, `++` or `--`.
+        `next_token` is the token after the chain, if that may be an assignment operator, `++` or `--`.
         """
         chain = self._chain
         self._chain = None
-        self._member = self._is_new = self._is_updated = False
-        if chain is None or chain.is_written or behind in ASSIGNMENTS or behind in ("++", "--"):
+        self._after_dot = self._is_new = self._is_updated = False
+        if chain is None or chain.is_written or next_token in ASSIGNMENTS or next_token in ("++", "--"):
             return
-        self._found += chain.insertions()
+        self._insertions += chain.insertions()

@@ -57,7 +57,7 @@ class Scripts:
             ScriptLimits(server_time_ms, SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX, SHORT_STACK_SIZE_BYTES, is_guarded=True)
         )
         self.workers = ScriptWorkers(limits)
-        self._short: LruCache[Program, bool] = LruCache(SCRIPT_CONTEXTS_MAX)  # what short.py has said of programs
+        self._is_short_by_program: LruCache[Program, bool] = LruCache(SCRIPT_CONTEXTS_MAX)  # the verdicts of short.py
         # For programs that were too slow in this process, the time until which they go to a child
         self._slow_until_ms: LruCache[Program, float] = LruCache(SCRIPT_CONTEXTS_MAX)
         self._threads = ThreadPoolExecutor(SCRIPT_THREADS_MAX, "pynori-script")
@@ -79,23 +79,23 @@ class Scripts:
         """
         self.workers.check()
         if len(calls) > SCRIPT_SHORT_CALLS_MAX or not self.is_short(program):
-            return self._run_long(program, calls)
+            return self._run_in_child(program, calls)
         if any(len(call.text) > SCRIPT_SHORT_INPUT_SIZE_MAX for call in calls):
-            return self._run_long(program, calls)
+            return self._run_in_child(program, calls)
         try:
-            answers = self.engine.run(program, calls)
+            results = self.engine.run(program, calls)
         except ScriptTooSlow:  # while it was compiled
             self._slow_until_ms.put(program, _now_ms() + SLOW_PAUSE_MS)
-            return self._run_long(program, calls)
-        slow = [position for position, answer in enumerate(answers) if isinstance(answer, ScriptTooSlow)]
-        if slow:
+            return self._run_in_child(program, calls)
+        slow_positions = [position for position, result in enumerate(results) if isinstance(result, ScriptTooSlow)]
+        if slow_positions:
             self._slow_until_ms.put(program, _now_ms() + SLOW_PAUSE_MS)
-            again = self._run_long(program, [calls[position] for position in slow])
-            for position, answer in zip(slow, again, strict=True):
-                answers[position] = answer
-        return answers
+            child_results = self._run_in_child(program, [calls[position] for position in slow_positions])
+            for position, result in zip(slow_positions, child_results, strict=True):
+                results[position] = result
+        return results
 
-    def _run_long(self, program: Program, calls: Sequence[ProgramCall]) -> list[bytes | JavaScriptError]:
+    def _run_in_child(self, program: Program, calls: Sequence[ProgramCall]) -> list[bytes | JavaScriptError]:
         if asyncio._get_running_loop() is not None:
             raise ScriptWouldBlock
         return self.workers.run(program, calls)
@@ -104,9 +104,14 @@ class Scripts:
         """Like `run`, but spread the calls over as many child processes as one owner may use."""
         if asyncio._get_running_loop() is not None:
             raise ScriptWouldBlock
-        share = max(1, math.ceil(len(calls) / SCRIPT_WORKERS_MAX))
-        others = [self.begin(program, calls[start : start + share]) for start in range(share, len(calls), share)]
-        return self.workers.run(program, calls[:share]) + [answer for each in others for answer in each.result()]
+        calls_per_child = max(1, math.ceil(len(calls) / SCRIPT_WORKERS_MAX))
+        futures = [
+            self.begin(program, calls[start : start + calls_per_child])
+            for start in range(calls_per_child, len(calls), calls_per_child)
+        ]
+        return self.workers.run(program, calls[:calls_per_child]) + [
+            result for future in futures for result in future.result()
+        ]
 
     def begin(self, program: Program, calls: Sequence[ProgramCall]) -> Future[list[bytes | JavaScriptError]]:
         """Start the calls in a child process, and return a future. They count as work of the caller's job."""
@@ -150,10 +155,10 @@ class Scripts:
 
     def is_short(self, program: Program) -> bool:
         """Return whether small calls of a program run in this process at present."""
-        short = self._short.get(program)
+        short = self._is_short_by_program.get(program)
         if short is None:
             short = is_short(program)
-            self._short.put(program, short)
+            self._is_short_by_program.put(program, short)
         return short and _now_ms() >= (self._slow_until_ms.get(program) or 0)
 
     def close(self) -> None:

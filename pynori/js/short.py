@@ -53,6 +53,7 @@ def _is_short_source(source: str) -> bool:
 
 
 def _is_allowed(token: Token, follows_value: bool) -> bool:
+    """Return whether a short program may contain this token. `follows_value`: the token before it ends a value."""
     if token.kind in (REGEX, INVALID) or token.is_guess:
         return False
     if token.kind in (NAME, PROPERTY):
@@ -67,6 +68,7 @@ def _is_allowed(token: Token, follows_value: bool) -> bool:
 
 
 def _ends_value(token: Token) -> bool:
+    """Return whether a token can be the last one of a value, as a name, a literal or `)` can."""
     if token.kind == PUNCTUATION:
         return token.text in (")", "]")
     if token.kind == TEMPLATE:

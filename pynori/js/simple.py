@@ -45,7 +45,7 @@ _INHERITED = """
 RESERVED: Final = frozenset(_RESERVED.split())  # as names of variables and documents
 INHERITED: Final = frozenset(_INHERITED.split())  # by every object
 _LEVELS = ("?? ||", "&&", "== != === !==", "< <= > >=", "+ -", "* / %")
-PRECEDENCE: Final = {operator: level for level, each in enumerate(_LEVELS) for operator in each.split()}
+PRECEDENCE: Final = {operator: level for level, operators in enumerate(_LEVELS) for operator in operators.split()}
 MATH: Final = ("round", "floor", "ceil", "abs")
 TEXT_METHODS: Final = ("toUpperCase", "toLowerCase")
 SUBSTRING_METHODS: Final = ("substring", "substr")
@@ -128,15 +128,15 @@ class _Compiler:
         self._go_to(_tokens_of(program.sources[0]), 0)
         self._is_projection = program.kind == "project"
         self._is_patch = program.kind == "patch"
-        self._steps: list[tuple[str, bytes, tuple[int, ...]]] = []
+        self._steps: list[tuple[str, bytes, tuple[int, ...]]] = []  # each is (operation, text, operands)
         self._scope = self._step("scope")
         self._this = self._member(self._scope, "this")
         self._arguments = self._member(self._scope, "args")
-        self._names = {"this": self._this}
+        self._names = {"this": self._this}  # for each name in scope, the step that reads it
         self._variables: set[int] = set()  # of the names, those that may be assigned to
         self._hoisted: set[str] = set()  # the names that `var` has declared, also in blocks that have ended
-        for place, name in enumerate(program.names):
-            self._names[self._new_name(name)] = self._member(self._this, BESIDE + name) if place else self._this
+        for position, name in enumerate(program.names):
+            self._names[self._new_name(name)] = self._member(self._this, BESIDE + name) if position else self._this
 
     def compile(self) -> ScriptSteps:
         used = self._all_tokens()
@@ -156,6 +156,7 @@ class _Compiler:
         return {token.text for token in self._tokens}
 
     def _begin(self) -> int:
+        """Return the step that runs before the script's body. Subclasses set up their variables in it."""
         return self._step("undefined")
 
     def _body(self) -> int:
@@ -177,18 +178,19 @@ class _Compiler:
         return self._tokens[self._at].begins_line
 
     def _take(self) -> str:
+        """Consume and return the next token. The script is not simple if it ends here."""
         require(token := self._next)
         self._at += 1
         self._next = self._tokens[self._at].text
         return token
 
-    def _takes(self, *tokens: str) -> str:
+    def _accept(self, *tokens: str) -> str:
         """Consume and return the next token if it is one of these. Otherwise return ""."""
         return self._take() if self._next in tokens else ""
 
     def _expect(self, *tokens: str) -> None:
         for token in tokens:
-            require(self._takes(token))
+            require(self._accept(token))
 
     def _step(self, operation: str, *operands: int, text: str = "") -> int:
         """Append a step, and return its index."""
@@ -224,35 +226,41 @@ class _Compiler:
         Variables are visible only to the end of the block, even with `var`.
         """
         outer = self._names
-        done = self._step("undefined")
+        sequence = self._step("undefined")
         while self._next != end:
-            done = self._step(";", done, self._statement_of_block())
+            sequence = self._step(";", sequence, self._statement_of_block())
         self._names = outer
-        return done
+        return sequence
 
     def _statement_of_block(self) -> int:
-        return self._ended(self._declarations(*self._declared())) if self._next in DECLARING else self._statement()
+        return (
+            self._require_statement_end(self._declarations(*self._declaration_head()))
+            if self._next in DECLARING
+            else self._statement()
+        )
 
-    def _declared(self) -> tuple[str, str]:
+    def _declaration_head(self) -> tuple[str, str]:
         """The keyword and the name that begin a declaration."""
-        keyword, name = self._take(), self._take()
+        keyword = self._take()
+        name = self._take()
         require(keyword in DECLARING)
         self._note_hoisting(keyword, name)
         return keyword, name
 
     def _note_hoisting(self, keyword: str, name: str) -> None:
+        """Record a `var`, and refuse a `let` or `const` whose name an earlier `var` has declared."""
         if keyword == "var":
             self._hoisted.add(name)
         require(keyword == "var" or name not in self._hoisted)
 
     def _declarations(self, keyword: str, first_name: str) -> int:
         """The rest of `var a = 1, b = 2` after its first name."""
-        done = self._declaration(keyword, first_name)
-        while self._takes(","):
+        sequence = self._declaration(keyword, first_name)
+        while self._accept(","):
             name = self._take()
             self._note_hoisting(keyword, name)
-            done = self._step(";", done, self._declaration(keyword, name))
-        return done
+            sequence = self._step(";", sequence, self._declaration(keyword, name))
+        return sequence
 
     def _declaration(self, keyword: str, name: str) -> int:
         self._expect("=")
@@ -263,26 +271,27 @@ class _Compiler:
         return self._step("=", self._scope, value, text=slot)
 
     def _statement(self) -> int:
-        if self._takes(";"):
+        if self._accept(";"):
             return self._step("undefined")
-        if self._takes("{"):
+        if self._accept("{"):
             return self._closed(self._statements("}"), "}")
-        if self._takes("if"):
-            condition, then = self._in_parentheses(), self._statement()
-            return self._step("if", condition, then, *([self._statement()] if self._takes("else") else []))
-        if self._takes("for"):
+        if self._accept("if"):
+            condition = self._in_parentheses()
+            then = self._statement()
+            return self._step("if", condition, then, *([self._statement()] if self._accept("else") else []))
+        if self._accept("for"):
             return self._loop()
-        if self._takes("throw"):
-            return self._ended(self._throw())
-        if self._takes("return"):
-            return self._ended(self._return())
-        if self._takes("delete"):
+        if self._accept("throw"):
+            return self._require_statement_end(self._throw())
+        if self._accept("return"):
+            return self._require_statement_end(self._return())
+        if self._accept("delete"):
             owner, name = self._target(self._chain())
             require(owner != self._scope)
-            return self._ended(self._step("delete", owner, text=name))
-        if self._takes("Object"):
-            return self._ended(self._merge())
-        return self._ended(self._change())
+            return self._require_statement_end(self._step("delete", owner, text=name))
+        if self._accept("Object"):
+            return self._require_statement_end(self._merge())
+        return self._require_statement_end(self._change())
 
     def _return(self) -> int:
         return self._step(";", self._end(self._step("undefined")), self._step("return"))
@@ -299,8 +308,8 @@ class _Compiler:
         """`for (const item of array)`, or `for (let name = value; condition; change)`."""
         outer = self._names
         self._expect("(")
-        keyword, name = self._declared()
-        if self._takes("of"):
+        keyword, name = self._declaration_head()
+        if self._accept("of"):
             array = self._closed(self._expression(), ")")
             slot = self._new_variable(name)
             loop = self._step("of", array, self._statement(), text=slot)
@@ -308,30 +317,28 @@ class _Compiler:
             start = self._closed(self._declarations(keyword, name), ";")
             condition = self._closed(self._expression(), ";")
             change = self._closed(self._change(), ")")
-            turn = self._step(";", self._statement(), change)
-            loop = self._step(";", start, self._step("while", condition, turn))
+            iteration = self._step(";", self._statement(), change)
+            loop = self._step(";", start, self._step("while", condition, iteration))
         self._names = outer
         return loop
 
     def _throw(self) -> int:
         """Parse a `throw`. Its value is only checked for syntax, since the step gives up and lets the engine throw."""
         require(not self._begins_line)
-        if self._takes("new"):
-            require(self._takes(*ERRORS))
+        if self._accept("new"):
+            require(self._accept(*ERRORS))
             self._call_arguments()
         else:
             self._expression()
         return self._step("throw")
 
-    def _ended(self, statement: int) -> int:
+    def _require_statement_end(self, statement: int) -> int:
         """Require the end of a statement, and return `statement`."""
-        require(self._takes(";") or self._next in ("}", END) or (self._begins_line and _NAME.fullmatch(self._next)))
+        require(self._accept(";") or self._next in ("}", END) or (self._begins_line and _NAME.fullmatch(self._next)))
         return statement
 
     def _change(self) -> int:
-        """Parse an assignment, an increment, or the call of a method that is accepted as a
-        statement, such as `push`.
-        """
+        """Parse an assignment, an increment, or a call that is accepted only as a statement, such as `push`."""
         start = len(self._steps)
         read = self._chain()
         if self._steps[read][0] in REMOVING_METHODS:
@@ -345,15 +352,15 @@ class _Compiler:
             return self._step("unshift", owner, self._in_parentheses())
         if name == "push" and self._next == "(":
             return self._pushes(owner)
-        if name == "splice" and self._takes("("):
+        if name == "splice" and self._accept("("):
             position = self._closed(self._closed(self._expression(), ","), "1")
             return self._closed(self._step("splice", owner, position), ")")
-        if not self._begins_line and (operator := self._takes("++", "--")):
+        if not self._begins_line and (operator := self._accept("++", "--")):
             value = self._step("-", read, self._json("-1" if operator == "++" else "1"))  # `+` would join texts
-        elif operator := self._takes("+=", "-=", "*=", "/=", "%="):
+        elif operator := self._accept("+=", "-=", "*=", "/=", "%="):
             value = self._step(operator[0], read, self._expression())
         else:
-            require(self._takes("="))
+            require(self._accept("="))
             value = self._expression()
         return self._step("=", owner, value, text=name)
 
@@ -366,14 +373,14 @@ class _Compiler:
         Unlike in JavaScript, each item is appended before the next is evaluated. So the items after the first must be
         parameters of the script, which appending cannot change.
         """
-        require(self._takes("("))
-        made = self._step("push", owner, self._expression())
-        while self._takes(","):
+        require(self._accept("("))
+        array = self._step("push", owner, self._expression())
+        while self._accept(","):
             item = self._chain()
             operation, _, operands = self._steps[item]
             require(operation == "." and operands[0] == self._arguments)
-            made = self._step("push", made, item)
-        return self._closed(made, ")")
+            array = self._step("push", array, item)
+        return self._closed(array, ")")
 
     def _target(self, read: int) -> tuple[int, str]:
         """The owner and the name of the property that a step reads, and a statement is about to change."""
@@ -385,28 +392,29 @@ class _Compiler:
 
     def _closed(self, inside: int, token: str) -> int:
         """Require `token` as the next token, and return the step `inside`."""
-        require(self._takes(token))
+        require(self._accept(token))
         return inside
 
     def _in_parentheses(self) -> int:
-        require(self._takes("("))
+        require(self._accept("("))
         return self._closed(self._expression(), ")")
 
     def _call_arguments(self) -> list[int]:
         self._expect("(")
         values = []
-        while not self._takes(")"):
+        while not self._accept(")"):
             values.append(self._expression())
-            require(self._takes(",") or self._next == ")")
+            require(self._accept(",") or self._next == ")")
         return values
 
     def _expression(self) -> int:
         value = self._binary(0)
-        if self._takes("?"):
+        if self._accept("?"):
             return self._step("if", value, self._closed(self._expression(), ":"), self._expression())
         return value
 
     def _binary(self, level: int) -> int:
+        """Parse operands joined by binary operators of at least this level of PRECEDENCE."""
         start = len(self._steps)
         left = self._operand()
         while PRECEDENCE.get(self._next, -1) >= level:
@@ -422,58 +430,59 @@ class _Compiler:
         return left
 
     def _operand(self) -> int:
-        if self._takes("!"):
+        if self._accept("!"):
             return self._step("!", self._operand())
-        if self._takes("-"):
+        if self._accept("-"):
             return self._step("*", self._operand(), self._json("-1"))
         if self._next == "(":
             return self._accesses(self._in_parentheses(), begins_at_name=False)
-        if self._takes("["):
+        if self._accept("["):
             return self._accesses(self._container("[]"), begins_at_name=False)
-        if self._takes("{"):
+        if self._accept("{"):
             return self._container("{}")
         if self._next in ("true", "false", "null") or _NUMBER.fullmatch(self._next):
             return self._json(self._take())
         if _is_string(self._next):
-            return self._json(f'"{_inside(self._take())}"')
-        if self._takes("undefined"):
+            return self._json(f'"{_string_content(self._take())}"')
+        if self._accept("undefined"):
             return self._step("undefined")
         return self._call_or_chain()
 
     def _container(self, brackets: str) -> int:
-        made = self._json(brackets)
-        while not self._takes(brackets[1]):
+        """Parse an array or object literal after its opening bracket. `brackets` is "[]" or "{}"."""
+        container = self._json(brackets)
+        while not self._accept(brackets[1]):
             if brackets == "[]":
-                made = self._step("push", made, self._expression())
+                container = self._step("push", container, self._expression())
             else:
                 name, value = self._entry()
-                made = self._step("=", made, value, text=_property(name))
-            require(self._takes(",") or self._next == brackets[1])
-        return made
+                container = self._step("=", container, value, text=_property(name))
+            require(self._accept(",") or self._next == brackets[1])
+        return container
 
     def _entry(self) -> tuple[str, int]:
         """The name and the value of a property in a literal. A variable alone stands for both."""
         if self._next in self._names and self._next != "this" and self._tokens[self._at + 1].text in (",", "}"):
             return self._next, self._head()
-        name = _inside(self._take()) if _is_string(self._next) else self._name()
+        name = _string_content(self._take()) if _is_string(self._next) else self._name()
         self._expect(":")
         return name, self._expression()
 
     def _call_or_chain(self) -> int:
-        if self._takes("id"):
+        if self._accept("id"):
             require(self._in_parentheses() == self._this)
             return self._member(self._scope, "id")
         if self._next in ("new", "Date"):
             return self._time()
-        if self._takes("Math"):
+        if self._accept("Math"):
             return self._math()
         return self._chain()
 
     def _math(self) -> int:
         self._expect(".")
-        if function := self._takes(*MATH):
+        if function := self._accept(*MATH):
             return self._step(function, self._in_parentheses())
-        require(function := self._takes(*EXTREMES))
+        require(function := self._accept(*EXTREMES))
         values = self._call_arguments()
         require(len(values) >= 2)
         extreme = values[0]
@@ -484,13 +493,13 @@ class _Compiler:
     def _time(self) -> int:
         """`Date.now()` or `new Date()`, the latter perhaps with a conversion."""
         require(self._is_patch)
-        if self._takes("Date"):
+        if self._accept("Date"):
             self._expect(".", "now", "(", ")")
             return self._step("now", text="getTime")
         self._expect("new", "Date", "(", ")")
-        if not self._takes("."):
+        if not self._accept("."):
             return self._step("now")
-        conversion = self._takes("getTime", "toISOString")
+        conversion = self._accept("getTime", "toISOString")
         require(conversion)
         self._expect("(", ")")
         return self._step("now", text=conversion)
@@ -505,7 +514,7 @@ class _Compiler:
         In some positions a projection treats null differently than usual (see null_safe.py). A step "present" is
         inserted there, which gives up on null.
         """
-        while access := self._takes(".", "["):
+        while access := self._accept(".", "["):
             name = self._name() if access == "." else ""
             is_call = access == "." and self._next == "(" and name not in STATEMENT_METHODS
             if self._is_projection:
@@ -518,7 +527,7 @@ class _Compiler:
             elif name:
                 read = self._member(read, name)
             elif _is_string(self._next):
-                read = self._closed(self._member(read, _inside(self._take())), "]")
+                read = self._closed(self._member(read, _string_content(self._take())), "]")
             else:
                 read = self._closed(self._step("[", read, self._expression()), "]")
             follows_call = is_call
@@ -556,11 +565,11 @@ class _Compiler:
 
     def _callback_head(self, parameter_count: int) -> tuple[list[str], bool]:
         """Declare the parameters of a callback. Return their variables, and whether a block follows."""
-        is_function = bool(self._takes("function"))
+        is_function = bool(self._accept("function"))
         if is_function or self._next == "(":
             self._expect("(")
             slots = [self._new_variable(self._take())]
-            while self._takes(","):
+            while self._accept(","):
                 slots.append(self._new_variable(self._take()))
             self._expect(")")
         else:
@@ -569,17 +578,18 @@ class _Compiler:
         if is_function:
             self._names.pop("this", None)
         else:
-            require(not self._begins_line and self._takes("=>"))
+            require(not self._begins_line and self._accept("=>"))
         return slots, is_function or self._next == "{"
 
     def _callback_block(self) -> int:
         """A block that only returns."""
-        require(self._takes("{") and self._takes("return") and not self._begins_line)
+        require(self._accept("{") and self._accept("return") and not self._begins_line)
         value = self._expression()
-        self._takes(";")
+        self._accept(";")
         return self._closed(value, "}")
 
     def _head(self) -> int:
+        """Parse the name that begins a chain: a variable, a document, or a parameter such as `$name`."""
         name = self._take()
         if name[0] == "$" and _NAME.fullmatch(name[1:]):
             return self._member(self._arguments, name[1:])
@@ -605,7 +615,7 @@ class _LoadingCompiler(_Compiler):
         self._documents: set[int] = set()  # the steps that give a loaded document
 
     def _head(self) -> int:
-        if not self._takes("load"):
+        if not self._accept("load"):
             return super()._head()
         document = self._step("load", self._in_parentheses())
         self._documents.add(document)
@@ -650,7 +660,7 @@ class _ProjectionCompiler(_Compiler):
         self._unread = set(self._functions)
         self._calling: list[str] = []  # the functions that are being read, from the outermost one on
         self._result_slot = ""  # of the innermost one
-        self._own: set[int] = set()  # the variables that were declared with a literal, and keep it
+        self._own_containers: set[int] = set()  # the variables that were declared with a literal, and keep it
 
     def _all_tokens(self) -> set[str]:
         return super()._all_tokens() | {token.text for tokens in self._functions.values() for token in tokens}
@@ -692,18 +702,20 @@ class _ProjectionCompiler(_Compiler):
         """Declare the parameters of a function, and return the step that gives them their values."""
         names = []
         self._expect("(")
-        while not self._takes(")"):
+        while not self._accept(")"):
             names.append(self._take())
-            require(self._takes(",") or self._next == ")")
+            require(self._accept(",") or self._next == ")")
         require(len(arguments) <= len(names))
-        done = self._step("undefined")
-        missing = [done] * (len(names) - len(arguments))
+        assignments = self._step("undefined")
+        missing = [assignments] * (len(names) - len(arguments))
         for name, argument in zip(names, arguments + missing, strict=True):
             if argument == self._this:  # `id()` knows the document by its step
                 self._names = self._names | {self._new_name(name): argument}
             else:
-                done = self._step(";", done, self._step("=", self._scope, argument, text=self._new_variable(name)))
-        return done
+                assignments = self._step(
+                    ";", assignments, self._step("=", self._scope, argument, text=self._new_variable(name))
+                )
+        return assignments
 
     def _function_body(self, start: int) -> int:
         """The step that runs `start` and a block, and gives what that returns."""
@@ -722,12 +734,12 @@ class _ProjectionCompiler(_Compiler):
     def _callback_block(self) -> int:
         """Parse a callback's block. It may change nothing outside itself, as operands may be evaluated out of order."""
         outer_variables = self._variables
-        outer_own = self._own
+        outer_own = self._own_containers
         self._variables = set()
-        self._own = set()
+        self._own_containers = set()
         body = self._function_body(self._step("undefined"))
         self._variables = outer_variables
-        self._own = outer_own
+        self._own_containers = outer_own
         return body
 
     def _for_each(self, array: int) -> int:
@@ -754,13 +766,13 @@ class _ProjectionCompiler(_Compiler):
         _, _, (_, value) = self._steps[assignment]
         operation, text, _ = self._steps[value]
         if operation in ("=", "push") or (operation == "json" and text in (b"[]", b"{}")):
-            self._own.add(self._names[name])
+            self._own_containers.add(self._names[name])
             self._variables.discard(self._names[name])
         return assignment
 
     def _target(self, read: int) -> tuple[int, str]:
         owner, name = super()._target(read)
-        require(owner == self._scope or owner in self._own)
+        require(owner == self._scope or owner in self._own_containers)
         return owner, name
 
 
@@ -795,7 +807,7 @@ class _StoredCompiler(_ProjectionCompiler):
         return super()._member(owner, name)
 
     def _chain(self) -> int:
-        if not self._takes("load"):
+        if not self._accept("load"):
             return super()._chain()
         return self._accesses(self._step("load", self._in_parentheses()), begins_at_name=True, follows_call=True)
 
@@ -827,15 +839,15 @@ class _EtlCompiler(_Compiler):
         if not (self._next.startswith("loadTo") and _NAME.fullmatch(self._next)):
             return super()._statement()
         name = self._take().removeprefix("loadTo")
-        require(self._takes("("))
+        require(self._accept("("))
         if not name:
             require(_is_string(self._next))
-            name = _inside(self._take())
-            require(self._takes(","))
+            name = _string_content(self._take())
+            require(self._accept(","))
         # What is not an object is the caller's to refuse: `Script` hands such a document to the engine.
         load = self._step("push", self._step("push", self._json("[]"), self._json(f'"{name}"')), self._expression())
         self._has_loaded = True
-        return self._ended(self._closed(self._step("push", self._loads, load), ")"))
+        return self._require_statement_end(self._closed(self._step("push", self._loads, load), ")"))
 
     def _target(self, read: int) -> tuple[int, str]:
         """Refuse changes to objects after a `loadTo`, since a loaded object is serialized only when the script ends."""
@@ -868,7 +880,7 @@ def _is_string(token: str) -> bool:
     return _STRING.fullmatch(token) is not None
 
 
-def _inside(token: str) -> str:
+def _string_content(token: str) -> str:
     """What stands between the quotes of a string, as JSON spells it."""
     return token[1:-1].replace('"', '\\"')
 

@@ -71,6 +71,7 @@ PIPE_SIZE_BYTES = 64 * 1024
 LOST_CHILD_RETRIES = 2
 EXIT_FAILED_CALL = os.EX_SOFTWARE
 EXIT_UNKNOWN = 0  # in a program that ignores SIGCHLD
+# The exit statuses for which the script is to blame. A negative one is the signal that has ended the child.
 STATUSES_OF_SCRIPTS = {EXIT_FAILED_CALL} | {
     -number for number in (signal.SIGPROF, signal.SIGSEGV, signal.SIGBUS, signal.SIGABRT, signal.SIGILL, signal.SIGFPE)
 }
@@ -143,17 +144,17 @@ class ScriptWorker:
 
     def __init__(self, limits: ScriptLimits, check: Callable[[], None] = jobs.check) -> None:
         self._check = check
-        self._unread = b""  # what has come behind the last frame
+        self._unread = b""  # bytes that were read from the pipe but not yet consumed
         self._charged_ms: float | None = None  # the CPU time that jobs have paid for; None: it is still starting
         self._silent_cpu_ms = 0.0  # what it was seen to use in the latest wait for it
         self._time_ms = limits.time_ms
         self.used_ms = clock.monotonic_ms()
         self.is_grown = False  # it had large documents, and may keep their memory
-        words = [limits.time_ms, limits.memory_size_bytes, limits.stack_size_bytes]
+        limit_arguments = [limits.time_ms, limits.memory_size_bytes, limits.stack_size_bytes]
         # The child finds the packages where this process has them, however that was arranged.
         environment = {**os.environ, "PYTHONPATH": os.pathsep.join(path for path in sys.path if path)}
         self._process = subprocess.Popen(
-            [sys.executable, "-m", "pynori.js.worker", *map(str, words)],
+            [sys.executable, "-m", "pynori.js.worker", *map(str, limit_arguments)],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, bufsize=0,
         )  # fmt: skip
         assert self._process.stdin is not None
@@ -177,24 +178,24 @@ class ScriptWorker:
         Raises WorkerDied, WorkerLost, Overloaded if the child makes no progress, and JavaScriptError if the program
         does not compile.
         """
-        compiled = program.kind, program.sources, program.names, program.realm
+        program_fields = program.kind, program.sources, program.names, program.realm
         texts = [call.encoded() for call in calls]
         sized = [(call.operation, len(text)) for call, text in zip(calls, texts, strict=True)]
-        frame = framed(encode(WorkOrder(*compiled, sized, program.memory_size_bytes_max)), *texts)
+        frame = framed(encode(WorkOrder(*program_fields, sized, program.memory_size_bytes_max)), *texts)
         size = max(map(len, texts), default=0)
-        wanted = len(answers) + len(calls)
+        expected_count = len(answers) + len(calls)
         try:
             self._write(frame)
             while True:
-                said = self._read_answers(SCRIPT_WORKER_WAIT_MS * (1 + size // MIB))
+                response = self._read_answers(SCRIPT_WORKER_WAIT_MS * (1 + size // MIB))
                 self._charged_ms = self._charge()
-                if said.wanted is not None and fetch is not None:
-                    found = fetch(*said.wanted)
-                    assert found is not None, "a child waits for each document"
-                    size += len(found)
-                    self._write(framed(found))
-                answers.extend(said.answers)
-                if said.failure is not None or said.ends_turn or len(answers) >= wanted:
+                if response.wanted is not None and fetch is not None:
+                    fetched = fetch(*response.wanted)
+                    assert fetched is not None, "a child waits for each document"
+                    size += len(fetched)
+                    self._write(framed(fetched))
+                answers.extend(response.answers)
+                if response.failure is not None or response.ends_turn or len(answers) >= expected_count:
                     break
         except (BrokenPipeError, EOFError) as error:
             status = self._exit_status()
@@ -206,11 +207,11 @@ class ScriptWorker:
             raise
         self.used_ms = clock.monotonic_ms()
         self.is_grown |= size >= MIB
-        if said.failure is not None:
-            failure = said.failure.outcome()
+        if response.failure is not None:
+            failure = response.failure.outcome()
             assert isinstance(failure, JavaScriptError)
             raise definition_error(failure)
-        return said.described
+        return response.described
 
     def _exit_status(self) -> int:
         """Wait for a child that has closed its pipes."""
@@ -222,16 +223,17 @@ class ScriptWorker:
         return self._process.returncode
 
     def _write(self, frame: memoryview) -> None:
+        # The pipe does not block, so a write takes a part of the frame, or returns None if the pipe is full.
         while frame := frame[self._input.write(frame) or 0 :]:
             self._wait(self._input, select.POLLOUT, SCRIPT_WORKER_WAIT_MS)
 
     def _read_answers(self, wait_ms: int) -> Answers:
-        said = decode_answers(self._read(int.from_bytes(self._read(4, wait_ms), "little"), wait_ms))
-        texts = memoryview(self._read(sum(said.sizes), wait_ms))
-        for answer, size in zip(said.answers, said.sizes, strict=True):
+        response = decode_answers(self._read(int.from_bytes(self._read(4, wait_ms), "little"), wait_ms))
+        texts = memoryview(self._read(sum(response.sizes), wait_ms))
+        for answer, size in zip(response.answers, response.sizes, strict=True):
             if size:
                 answer.text, texts = bytes_of(texts[:size]), texts[size:]
-        return said
+        return response
 
     def _read(self, size: int, wait_ms: int) -> bytes:
         if size > SCRIPT_WORKER_FRAME_SIZE_BYTES_MAX:
@@ -329,16 +331,16 @@ class ScriptWorkers:
         """Make the calls, and return each one's output or error. Raises JavaScriptError if compiling fails."""
         program.check()
         answers: list[Answer] = []
-        alone = False  # one call at a time, since a child died among several
+        is_one_at_a_time = False  # one call at a time, since a child died among several
         while len(answers) < len(calls):
-            count = 1 if alone else SCRIPT_WORKER_BATCH_CALLS
+            count = 1 if is_one_at_a_time else SCRIPT_WORKER_BATCH_CALLS
             part = calls[len(answers) : len(answers) + count]
             try:
                 self._order(program, part, answers)
             except WorkerDied:
                 if len(part) == 1:
                     answers.append(Answer.of(self._killed(part[0].text)))
-                alone = True
+                is_one_at_a_time = True
         return [answer.outcome() for answer in answers]
 
     def run_fetching(self, program: Program, text: str | bytes, fetch: Fetch) -> bytes | JavaScriptError:
@@ -361,6 +363,7 @@ class ScriptWorkers:
     def _order(
         self, program: Program, calls: Sequence[ProgramCall], answers: list[Answer], fetch: Fetch | None = None
     ) -> Any:
+        """Wait for a turn, and send an order to a child. If that child is lost, another gets the remaining calls."""
         if size_bytes := self._memory_limits.get(program.realm):
             program = msgspec.structs.replace(program, memory_size_bytes_max=size_bytes)
         job = jobs.current()
@@ -394,10 +397,12 @@ class ScriptWorkers:
                 self._plan_retiring()
 
     def _surplus(self) -> list[ScriptWorker]:
-        """Return the idle children to end: those that have grown large, and those beyond the
-        `count_max` most recent.
-        """
-        return [each for place, each in enumerate(reversed(self._idle)) if each.is_grown or place >= self._count_max]
+        """Return the idle children to end: those that have grown large, and all but the `count_max` most recent."""
+        return [
+            worker
+            for recency, worker in enumerate(reversed(self._idle))
+            if worker.is_grown or recency >= self._count_max
+        ]
 
     def _plan_retiring(self) -> None:
         if self._retiring is None and self._surplus():
@@ -524,16 +529,17 @@ class FetchingCalls:
             return error
 
     def _fetch(self, part: str, name: str) -> bytes:
+        """Ask the parent for a document or a value, and raise the running call's limits by its size."""
         write_all(self._target, encode(Answers([], wanted=(part, name))))
-        found = read_frame(self._source)
+        fetched = read_frame(self._source)
         before = self._limits.for_input(self._size)
-        self._size += len(found) + SCRIPT_FETCH_COST_BYTES
+        self._size += len(fetched) + SCRIPT_FETCH_COST_BYTES
         limits = self._limits.for_input(self._size)
         if limits != before:
             self._script.allow(limits)
             left_s, _ = signal.getitimer(signal.ITIMER_PROF)
             signal.setitimer(signal.ITIMER_PROF, left_s + (limits.time_ms - before.time_ms) / 1_000)
-        return found
+        return fetched
 
 
 def main() -> None:
