@@ -77,7 +77,7 @@ async def run(
     refuse_groups(planned.finds_groups)
     execution = await threads.run(planned.begin, planned.job)
     details: list[dict[str, Any]] = []
-    done = 0
+    processed_count = 0
     try:
         refuse_groups(planned.finds_groups)  # its index may have been replaced meanwhile
         refuse_stale(execution.facts, options)
@@ -92,16 +92,18 @@ async def run(
             operation.check_killed()
             began_ms = clock.monotonic_ms()
             results = await planned.job.step(partial(work, batch))
-            done += len(batch)
+            processed_count += len(batch)
             if options.details:
                 details += results[: BY_QUERY_DETAILS_MAX - len(details)]
-            operation.progress = {"Processed": done, "Total": execution.facts.total}
+            operation.progress = {"Processed": processed_count, "Total": execution.facts.total}
             await keep_pace(len(batch), options.operations_max, clock.monotonic_ms() - began_ms)
     finally:
         execution.close()
-        if isinstance(work, _Patching) and work.processed > done:  # a large batch has failed after its first part
+        if (
+            isinstance(work, _Patching) and work.processed > processed_count
+        ):  # a large batch has failed after its first part
             operation.progress = {"Processed": work.processed, "Total": execution.facts.total}
-    return {"Total": done, "Query": planned.request.text, "Details": details if options.details else []}
+    return {"Total": processed_count, "Query": planned.request.text, "Details": details if options.details else []}
 
 
 def refuse_stale(facts: Facts, options: ByQueryOptions) -> None:
@@ -130,18 +132,18 @@ async def batches_of(execution: Execution, size: int, threads: QueryThreads, job
     ids = execution.ids()
     has_more = True
     while has_more:
-        ahead: list[bytes] = []  # kept as JSON, which takes a fifth of the memory of Python strings
+        encoded_batches: list[bytes] = []  # kept as JSON, which takes a fifth of the memory of Python strings
         size_bytes = 0
         while has_more and size_bytes < BY_QUERY_AHEAD_SIZE_BYTES:
             next_ids = await threads.run(lambda: take(ids, BY_QUERY_BATCH), job)
             has_more = len(next_ids) == BY_QUERY_BATCH
-            ahead.append(encode(next_ids))
-            size_bytes += len(ahead[-1])
+            encoded_batches.append(encode(next_ids))
+            size_bytes += len(encoded_batches[-1])
         if not has_more:
             job.brake_with(None)
             execution.close()
-        waiting = chain.from_iterable(map(decode, ahead))
-        while batch := take(waiting, size):
+        buffered_ids = chain.from_iterable(map(decode, encoded_batches))
+        while batch := take(buffered_ids, size):
             yield batch
 
 
@@ -193,15 +195,17 @@ def patch_script(query: Query, parameters: Mapping[str, Any]) -> PatchScript:
     """Return the script that a patch by query runs on each document. Raise InvalidQuery if the query has none."""
     if query.update is None:
         raise QuerySyntaxError("a patch by query needs an update clause: from ... update { script }")
-    functions = tuple(each.script for each in query.declarations if isinstance(each, FunctionDeclaration))
+    functions = tuple(
+        declaration.script for declaration in query.declarations if isinstance(declaration, FunctionDeclaration)
+    )
     alias = query.source.alias
-    starts = [load.path for load in query.loads if isinstance(load.path, Path) and load.path.parts[0] == alias]
-    if len(starts) < len(query.loads):
+    load_paths = [load.path for load in query.loads if isinstance(load.path, Path) and load.path.parts[0] == alias]
+    if len(load_paths) < len(query.loads):
         raise InvalidQuery(
             "load in a patch needs paths that start with the query's alias: from Orders as o load o.Company as c"
         )
     names = (alias, *(load.alias for load in query.loads)) if alias else ()
-    paths = tuple(path.without(alias).text for path in starts)
+    paths = tuple(path.without(alias).text for path in load_paths)
     return PatchScript(query.update.text, encode(parameters), functions, names, paths)
 
 
@@ -217,7 +221,7 @@ class _Patching:
         self._threads = threads
         self._details = details
         self._mass = MassPatch(database, script)
-        self._ahead: PatchedPart | None = None
+        self._ahead: PatchedPart | None = None  # the next part, if it was prepared during the last write
         self.following: list[str] = []
         self.processed = 0
         self._transaction_size = BY_QUERY_BATCH  # How many patches `_one_by_one` puts into a transaction.
@@ -229,7 +233,8 @@ class _Patching:
         results: list[object] = []
         try:
             while ids:
-                part, self._ahead = self._ahead or await self._prepare(ids, job), None
+                part = self._ahead or await self._prepare(ids, job)
+                self._ahead = None
                 ids = ids[len(part.ids) :]
                 results += await self._write(part, ids or self.following, job)
         except JavaScriptParseError as error:

@@ -45,16 +45,17 @@ def fields_of(json: bytes) -> RawObject:
 def cut(fields: RawObject, parts: Sequence[str]) -> bytes | None:
     """Return the JSON text at a path, or None. `fields` are the properties of the object where the path begins."""
     if len(parts) == 1 and not parts[0].endswith("]"):
-        found = fields.get(parts[0])
-        return None if found is None else bytes(found)
+        value = fields.get(parts[0])
+        return None if value is None else bytes(value)
     name, entered = split_part(parts[0])
-    found = fields.get(name)
-    if found is None and parts[0] in fields:
-        found, entered = fields[parts[0]], None
-    text = b"" if found is None else bytes(found)
+    value = fields.get(name)
+    if value is None and parts[0] in fields:
+        value, entered = fields[parts[0]], None
+    text = b"" if value is None else bytes(value)
     nested = _cut_value(text, entered, parts[1:]) if text else None
     if len(parts) == 1 or (nested is not None and text.startswith(b"{")):
         return nested
+    # Try the first two parts as the name of one property, which then contains a dot.
     return cut(fields, (f"{parts[0]}.{parts[1]}", *parts[2:])) or nested
 
 
@@ -87,10 +88,11 @@ def _cut_below(text: bytes, rest: Sequence[str]) -> bytes | None:
 
 
 def _cut_entries(fields: RawObject, rest: Sequence[str]) -> bytes:
+    """Return an array of the values at a path in each entry of an object, as `[]` after an object means."""
     if split_part(rest[0])[0] not in ("Key", "Value"):
         name, _ = split_part(rest[0])
-        is_own = name in fields and not any(_has_name(bytes(value), name) for value in fields.values())
-        return _cut_items([encode(fields)] if is_own else fields.values(), rest, b"null")
+        is_own_property = name in fields and not any(_has_name(bytes(value), name) for value in fields.values())
+        return _cut_items([encode(fields)] if is_own_property else fields.values(), rest, b"null")
     return _cut_items((encode({"Key": name, "Value": value}) for name, value in fields.items()), rest, b"null")
 
 
@@ -103,14 +105,14 @@ def _has_name(text: bytes, name: str) -> bool:
 
 def _cut_items(items: Iterable[bytes | msgspec.Raw], rest: Sequence[str], missing: bytes | None) -> bytes:
     """Return an array of each item's value at a path. An item without one gives `missing`, or nothing for None."""
-    found = []
+    values = []
     for item in map(bytes, items):
         # In `Lines[].Count`, an object without a stored `Count` has no value. Its properties are not counted.
         value = (cut(_object(item), rest) if item.startswith(b"{") else _cut_below(item, rest)) or missing
         if value is not None:
             # Arrays of arrays come out flat, as the terms of an index over the same path do.
-            found += [bytes(each) for each in _array(value)] if value.startswith(b"[") else [value]
-    return b"[" + b",".join(found) + b"]"
+            values += [bytes(element) for element in _array(value)] if value.startswith(b"[") else [value]
+    return b"[" + b",".join(values) + b"]"
 
 
 def split_part(part: str) -> tuple[str, int | str | None]:
@@ -125,20 +127,20 @@ def split_part(part: str) -> tuple[str, int | str | None]:
 
 def texts_at(fields: RawObject, parts: Sequence[str]) -> list[str]:
     """Return every string at a path, such as the ids of documents to load. Other values are skipped."""
-    found = cut(fields, parts)
-    if found is None:
+    json = cut(fields, parts)
+    if json is None:
         return []
-    value = _decode_any(found)
+    value = _decode_any(json)
     if isinstance(value, str):
         return [value]
     texts = []
-    waiting = [value]
-    while waiting:
-        value = waiting.pop()
+    pending = [value]
+    while pending:
+        value = pending.pop()
         if isinstance(value, str):
             texts.append(value)
         elif isinstance(value, list):
-            waiting.extend(reversed(value))
+            pending.extend(reversed(value))
     return texts
 
 

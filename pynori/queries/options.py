@@ -34,7 +34,7 @@ class Options:
             value = {}
         if not isinstance(value, Mapping):
             raise InvalidQuery(f"the options of {what} must be an object, got {value!r:.80}")
-        self._values = {folded(name): each for name, each in value.items()}
+        self._values = {folded(name): option for name, option in value.items()}
 
     def get(self, name: str) -> Any:
         """The value of an option; None where there is none."""
@@ -69,7 +69,7 @@ class Options:
         value = self.get(name)
         if value is None:
             return []
-        if not isinstance(value, list) or not all(isinstance(each, str) for each in value):
+        if not isinstance(value, list) or not all(isinstance(item, str) for item in value):
             raise InvalidQuery(f"{name} of {self.what} must be an array of strings, got {value!r:.80}")
         return list(value)
 

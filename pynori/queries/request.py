@@ -65,8 +65,8 @@ class QueryRequest:
     @property
     def is_long(self) -> bool:
         """Whether its text or its parameters are too large to parse and plan on the event loop."""
-        count = sum(len(each) for each in self.parameters.values() if isinstance(each, list))
-        return count > LOOP_ITEMS_MAX or len(self.text) > QUERY_SHORT_TEXT_SIZE_MAX
+        item_count = sum(len(value) for value in self.parameters.values() if isinstance(value, list))
+        return item_count > LOOP_ITEMS_MAX or len(self.text) > QUERY_SHORT_TEXT_SIZE_MAX
 
     @property
     def reads_series(self) -> bool:
@@ -92,7 +92,8 @@ def from_body(body: Mapping[str, Any], json: bytes = b"") -> QueryRequest:
         parameters = {}
     if not isinstance(parameters, dict):
         raise InvalidArgument("'QueryParameters' must be an object")
-    waits, is_exact = bool(body.get("WaitForNonStaleResults")), bool(body.get("ExactNumbers"))
+    waits = bool(body.get("WaitForNonStaleResults"))
+    is_exact = bool(body.get("ExactNumbers"))
     return QueryRequest(
         text,
         {name.removeprefix("$"): value for name, value in parameters.items()},
@@ -138,7 +139,8 @@ def _written(text: str, parameters: Mapping[str, Any], json: bytes, is_exact: bo
     if not names or not json:
         return {}
     passed_on = set(_PARAMETER.findall(text)) if is_exact else _names_passed_on(text)
-    if not (names := [name for name in names if name.removeprefix("$") in passed_on]):
+    names = [name for name in names if name.removeprefix("$") in passed_on]
+    if not names:
         return {}
     texts = fields_of(bytes(fields_of(json)["QueryParameters"]))
     written = {}
@@ -170,5 +172,5 @@ def _projection(value: Any) -> ProjectionBehavior:
     try:
         return ProjectionBehavior(value)
     except ValueError:
-        known = ", ".join(each.value for each in ProjectionBehavior)
-        raise InvalidArgument(f"'ProjectionBehavior' must be one of {known}, got '{str(value)[:40]}'") from None
+        allowed = ", ".join(behavior.value for behavior in ProjectionBehavior)
+        raise InvalidArgument(f"'ProjectionBehavior' must be one of {allowed}, got '{str(value)[:40]}'") from None

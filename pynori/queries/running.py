@@ -61,10 +61,10 @@ class RunningQueries:
     def begin(
         self, index_name: str, request: QueryRequest, started: datetime, began_ms: float, job: Job | None = None
     ) -> RunningQuery:
-        found = RunningQuery(next(_numbers), index_name, request, started, began_ms, request.streams, job)
+        query = RunningQuery(next(_numbers), index_name, request, started, began_ms, request.streams, job)
         with self._lock:
-            self._running[found.id] = found
-        return found
+            self._running[query.id] = query
+        return query
 
     def end(self, query: RunningQuery) -> None:
         with self._lock:
@@ -79,10 +79,10 @@ class RunningQueries:
 
     def kill(self, index_name: str, id: int) -> bool:
         """End a query; returns whether it was running."""
-        found = self._running.get(id)
-        if found is None or found.index_name.lower() != index_name.lower():
+        query = self._running.get(id)
+        if query is None or query.index_name.lower() != index_name.lower():
             return False
-        found.job.cancel(OperationCanceled(f"query {id} on '{found.index_name}' was cancelled on request"))
+        query.job.cancel(OperationCanceled(f"query {id} on '{query.index_name}' was cancelled on request"))
         return True
 
 

@@ -100,24 +100,24 @@ class QueryScripts:
         """Return for each string whether the regular expression occurs in it. Raises JavaScriptError."""
         arguments = encode({"pattern": pattern, "texts": texts})
         (outcome,) = self._call(FINDER, [document_input(b"{}", None, arguments)])
-        found: list[bool] = msgspec.json.decode(outcome)
-        return found
+        verdicts: list[bool] = msgspec.json.decode(outcome)
+        return verdicts
 
     def sort(self, name: str, values: list[Any]) -> list[int]:
         """The positions of values in the order of a registered sorter. Raises SorterDoesNotExist, JavaScriptError."""
-        code = next((code for known, code in self._sorters.items() if known.lower() == name.lower()), None)
+        code = next((code for sorter_name, code in self._sorters.items() if sorter_name.lower() == name.lower()), None)
         if code is None:
             raise SorterDoesNotExist(f"There is no sorter with '{name}' name")
         program = sorter_program(code, self._realm)
         (outcome,) = self._call(program, [document_input(b"{}", None, encode({"values": values}))])
-        found: list[int] = msgspec.json.decode(outcome)
-        return found
+        positions: list[int] = msgspec.json.decode(outcome)
+        return positions
 
     def load(self, id: str) -> bytes | None:
         if id.startswith(QUESTION):
             return answer(self._documents, id, self.answers)
-        found = self._documents.get(id)
-        return None if found is None else found.json
+        document = self._documents.get(id)
+        return None if document is None else document.json
 
     def run(
         self, program: Program, arguments: bytes, rows: Sequence[Row], further: Sequence[bytes] = ()
@@ -128,10 +128,10 @@ class QueryScripts:
         """
         inputs = [
             document_input(
-                row.json or b"{}", row.id or None, arguments, [*self.loaded(row), *further[at : at + 1]],
+                row.json or b"{}", row.id or None, arguments, [*self.loaded(row), *further[position : position + 1]],
                 kept=None if further else row.kept,
             )
-            for at, row in enumerate(rows)
+            for position, row in enumerate(rows)
         ]  # fmt: skip
         try:
             yield from self._call(program, inputs)
@@ -140,7 +140,9 @@ class QueryScripts:
 
     def loaded(self, row: Row) -> list[bytes | None]:
         """The JSON of the documents that `load` names; None: there is none."""
-        return [None if each is None else encode(each) for each in map(row.loaded.get, self._loaded_aliases)]
+        return [
+            None if document is None else encode(document) for document in map(row.loaded.get, self._loaded_aliases)
+        ]
 
     def _call(self, program: Program, inputs: Sequence[Input]) -> Iterator[bytes]:
         """Yield a program's result for each input.
@@ -242,10 +244,10 @@ class Expression:
     def _run_simple_with_loaded(self, rows: Sequence[Row]) -> list[bytes]:
         """As `_run_lines` for a simple script, which the engine runs only for the rows that its steps give up."""
         results = self._steps_with_loaded(rows)
-        left = [row for row, result in zip(rows, results, strict=True) if not result]
-        if not left:
+        remaining_rows = [row for row, result in zip(rows, results, strict=True) if not result]
+        if not remaining_rows:
             return results
-        from_engine = iter(self._run_lines(left, [None] * len(left)))
+        from_engine = iter(self._run_lines(remaining_rows, [None] * len(remaining_rows)))
         return [result or next(from_engine) for result in results]
 
     def _steps_with_loaded(self, rows: Sequence[Row]) -> list[bytes]:
@@ -254,6 +256,7 @@ class Expression:
 
         if not self._plain.has_plain_arguments or any(BESIDE in source for source in self._program.sources):
             return [b""] * len(rows)
+        # Native steps take one document, so each loaded one is added to it as a property named BESIDE + alias.
         mark = BESIDE.encode()
         aliases = self._program.names[1:]
         openings = [(alias, quoted(BESIDE + alias) + b":") for alias in aliases]
@@ -275,10 +278,10 @@ class Expression:
         """Fill in the empty results by running full calls for their rows."""
         if all(results):
             return iter(results)
-        left = [row for row, result in zip(rows, results, strict=True) if not result]
-        further_left = [value for value, result in zip(further, results, strict=False) if not result]
-        made = self._scripts.run(self._program, self._arguments, left, further_left)
-        return (result or next(made) for result in results)
+        remaining_rows = [row for row, result in zip(rows, results, strict=True) if not result]
+        remaining_further = [value for value, result in zip(further, results, strict=False) if not result]
+        full_results = self._scripts.run(self._program, self._arguments, remaining_rows, remaining_further)
+        return (result or next(full_results) for result in results)
 
 
 def _takes_whole_document(program: Program) -> bool:

@@ -89,21 +89,23 @@ class QueryThreads:
         waiter: asyncio.Future[Result] = loop.create_future()
         has_ended = False
 
-        def end(tell: Callable[[], None]) -> None:
+        def end(complete_waiter: Callable[[], None]) -> None:
             nonlocal has_ended
             has_ended = True
             give_back()
             if waiter.cancelled():
                 _abandon(job)
             else:
-                tell()
+                complete_waiter()
 
         def step() -> None:
             try:
-                tell = partial(waiter.set_result, job.step(call, self._time_ms, self._late, of_cpu=True))
+                complete_waiter = partial(
+                    waiter.set_result, job.step(call, self._time_ms, self._timeout_error, of_cpu=True)
+                )
             except BaseException as error:
-                tell = partial(waiter.set_exception, error)
-            loop.call_soon_threadsafe(end, tell)
+                complete_waiter = partial(waiter.set_exception, error)
+            loop.call_soon_threadsafe(end, complete_waiter)
 
         self._executor.submit(step)
         try:
@@ -116,7 +118,7 @@ class QueryThreads:
         except EngineError as error:
             raise from_engine(error) from error
 
-    def _late(self) -> Exception:
+    def _timeout_error(self) -> Exception:
         # Do not report a timeout, after which clients would send the same query to the next node.
         return OperationCanceled(
             f"the query took longer than Databases.QueryTimeoutInSec ({self._time_ms / 1_000:g} s). "
@@ -128,22 +130,25 @@ class QueryThreads:
         job = job or Job()
         self.shares.note(job.owner)
         text = job.owner + text
-        taken_ms = used_ms = 0.0
+        taken_ms = used_ms = 0.0  # the elapsed time of the call, and its CPU time if it runs in a thread
         is_in_thread = False
 
         def timed() -> Result:
             nonlocal taken_ms, used_ms
-            began_ms, before_ms = clock.monotonic_ms(), cpu_ms() if is_in_thread else 0.0
+            began_ms = clock.monotonic_ms()
+            began_cpu_ms = cpu_ms() if is_in_thread else 0.0
             try:
                 return call()
             finally:
-                taken_ms, used_ms = clock.monotonic_ms() - began_ms, cpu_ms() - before_ms if is_in_thread else 0.0
+                taken_ms = clock.monotonic_ms() - began_ms
+                used_ms = cpu_ms() - began_cpu_ms if is_in_thread else 0.0
 
         give_back = None
         try:
             if text in self._waiting or not self.pace.is_short(text):
                 give_back = await self._wait_for_share(text, job)
-                if is_in_thread := not self.pace.is_short(text):
+                is_in_thread = not self.pace.is_short(text)  # the verdict may have changed during the wait
+                if is_in_thread:
                     return await self._in_thread(timed, job, give_back)
             try:
                 return job.step(timed, QUERY_LOOP_MS_MAX, TooLongForTheLoop)
@@ -193,30 +198,30 @@ async def threaded(
     threads: QueryThreads, pieces: Iterator[bytes], close: Callable[[], None], job: Job | None = None
 ) -> AsyncIterator[bytes]:
     """Yield pieces that a thread produces, in bounded amounts. It produces the next while the event loop sends one."""
-    ahead = asyncio.ensure_future(threads.run(lambda: gather(pieces), job))
+    next_piece = asyncio.ensure_future(threads.run(lambda: gather(pieces), job))
     try:
         while True:
-            joined, ended = await ahead
+            joined, ended = await next_piece
             if not ended:
-                ahead = asyncio.ensure_future(threads.run(lambda: gather(pieces), job))
+                next_piece = asyncio.ensure_future(threads.run(lambda: gather(pieces), job))
                 await asyncio.sleep(0)  # Let that task start before this piece is sent.
             if joined:
                 yield joined
             if ended:
                 return
     finally:
-        if not ahead.cancel() and not ahead.cancelled():
-            ahead.exception()  # Retrieve any error, so that asyncio does not log it. Nobody is waiting for it.
+        if not next_piece.cancel() and not next_piece.cancelled():
+            next_piece.exception()  # Retrieve any error, so that asyncio does not log it. Nobody is waiting for it.
         close()
 
 
 def gather(pieces: Iterator[bytes]) -> tuple[bytes, bool]:
     """The next pieces, up to about QUERY_PIECES_SIZE_BYTES, and whether they were the last."""
-    held: list[bytes] = []
+    gathered: list[bytes] = []
     size = 0
     for piece in pieces:
-        held.append(piece)
+        gathered.append(piece)
         size += len(piece)
         if size >= QUERY_PIECES_SIZE_BYTES:
-            return b"".join(held), False
-    return b"".join(held), True
+            return b"".join(gathered), False
+    return b"".join(gathered), True

@@ -70,11 +70,11 @@ class Values(msgspec.Struct, frozen=True):
     def scalars(self, expressions: Sequence[Expression]) -> list[Scalar]:
         """Several values. Arrays among them give their items, nested ones too."""
         scalars: list[Scalar] = []
-        waiting = [self.of(expression) for expression in reversed(expressions)]
-        while waiting:
-            value = waiting.pop()
+        pending = [self.of(expression) for expression in reversed(expressions)]
+        while pending:
+            value = pending.pop()
             if isinstance(value, list):
-                waiting.extend(reversed(value))
+                pending.extend(reversed(value))
             else:
                 scalars.append(check_scalar(value))
         return scalars
@@ -103,10 +103,10 @@ class Values(msgspec.Struct, frozen=True):
         return value
 
     def _of_call(self, call: Call) -> Any:
-        answer = FUNCTIONS.get(call.name)
-        if answer is None:
+        evaluate = FUNCTIONS.get(call.name)
+        if evaluate is None:
             raise refused(call.name, Role.VALUE)
-        return answer(self, call)
+        return evaluate(self, call)
 
     def _now(self, call: Call) -> str:
         if not call.arguments:
@@ -145,7 +145,7 @@ def _shifted(now: datetime, offset: str) -> datetime:
             f"the offset of now() must be like '-7d' or '+1y6mo' (y, mo, d, h, m, s in order), got {offset!r:.80}"
         )
     sign = -1 if match[1] == "-" else 1
-    years, months, days, hours, minutes, seconds = (sign * int(each or 0) for each in match.groups()[1:])
+    years, months, days, hours, minutes, seconds = (sign * int(digits or 0) for digits in match.groups()[1:])
     now = now.astimezone(UTC)
     year, month = divmod((now.year + years) * 12 + now.month - 1 + months, 12)
     try:
@@ -153,8 +153,12 @@ def _shifted(now: datetime, offset: str) -> datetime:
         time += timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
     except (ValueError, OverflowError):
         raise InvalidQuery(f"now({offset!r:.80}) is outside the years 1 to 9999") from None
-    kept = (match.lastindex or 0) - 1
-    year, month, day, hour, minute, second = (*time.timetuple()[:kept], *(1, 1, 1, 0, 0, 0)[kept:])
+    # Keep the fields down to the smallest unit that was named, and reset the finer ones. Group 1 is the sign.
+    kept_field_count = (match.lastindex or 0) - 1
+    year, month, day, hour, minute, second = (
+        *time.timetuple()[:kept_field_count],
+        *(1, 1, 1, 0, 0, 0)[kept_field_count:],
+    )
     return datetime(year, month, day, hour, minute, second, tzinfo=UTC)
 
 

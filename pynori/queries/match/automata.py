@@ -66,8 +66,10 @@ def _require(condition: object) -> None:
 
 
 def _bits(number: int) -> Iterator[int]:
+    """Yield the index of each bit that is set, from the lowest."""
     while number:
-        yield (lowest := number & -number).bit_length() - 1
+        lowest = number & -number
+        yield lowest.bit_length() - 1
         number ^= lowest
 
 
@@ -75,110 +77,118 @@ class _Compiler:
     """A recursive descent parser that builds the automaton as it reads the pattern."""
 
     def __init__(self, pattern: str, ignores_case: bool) -> None:
-        self._text, self._ignores_case = pattern, ignores_case
-        self._at = 0
-        self._following = [0] * POSITIONS_MAX
+        self._text = pattern
+        self._ignores_case = ignores_case
+        self._offset = 0
+        self._following = [0] * POSITIONS_MAX  # The set of positions that may follow each position.
         self._symbols: list[int] = []  # The set of symbols that each position accepts.
 
     def compile(self) -> bytes:
-        whole = self._alternatives(True)
-        _require(self._at == len(self._text))
-        if whole.may_be_empty:
-            whole = self._position(BEGIN)
-        taking = [0] * END.bit_length()
+        whole = self._alternatives(is_outermost=True)
+        _require(self._offset == len(self._text))
+        if whole.may_be_empty:  # then every term matches, as soon as it begins
+            whole = self._add_position(BEGIN)
+        positions_by_symbol = [0] * END.bit_length()
         for position, symbols in enumerate(self._symbols):
             for symbol in _bits(symbols):
-                taking[symbol] |= 1 << position
-        return array("Q", [whole.first, whole.last, *self._following, *taking]).tobytes()
+                positions_by_symbol[symbol] |= 1 << position
+        return array("Q", [whole.first, whole.last, *self._following, *positions_by_symbol]).tobytes()
 
-    def _takes(self, text: str) -> bool:
-        is_next = self._text.startswith(text, self._at)
-        self._at += is_next * len(text)
+    def _accept(self, text: str) -> bool:
+        """Consume `text` if it comes next in the pattern, and return whether it did."""
+        is_next = self._text.startswith(text, self._offset)
+        self._offset += is_next * len(text)
         return is_next
 
-    def _take(self) -> str:
-        _require(self._at < len(self._text))
-        self._at += 1
-        return self._text[self._at - 1]
+    def _next_character(self) -> str:
+        _require(self._offset < len(self._text))
+        self._offset += 1
+        return self._text[self._offset - 1]
 
-    def _position(self, symbols: int) -> Part:
+    def _add_position(self, symbols: int) -> Part:
+        """Add a position that accepts these symbols, and return the part that consists of it alone."""
         _require(len(self._symbols) < POSITIONS_MAX)
         self._symbols.append(symbols)
-        return Part(bit := 1 << len(self._symbols) - 1, bit, False)
+        bit = 1 << (len(self._symbols) - 1)
+        return Part(first=bit, last=bit, may_be_empty=False)
 
-    def _joined(self, left: Part, right: Part) -> Part:
+    def _concatenate(self, left: Part, right: Part) -> Part:
         """Concatenate two parts, by letting each first position of `right` follow each last position of `left`."""
         for position in _bits(left.last):
             self._following[position] |= right.first
-        first, last = left.first | right.first * left.may_be_empty, right.last | left.last * right.may_be_empty
+        first = left.first | right.first if left.may_be_empty else left.first
+        last = right.last | left.last if right.may_be_empty else right.last
         return Part(first, last, left.may_be_empty and right.may_be_empty)
 
     def _alternatives(self, is_outermost: bool) -> Part:
         whole = Part(0, 0, False)
         while True:
-            part = self._position(BEGIN) if is_outermost and self._takes("^") else Part()
-            while self._text[self._at : self._at + 1] not in "|)$":
-                part = self._joined(part, self._repeated())
-            if is_outermost and self._takes("$"):
-                part = self._joined(part, self._position(END))
+            part = self._add_position(BEGIN) if is_outermost and self._accept("^") else Part()
+            while self._text[self._offset : self._offset + 1] not in "|)$":
+                part = self._concatenate(part, self._repeated())
+            if is_outermost and self._accept("$"):
+                part = self._concatenate(part, self._add_position(END))
             whole = Part(whole.first | part.first, whole.last | part.last, whole.may_be_empty or part.may_be_empty)
-            if not self._takes("|"):
+            if not self._accept("|"):
                 return whole
 
     def _repeated(self) -> Part:
         """Parse an atom with its quantifier. The atom is parsed again for each repetition, which needs its own
         positions.
         """
-        start, copy = self._at, self._atom()
-        if (found := _QUANTIFIER.match(self._text, self._at)) is None:
+        start = self._offset
+        copy = self._atom()
+        if (quantifier := _QUANTIFIER.match(self._text, self._offset)) is None:
             return copy
-        low, comma, high = found.groups()
-        least, most = _TIMES.get(found[0][0]) or (int(low), int(high or low) if high or not comma else None)
+        low, comma, high = quantifier.groups()
+        least, most = _TIMES.get(quantifier[0][0]) or (int(low), int(high or low) if high or not comma else None)
         _require(copy.first and (comma or not high) and (most is None or max(least, 1) <= most))
         whole = Part()
-        for number in range(most or least or 1):
-            if number:
-                self._at = start
+        for repetition in range(most or least or 1):
+            if repetition:
+                self._offset = start
                 copy = self._atom()
-            whole = self._joined(whole, copy._replace(may_be_empty=copy.may_be_empty or number >= least))
+            whole = self._concatenate(whole, copy._replace(may_be_empty=copy.may_be_empty or repetition >= least))
         if most is None:
-            self._joined(copy, copy)
-        self._at = found.end()
+            self._concatenate(copy, copy)  # lets the last copy follow itself
+        self._offset = quantifier.end()
         return whole
 
     def _atom(self) -> Part:
-        if self._takes("(?:") or self._takes("("):
-            inner = self._alternatives(False)
-            _require(self._takes(")"))
+        if self._accept("(?:") or self._accept("("):
+            inner = self._alternatives(is_outermost=False)
+            _require(self._accept(")"))
             return inner
-        if self._takes("."):
-            return self._position(_DOT)
-        if self._takes("["):
-            return self._position(self._class())
-        _require(self._text[self._at] not in "^*+?{}]")
-        return self._position(self._folded(self._letter()))
+        if self._accept("."):
+            return self._add_position(_DOT)
+        if self._accept("["):
+            return self._add_position(self._class())
+        _require(self._text[self._offset] not in "^*+?{}]")
+        return self._add_position(self._fold_case(self._letter()))
 
     def _class(self) -> int:
-        is_negated, symbols = self._takes("^"), 0
-        while not self._takes("]"):
+        """Parse a character class after its `[`, and return its set of symbols."""
+        is_negated = self._accept("^")
+        symbols = 0
+        while not self._accept("]"):
             low = self._letter()
-            if not self._text.startswith("-]", self._at) and self._takes("-"):
+            if not self._text.startswith("-]", self._offset) and self._accept("-"):
                 high = self._letter()
                 _require(low.bit_count() == high.bit_count() == 1 and low <= high)
-                low = 2 * high - low
+                low = 2 * high - low  # sets all bits from the one of `low` to the one of `high`
             symbols |= low
-        return ANY & ~self._folded(symbols) if is_negated else self._folded(symbols)
+        return ANY & ~self._fold_case(symbols) if is_negated else self._fold_case(symbols)
 
     def _letter(self) -> int:
         """Parse one character or escape, and return its set of symbols."""
-        if not self._takes("\\"):
-            return 1 << ord(self._take())
-        name = self._take()
+        if not self._accept("\\"):
+            return 1 << ord(self._next_character())
+        name = self._next_character()
         if symbols := _CLASSES.get(name.lower()):
             return symbols if name.islower() else ANY & ~symbols
         _require(not name.isalnum())
         return 1 << ord(name)
 
-    def _folded(self, symbols: int) -> int:
+    def _fold_case(self, symbols: int) -> int:
         """Add the other case of each letter to a set of symbols, if the pattern is case-insensitive."""
         return symbols | (symbols & _UPPER) << 32 | (symbols & _LOWER) >> 32 if self._ignores_case else symbols

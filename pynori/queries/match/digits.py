@@ -50,25 +50,29 @@ def written_number(node: Expression) -> int | Decimal | None:
 def long_numbers(node: Terms, values: Values) -> list[Decimal]:
     """Return the long numbers among a condition's values. A string counts as one only in a test for equality."""
     takes_strings = isinstance(node, In) or (isinstance(node, Comparison) and node.operator in ("=", "!="))
-    given = (each for each in _operands(node, values) if takes_strings or not isinstance(each, str))
-    return [each for each in map(long_number, given) if each is not None and math.isfinite(each)]
+    operands = (value for value in _operands(node, values) if takes_strings or not isinstance(value, str))
+    return [value for value in map(long_number, operands) if value is not None and math.isfinite(value)]
 
 
 def _operands(node: Terms, values: Values) -> list[Any]:
+    """Return the values with which a condition compares its field, with exact digits where they are known."""
     if isinstance(node, Comparison):
-        given = [(node.right, [values.scalar(node.right)])]
+        operands = [(node.right, [values.scalar(node.right)])]
     elif isinstance(node, Between):
-        given = [(each, [values.scalar(each)]) for each in (node.low, node.high)]
+        operands = [(operand, [values.scalar(operand)]) for operand in (node.low, node.high)]
     else:
-        given = [(each, values.scalars((each,))) for each in node.options]
-    return [one for each, scalars in given for one in _with_digits(each, scalars, values)]
+        operands = [(operand, values.scalars((operand,))) for operand in node.options]
+    return [value for operand, scalars in operands for value in _with_digits(operand, scalars, values)]
 
 
 def _with_digits(node: Expression, scalars: list[Any], values: Values) -> list[Any]:
     """Return an operand's values, with rounded numbers replaced by the exact ones that the client wrote."""
     if values.exact_numbers and isinstance(node, Parameter) and node.name in values.written:
-        written = _flat(_decode(values.written[node.name]))
-        return [each if isinstance(each, Decimal) else other for each, other in zip(written, scalars, strict=True)]
+        written = _flatten(_decode(values.written[node.name]))
+        return [
+            written_value if isinstance(written_value, Decimal) else decoded_value
+            for written_value, decoded_value in zip(written, scalars, strict=True)
+        ]
     return scalars if (number := written_number(node)) is None else [number]
 
 
@@ -87,50 +91,56 @@ class Digits:
 
         `found` is the index's result for the condition, and `numbers` are the condition's long numbers.
         """
-        steps = [(math.nextafter(float(each), -math.inf), math.nextafter(float(each), math.inf)) for each in numbers]
-        near = Matches.union_all([self._snapshot.range(field, *ends, within=within) for ends in steps])
+        neighbourhoods = [
+            (math.nextafter(float(number), -math.inf), math.nextafter(float(number), math.inf)) for number in numbers
+        ]
+        near = Matches.union_all([self._snapshot.range(field, *ends, within=within) for ends in neighbourhoods])
         holds = _test_of(node, _operands(node, self._values))
-        decided: dict[bool, list[int]] = {True: [], False: []}
+        entries_by_verdict: dict[bool, list[int]] = {True: [], False: []}
         for entry, id in jobs.checked(zip(near, self._snapshot.documents(near), strict=True)):
             stored = self._values_at(id, path)
             indexed = self._snapshot.values(Matches.of([entry]), field)[0]
-            if stored and _rounded(stored) == _rounded(indexed):
-                decided[holds(stored)].append(entry)
-        return found.minus(Matches.of(decided[False])).union(Matches.of(decided[True]))
+            if stored and _rounded(stored) == _rounded(indexed):  # otherwise the map has computed the field
+                entries_by_verdict[holds(stored)].append(entry)
+        return found.minus(Matches.of(entries_by_verdict[False])).union(Matches.of(entries_by_verdict[True]))
 
     def verbatim(self, found: Matches, node: Terms, path: Path) -> Matches:
         """Remove from `found` the entries whose documents spell the value differently from the condition."""
         wanted = _operands(node, self._values)
-        others = [
+        spelled_otherwise = [
             entry
             for entry, id in jobs.checked(zip(found, self._snapshot.documents(found), strict=True))
             if (stored := self._values_at(id, path))
-            and all(isinstance(each, str) and each not in wanted for each in stored)
+            and all(isinstance(value, str) and value not in wanted for value in stored)
         ]
-        return found.minus(Matches.of(others))
+        return found.minus(Matches.of(spelled_otherwise))
 
     def _values_at(self, id: str, path: Path) -> list[Any]:
         document = self._documents.get(id)
         fields = {} if document is None else fields_of(document.json)
         text = cut(fields, path.names) or cut(fields, path.parts) or cut(fields, path.text.split("_"))
-        return [] if text is None else list(_flat(_decode(text)))
+        return [] if text is None else list(_flatten(_decode(text)))
 
 
 def _test_of(node: Terms, operands: list[Any]) -> Callable[[list[Any]], bool]:
     """Return a function that tests the exact values of one entry against the condition."""
-    exact = [long_number(each) or (Decimal(repr(each)) if isinstance(each, float) else each) for each in operands]
+    exact = [long_number(value) or (Decimal(repr(value)) if isinstance(value, float) else value) for value in operands]
     if isinstance(node, Between):
-        low, high = (each if _is_number(each) else end for each, end in zip(exact, (-math.inf, math.inf), strict=True))
-        return lambda stored: any(_is_number(each) and low <= each <= high for each in stored)
+        low, high = (
+            value if _is_number(value) else end for value, end in zip(exact, (-math.inf, math.inf), strict=True)
+        )
+        return lambda stored: any(_is_number(value) and low <= value <= high for value in stored)
     if isinstance(node, In):
         join = all if node.every else any
-        return lambda stored: join(one in stored or other in stored for one, other in zip(exact, operands, strict=True))
+        return lambda stored: join(
+            exact_option in stored or option in stored for exact_option, option in zip(exact, operands, strict=True)
+        )
     compare, is_negated = OPERATORS[node.operator], node.operator == "!="
     return lambda stored: (
         is_negated
         != any(
-            compare(each, exact[0]) if _is_number(each) else compare is operator.eq and each == operands[0]
-            for each in stored
+            compare(value, exact[0]) if _is_number(value) else compare is operator.eq and value == operands[0]
+            for value in stored
         )
     )
 
@@ -140,12 +150,12 @@ def _is_number(value: object) -> bool:
 
 
 def _rounded(values: Sequence[Any]) -> set[float]:
-    return {float(Decimal(each)) for each in values if _is_number(each)}
+    return {float(Decimal(value)) for value in values if _is_number(value)}
 
 
-def _flat(value: Any) -> Iterator[Any]:
+def _flatten(value: Any) -> Iterator[Any]:
     if isinstance(value, list):
-        for each in value:
-            yield from _flat(each)
+        for item in value:
+            yield from _flatten(item)
     else:
         yield value

@@ -40,5 +40,5 @@ def add_scores(total: Column, ids: Ids, scores: Mapping[int, float]) -> None:
             if entry in ids:
                 total[bisect_left(entries, entry)] += score
     else:
-        for index, entry in enumerate(entries):
-            total[index] += scores.get(entry, 0.0)
+        for position, entry in enumerate(entries):
+            total[position] += scores.get(entry, 0.0)

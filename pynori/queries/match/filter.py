@@ -71,13 +71,13 @@ class CompiledFilter:
     def program_with_given_loads(self) -> Program:
         return self._compile(_LoweringWithGivenLoads)
 
-    def _compile(self, kind: type[Lowering]) -> Program:
+    def _compile(self, lowering_class: type[Lowering]) -> Program:
         def constant(call: Call) -> Scalar:
             return check_scalar(self._values.of(call))
 
         query = self.query
         assert query.filter is not None
-        lowering = kind(query.source.alias, query.loads, constant, is_grouped=bool(query.group_by))
+        lowering = lowering_class(query.source.alias, query.loads, constant, is_grouped=bool(query.group_by))
         return compile(lowering.condition(query.filter))
 
     def bind(self, values: Values) -> Condition:
@@ -100,11 +100,11 @@ class CompiledFilter:
 class Condition:
     """A filter with the parameters of one request. `native` tests matches before they have rows."""
 
-    __slots__ = ("_compiled", "_named", "_parameters", "_values", "native")
+    __slots__ = ("_compiled", "_parameter_values", "_parameters", "_values", "native")
 
     def __init__(self, compiled: CompiledFilter, parameters: dict[str, Any], values: Values) -> None:
         self._compiled = compiled
-        self._named = parameters
+        self._parameter_values = parameters
         self._parameters = Document.from_python(parameters)
         self._values = values
         self.native = DocumentFilter(compiled.program, self._parameters, compiled.reads_metadata)
@@ -131,11 +131,11 @@ class Condition:
         source = Document.from_json(row.json or b"{}") if stored is None else stored.body
         try:
             return self._compiled.program.test(source, id=row.id, parameters=self._parameters, snapshot=row.snapshot)
-        except ForeignId:
+        except ForeignId:  # a loaded document is on another shard
             if not row.loaded:
                 load_documents([row], self._compiled.query, self._values)
         loaded = {LOADED + alias: document for alias, document in row.loaded.items()}
-        parameters = Document.from_json(encode(self._named | loaded))
+        parameters = Document.from_json(encode(self._parameter_values | loaded))
         return self._compiled.program_with_given_loads.test(source, id=row.id, parameters=parameters)
 
 

@@ -74,7 +74,9 @@ class FullText:
         self._constants: list[tuple[Matches, float, int]] = []
         self._likenesses: list[Likeness] = []
         self.likes: list[dict[int, float]] = []  # for each search for vectors, the score by entry
-        self._fitting: dict[tuple[int, str], Matches] = {}  # entries of patterns, by field number and pattern
+        self._matches_by_pattern: dict[
+            tuple[int, str], Matches
+        ] = {}  # entries of patterns, by field number and pattern
         self._matches_left = SEARCH_MATCHES_MAX
         self.searched: dict[str, list[str]] = {}  # tokens and patterns by the path that the query names
 
@@ -100,14 +102,14 @@ class FullText:
         """
         if factor == 0 and self._factor != 0:
             self._constants.append((NOTHING, 0.0, -1))  # results have a score, though nothing adds to it
-        before = (
+        state_before = (
             len(self._constants),
             len(self.likes),
             {number: dict(weights) for number, weights in self._tokens.items()},
         )
         with self.boosted(factor):
             matches = match()
-            if before == (len(self._constants), len(self.likes), self._tokens):
+            if state_before == (len(self._constants), len(self.likes), self._tokens):
                 self._add_constant(matches)
         return matches
 
@@ -151,33 +153,33 @@ class FullText:
     # ---- search
 
     def _search(self, call: Call, within: Matches | None, exact: bool) -> Matches:
-        field, texts, every = self._search_parts(call, exact)
+        field, texts, needs_all = self._search_parts(call, exact)
         if field is None:
             return NOTHING
         piece_matches = []
-        noted = self._note(call)
-        pieces = [each for text in texts for each in jobs.checked(pieces_of(text))]
+        searched_words = self._searched_words_of(call)
+        pieces = [found_piece for text in texts for found_piece in jobs.checked(pieces_of(text))]
         self._find_together(field, [piece for piece, quoted in pieces if not quoted and _is_pattern(piece)])
         for piece, quoted in jobs.checked(pieces):
-            matched = self._piece(field, piece, quoted, within, noted)
+            matched = self._piece(field, piece, quoted, within, searched_words)
             if matched is None:
                 continue
             piece_matches.append(matched)
             if len(piece_matches) > SEARCH_TERMS_MAX:
                 raise LimitExceeded(f"a search has more than SEARCH_TERMS_MAX ({SEARCH_TERMS_MAX}) terms")
-            if every:
+            if needs_all:
                 within = matched
         if not piece_matches:
             return NOTHING
-        return piece_matches[-1] if every else Matches.union_all(piece_matches)
+        return piece_matches[-1] if needs_all else Matches.union_all(piece_matches)
 
     def _search_parts(self, call: Call, exact: bool) -> tuple[IndexField | None, list[str], bool]:
         """Return a search's field, its texts, and whether all pieces must match instead of any."""
         value = self._values.of(call.arguments[1])
-        texts = [value_text(each) for each in (value if isinstance(value, list) else [value]) if each is not None]
+        texts = [value_text(item) for item in (value if isinstance(value, list) else [value]) if item is not None]
         return self._names.find_of(call.arguments[0], search=True, exact=exact), texts, needs_every_word(call)
 
-    def _note(self, call: Call) -> list[str]:
+    def _searched_words_of(self, call: Call) -> list[str]:
         """Return the list that collects a field's searched words for highlighting, or a throwaway list."""
         path = as_path(call.arguments[0])
         if self._factor == 0 or path is None:
@@ -185,27 +187,27 @@ class FullText:
         return self.searched.setdefault(path.without(self._alias).text, [])
 
     def _piece(
-        self, field: IndexField, piece: str, quoted: bool, within: Matches | None, noted: list[str]
+        self, field: IndexField, piece: str, quoted: bool, within: Matches | None, searched_words: list[str]
     ) -> Matches | None:
         """Entries with one piece of a search; None for a piece without tokens, such as a stop word."""
         if quoted or not _is_pattern(piece):
-            return self._words(field, unescape(piece), within, noted)
-        bare = _ESCAPED.sub("", piece)
-        if not bare.strip("*"):
+            return self._words(field, unescape(piece), within, searched_words)
+        unescaped_part = _ESCAPED.sub("", piece)
+        if not unescaped_part.strip("*"):
             return self._add_constant(self._snapshot.exists(field.number, within=within))
-        noted.append(lower(unescape(piece)))
+        searched_words.append(lower(unescape(piece)))
         matches = self._pattern(field, piece, within)
         # A question mark may also stand for itself, as in an address.
-        words = None if "*" in bare else self._words(field, unescape(piece), within, noted)
+        words = None if "*" in unescaped_part else self._words(field, unescape(piece), within, searched_words)
         return matches if words is None else matches.union(words)
 
-    def _words(self, field: IndexField, text: str, within: Matches | None, noted: list[str]) -> Matches | None:
-        """Match a piece of a search that is not a pattern, and add its terms to `noted`."""
+    def _words(self, field: IndexField, text: str, within: Matches | None, searched_words: list[str]) -> Matches | None:
+        """Match a piece of a search that is not a pattern, and add its terms to `searched_words`."""
         if not field.text:
-            noted.append(lower(text))
+            searched_words.append(lower(text))
             return self._equal(field, text, within)
         terms = self._analyzer(field.name).terms(text)
-        noted += [term for term, _ in terms]
+        searched_words += [term for term, _ in terms]
         matches = self._phrase(field, terms, 0, within) if terms else None
         values = written_as(text)[1:]
         if not values:
@@ -237,14 +239,14 @@ class FullText:
         The phrase is matched with ever smaller slops, and each step adds its increment to the entries that remain.
         """
         steps = [0, *(1 << power for power in range(slop.bit_length()) if 1 << power < slop), slop]
-        below = 0.0
+        weight_so_far = 0.0
         for step in reversed(steps):
             if step < slop:
                 found = self._snapshot.phrase(number, terms, slop=step, within=found)
             if not len(found):
                 return
-            self._constants.append((found, self._factor * (1 / (1 + step) - below), number))
-            below = 1 / (1 + step)
+            self._constants.append((found, self._factor * (1 / (1 + step) - weight_so_far), number))
+            weight_so_far = 1 / (1 + step)
 
     def _equal(self, field: IndexField, text: str, within: Matches | None) -> Matches:
         """Entries whose field has this whole value, or one that is written so."""
@@ -252,10 +254,10 @@ class FullText:
 
     def _pattern(self, field: IndexField, piece: str, within: Matches | None) -> Matches:
         pattern = self._pattern_of(field, piece)
-        matches = self._fitting.get((field.number, pattern))
+        matches = self._matches_by_pattern.get((field.number, pattern))
         if matches is None:
             matches = self._snapshot.wildcard(field.number, pattern, within=within)
-            self._spend(len(matches))
+            self._charge_budget(len(matches))
         elif within is not None:
             matches = matches.intersect(within)
         return self._add_constant(matches, field)
@@ -267,14 +269,16 @@ class FullText:
     def _find_together(self, field: IndexField, pieces: Sequence[str]) -> None:
         """Match several wildcard patterns together in advance, if each of them would scan many terms."""
         patterns = {self._pattern_of(field, piece) for piece in pieces[:SEARCH_TERMS_MAX]}
-        wide = [each for each in patterns if "?" in each or "*" in each.rstrip("*")]
-        if len(wide) < SEARCH_PATTERNS_TOGETHER_MIN:
+        wide_patterns = [pattern for pattern in patterns if "?" in pattern or "*" in pattern.rstrip("*")]
+        if len(wide_patterns) < SEARCH_PATTERNS_TOGETHER_MIN:
             return
-        found = matches_of_wildcards(self._snapshot, field.number, wide, self._matches_left)
-        self._spend(self._matches_left + 1 if found is None else sum(map(len, found)))
-        self._fitting.update(zip([(field.number, each) for each in wide], found or (), strict=True))
+        matches_by_pattern = matches_of_wildcards(self._snapshot, field.number, wide_patterns, self._matches_left)
+        self._charge_budget(self._matches_left + 1 if matches_by_pattern is None else sum(map(len, matches_by_pattern)))
+        self._matches_by_pattern.update(
+            zip([(field.number, pattern) for pattern in wide_patterns], matches_by_pattern or (), strict=True)
+        )
 
-    def _spend(self, count: int) -> None:
+    def _charge_budget(self, count: int) -> None:
         """Charge matched entries to the query's budget, and raise LimitExceeded when it is used up."""
         self._matches_left -= count
         if self._matches_left < 0:
@@ -315,22 +319,22 @@ class FullText:
         return within
 
     def _near_terms(self, field: IndexField, token: str, similarity: float) -> dict[str, float]:
-        """The terms like a token, each with its likeness; only the most alike when there are too many."""
-        most = int(similarity) if similarity >= 1 else math.ceil((1 - similarity) * len(token))
+        """The terms like a token, each with its similarity; only the most alike when there are too many."""
+        edits_max = int(similarity) if similarity >= 1 else math.ceil((1 - similarity) * len(token))
         best: list[tuple[float, str]] = []
         after = None
         while True:
-            texts, after = terms_near(self._snapshot, field.number, token, most, after, SEARCH_TERMS_STEP)
-            for text, distance in zip(texts, edits(token, texts, most), strict=True):
+            texts, after = terms_near(self._snapshot, field.number, token, edits_max, after, SEARCH_TERMS_STEP)
+            for text, distance in zip(texts, edits(token, texts, edits_max), strict=True):
                 if distance < 0:
                     continue
-                alike = 1 - distance / max(min(len(text), len(token)), 1)
-                if similarity >= 1 or distance == 0 or alike > similarity:
-                    best.append((alike, text))
-            best = sorted(best, key=lambda each: (-each[0], each[1]))[:SEARCH_TERMS_MAX]
+                term_similarity = 1 - distance / max(min(len(text), len(token)), 1)
+                if similarity >= 1 or distance == 0 or term_similarity > similarity:
+                    best.append((term_similarity, text))
+            best = sorted(best, key=lambda candidate: (-candidate[0], candidate[1]))[:SEARCH_TERMS_MAX]
             if after is None:
                 break
-        return {text: max(alike, 0.0) for alike, text in best}
+        return {text: max(term_similarity, 0.0) for term_similarity, text in best}
 
     def _proximity(self, call: Call, within: Matches | None, exact: bool) -> Matches:
         search = call.arguments[0]
@@ -345,8 +349,8 @@ class FullText:
         if not field.text:
             raise InvalidQuery(f"proximity() needs a field that is indexed for full-text search, got '{field.name}'")
         terms = self._analyzer(field.name).terms(" ".join(texts).replace('"', " "))
-        noted = self._note(search)
-        noted += [term for term, _ in terms]
+        searched_words = self._searched_words_of(search)
+        searched_words += [term for term, _ in terms]
         return self._phrase(field, terms, slop or 0, within)
 
     # ---- Lucene's syntax
@@ -356,28 +360,30 @@ class FullText:
 
         tree = lucene.parse(self._values.text(call.arguments[1], "the query of lucene()"))
         field = self._names.find_of(call.arguments[0], exact=exact)
-        return self._node(tree, field, within, exact)
+        return self._match_lucene_node(tree, field, within, exact)
 
-    def _node(self, node: lucene.Node, field: IndexField | None, within: Matches | None, exact: bool) -> Matches:
+    def _match_lucene_node(
+        self, node: lucene.Node, field: IndexField | None, within: Matches | None, exact: bool
+    ) -> Matches:
         from pynori.queries.match import lucene
 
         if isinstance(node, lucene.Boosted):
-            return self.weigh(lambda: self._node(node.node, field, within, exact), node.factor)
+            return self.weigh(lambda: self._match_lucene_node(node.node, field, within, exact), node.factor)
         if isinstance(node, lucene.Clauses):
             return self._clauses(node, field, within, exact)
         if isinstance(node, lucene.InField):
             inner = self._names.find(Path(tuple(node.field.split("."))), exact=exact)
-            return self._node(node.node, inner, within, exact)
+            return self._match_lucene_node(node.node, inner, within, exact)
         if field is None:
             return NOTHING
         # An automatic index keeps the whole texts and their words in two fields.
-        matches = self._leaf(node, field, within)
+        matches = self._match_lucene_leaf(node, field, within)
         words = self._names.find(Path((field.name,)), search=True) if self._names.has(f"search({field.name})") else None
         if words is None or (isinstance(node, lucene.Range) and _NUMBER.match(node.low or node.high or "")):
             return matches
-        return Matches.union_all([matches, self._leaf(node, words, within)])
+        return Matches.union_all([matches, self._match_lucene_leaf(node, words, within)])
 
-    def _leaf(self, node: lucene.Node, field: IndexField, within: Matches | None) -> Matches:
+    def _match_lucene_leaf(self, node: lucene.Node, field: IndexField, within: Matches | None) -> Matches:
         from pynori.queries.match import lucene
 
         if isinstance(node, lucene.Term):
@@ -400,25 +406,25 @@ class FullText:
         """Entries with every required clause, or with any other when none is required. A refused clause excludes."""
         from pynori.queries.match import lucene
 
-        should = []
-        required = False
+        optional_matches = []
+        has_required = False
         if field is not None:
             self._find_together(
                 field, [clause.text for _, clause in node.clauses if isinstance(clause, lucene.Pattern)]
             )
         for occur, clause in node.clauses:
             if occur is lucene.Occur.MUST:
-                within = self._node(clause, field, within, exact)
-                required = True
+                within = self._match_lucene_node(clause, field, within, exact)
+                has_required = True
         for occur, clause in node.clauses:
             if occur is lucene.Occur.SHOULD:
-                should.append(self._node(clause, field, within, exact))
-        matches = within if required else Matches.union_all(should)
+                optional_matches.append(self._match_lucene_node(clause, field, within, exact))
+        matches = within if has_required else Matches.union_all(optional_matches)
         assert matches is not None
         with self.refused():
             for occur, clause in node.clauses:
                 if occur is lucene.Occur.MUST_NOT:
-                    matches = matches.minus(self._node(clause, field, matches, exact))
+                    matches = matches.minus(self._match_lucene_node(clause, field, matches, exact))
         return matches
 
     def _range(self, node: lucene.Range, field: IndexField, within: Matches | None) -> Matches:
@@ -446,9 +452,9 @@ class FullText:
     def _add_tokens(self, number: int, weights: dict[str, float]) -> None:
         if self._factor == 0:
             return
-        known = self._tokens.setdefault(number, {})
+        field_weights = self._tokens.setdefault(number, {})
         for token, weight in weights.items():
-            known[token] = known.get(token, 0.0) + weight * self._factor
+            field_weights[token] = field_weights.get(token, 0.0) + weight * self._factor
 
     def _add_constant(self, found: Matches, field: IndexField | None = None) -> Matches:
         """Give some entries a constant score, multiplied by their boosts in `field`, and return them."""
@@ -498,7 +504,8 @@ class FullText:
             add_column(total, self._token_scores(number, tokens, ids), self._boosts(number, ids))
         for likeness in self._likenesses:
             add_column(total, likeness.scores(ids))
-        boosts = {number: self._boosts(number, ids) for number in {constant[2] for constant in self._constants} - {-1}}
+        field_numbers = {number for _, _, number in self._constants} - {-1}
+        boosts = {number: self._boosts(number, ids) for number in field_numbers}
         for matches, weight, number in self._constants:
             jobs.check()
             add_where(total, ids, matches, weight, boosts.get(number))
@@ -512,8 +519,9 @@ class FullText:
         factors = self._snapshot.terms(field.number, limit=BOOSTS_BY_TERM_MAX + 1)
         if len(factors) > BOOSTS_BY_TERM_MAX:
             values = self._snapshot.values(ids, field.number)
-            return column_of(cast(float, each[0]) if each else 1.0 for each in values)
-        boosts, entries = filled(len(ids)), as_set(ids)
+            return column_of(cast(float, entry_boosts[0]) if entry_boosts else 1.0 for entry_boosts in values)
+        boosts = filled(len(ids))
+        entries = as_set(ids)
         add_where(boosts, ids, entries.minus(self._snapshot.exists(field.number, within=entries)), 1.0)
         for factor, _ in factors:
             add_where(boosts, ids, self._snapshot.equal(field.number, factor), cast(float, factor))
@@ -559,7 +567,10 @@ def pieces_of(text: str) -> Iterator[tuple[str, bool]]:
 def plain_words(text: str, analyzer: Analyzer) -> Iterator[str]:
     """Yield the words that `FullText.searched` would record for a search of unescaped words, phrases and prefixes."""
     for piece, quoted in pieces_of(text):
-        yield from (term for term, _ in analyzer.terms(piece)) if quoted or not _is_pattern(piece) else (lower(piece),)
+        if quoted or not _is_pattern(piece):
+            yield from (term for term, _ in analyzer.terms(piece))
+        else:
+            yield lower(piece)
 
 
 def value_text(value: object) -> str:

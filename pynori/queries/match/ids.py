@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 def compared(snapshot: IndexSnapshot, operator: str, value: Scalar) -> Matches:
     """Return the entries for which `id() <operator> value` holds."""
     if operator in ("=", "!="):
-        found = among(snapshot, [value])
-        return found if operator == "=" else snapshot.all().minus(found)
+        equal = among(snapshot, [value])
+        return equal if operator == "=" else snapshot.all().minus(equal)
     if value is None:
         return NOTHING
     if operator in (">", ">="):
@@ -32,11 +32,12 @@ def compared(snapshot: IndexSnapshot, operator: str, value: Scalar) -> Matches:
 
 def between(snapshot: IndexSnapshot, low: Scalar, high: Scalar) -> Matches:
     """Entries with an id from `low` to `high`. None: open."""
-    return snapshot.documents_between(*(None if each is None else term_text(each) for each in (low, high)))
+    return snapshot.documents_between(*(None if bound is None else term_text(bound) for bound in (low, high)))
 
 
 def among(snapshot: IndexSnapshot, values: Sequence[Scalar]) -> Matches:
-    return snapshot.documents_in([each for each in values if isinstance(each, str)])
+    """Return the entries whose document has one of these ids. Values that are not strings match nothing."""
+    return snapshot.documents_in([value for value in values if isinstance(value, str)])
 
 
 def chosen(snapshot: IndexSnapshot, choose: Callable[[list[str]], Sequence[bool]], within: Matches) -> Matches:

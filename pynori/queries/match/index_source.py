@@ -28,11 +28,11 @@ if TYPE_CHECKING:
 class OpenIndex:
     """An index that a query may now read. It is stale if it lacks writes that the query should see."""
 
-    __slots__ = ("_analyzers", "_cutoffs", "_first", "_index", "_is_stale")
+    __slots__ = ("_analyzers", "_cutoffs", "_index", "_is_stale", "_original_index")
 
     def __init__(self, index: Index, is_stale: bool, cutoffs: tuple[int, ...] = ()) -> None:
         """`cutoffs` are the arguments of `Index.is_stale`, for checking a successor if the index gets replaced."""
-        self._first = index
+        self._original_index = index
         # The index whose definition applies. It becomes a static index's successor once that is read.
         self._index = index
         self._is_stale = is_stale
@@ -91,7 +91,8 @@ class OpenIndex:
 
     def stores(self, field: str) -> bool:
         """Whether it is a static index that stores a field."""
-        index, declared = self._index, self._index.declared_fields
+        index = self._index
+        declared = index.declared_fields
         return not index.is_auto and (declared is None or field in declared) and index.options_of(field).is_stored
 
     @property
@@ -125,7 +126,7 @@ class OpenIndex:
         """A snapshot, and whether it is stale. The index may have been reset or replaced while the query waited."""
         while True:
             latest = self._index.latest
-            is_stale = self._is_stale or (latest is not self._first and latest.is_stale(*self._cutoffs))
+            is_stale = self._is_stale or (latest is not self._original_index and latest.is_stale(*self._cutoffs))
             snapshot = latest.read()
             if latest.successor is None:
                 if not latest.is_auto:
@@ -134,13 +135,14 @@ class OpenIndex:
             snapshot.close()
 
     def _analyzer(self, field: str) -> Analyzer:
+        """Return the analyzer of a field. It is cached until the index gets another definition."""
         index = self._index
         definition = index.definition
-        known = self._analyzers.get(field)
-        if known is None or known[0] is not definition:
-            known = (definition, analyzer_of(field, index.options_of(field)) or STANDARD)
-            self._analyzers[field] = known
-        return known[1]
+        cached = self._analyzers.get(field)
+        if cached is None or cached[0] is not definition:
+            cached = (definition, analyzer_of(field, index.options_of(field)) or STANDARD)
+            self._analyzers[field] = cached
+        return cached[1]
 
     def _spatial(self, field: str) -> SpatialOptions:
         from pynori.spatial.options import options_from

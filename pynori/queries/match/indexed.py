@@ -98,15 +98,16 @@ class IndexedQuery:
 
     @cached_property
     def _places(self) -> Callable[[], Places]:
+        """A function that returns the query's `Places`. The geospatial code is imported only at its first call."""
         view, names, values, alias = self.view, self.names, self.values, self.plan.query.source.alias
-        made: list[Places] = []
+        cache: list[Places] = []
 
         def places() -> Places:
-            if not made:
+            if not cache:
                 from pynori.queries.match.places import Places
 
-                made.append(Places(view.snapshot, names, values, view.spatial, alias))
-            return made[0]
+                cache.append(Places(view.snapshot, names, values, view.spatial, alias))
+            return cache[0]
 
         return places
 
@@ -130,7 +131,8 @@ class IndexedQuery:
         return found
 
     def _find_page(self, page: Page) -> Found:
-        query, index = self.plan.query, self.view.snapshot
+        query = self.plan.query
+        index = self.view.snapshot
         orders = order_of(query)
         if query.where is None and not self._is_fanned_out:
             # Walking the field that orders them finds the page without a set of all entries.
@@ -158,7 +160,9 @@ class IndexedQuery:
         A native plan does not count its memory or record words for highlighting, so queries that need either are
         excluded.
         """
-        query, index, values = self.plan.query, self.view.snapshot, self.values
+        query = self.plan.query
+        index = self.view.snapshot
+        values = self.values
         if self._is_fanned_out or values.exact_numbers or memory.is_limited() or included(query, "highlight"):
             return None
         try:
@@ -170,8 +174,8 @@ class IndexedQuery:
         return self._found_entries(ids.total or 0, ids, is_plain)
 
     def _found(self, total: int, ids: Ids) -> Found:
-        known = self.view.reduced or self.words.ranks or place_order(self.plan.query.order_by) is not None
-        return self._found_entries(total, ids, not known)
+        rows_need_more = self.view.reduced or self.words.ranks or place_order(self.plan.query.order_by) is not None
+        return self._found_entries(total, ids, not rows_need_more)
 
     def _found_entries(self, total: int, ids: Ids, is_plain: bool) -> Found:
         """Describe the entries of a page. They are plain if their rows would hold nothing but their documents."""
@@ -192,8 +196,8 @@ class IndexedQuery:
 
     def load(self, id: str) -> dict[str, Any] | None:
         """Return a document as Python values, or None if it is missing."""
-        found = self.documents.get(id)
-        document: dict[str, Any] | None = None if found is None else msgspec.json.decode(found.json)
+        stored = self.documents.get(id)
+        document: dict[str, Any] | None = None if stored is None else msgspec.json.decode(stored.json)
         return document
 
     def _like(self, call: Call) -> Likeness:
@@ -211,25 +215,26 @@ class IndexedQuery:
 
     def _rows(self, ids: Ids) -> Iterator[Row]:
         """A row for each entry, in their order. The ids are read a step at a time."""
-        index, reduced = self.view.snapshot, self.view.reduced
+        index = self.view.snapshot
+        reduced = self.view.reduced
         for start in range(0, len(ids), QUERY_ROWS_BATCH):
-            part = ids[start : start + QUERY_ROWS_BATCH]
-            scores = self.scores(part)
+            batch = ids[start : start + QUERY_ROWS_BATCH]
+            scores = self.scores(batch)
             if reduced:
-                made = [Row(self.documents, "", json=json or b"{}") for json in index.stored(part)]
+                rows = [Row(self.documents, "", json=json or b"{}") for json in index.stored(batch)]
             else:
-                made = [Row(self.documents, id) for id in index.documents(part)]
+                rows = [Row(self.documents, id) for id in index.documents(batch)]
             if self._keeps and not reduced:
-                for row, kept in zip(made, index.stored(part), strict=True):
-                    row.kept = kept
+                for row, stored_json in zip(rows, index.stored(batch), strict=True):
+                    row.kept = stored_json
             elif self._keeps and self.view.stores_beside_results:
-                for row, id in zip(made, index.documents(part), strict=True):
+                for row, id in zip(rows, index.documents(batch), strict=True):
                     row.kept = index.meta(STORED_PREFIX + id)
-            distances = self.distances(part)
-            for number, (row, entry) in enumerate(zip(made, part, strict=True)):
+            distances = self.distances(batch)
+            for position, (row, entry) in enumerate(zip(rows, batch, strict=True)):
                 row.entry = entry
                 if scores is not None:
-                    row.score = float(scores[number])
-                if distances is not None and math.isfinite(distances[number]):
-                    row.distance = float(distances[number])
+                    row.score = float(scores[position])
+                if distances is not None and math.isfinite(distances[position]):
+                    row.distance = float(distances[position])
                 yield row

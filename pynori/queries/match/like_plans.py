@@ -48,11 +48,11 @@ class PlannedLikeness:
 
     def __call__(self, snapshot: IndexSnapshot, parameters: dict[str, Any]) -> Condition:
         values = Values(parameters, _UNUSED_TIME)
-        given = self._call.arguments[0]
+        source_argument = self._call.arguments[0]
         if snapshot.entry_count > INDEX_ENTRIES_MAX:
             raise NotNative
-        if not isinstance(given, Comparison):
-            json = values.of(given)
+        if not isinstance(source_argument, Comparison):
+            json = values.of(source_argument)
             if not isinstance(json, str) or len(json) > SOURCE_SIZE_BYTES_MAX:
                 raise NotNative
         match = partial(_match_id, snapshot, values)

@@ -76,7 +76,7 @@ def _id_reader(
         given_ids = [value for value in values.scalars([path]) if isinstance(value, str)]
         return lambda row: given_ids
     first_name, *further_names = path.parts
-    own_parts = path.without(source_alias).parts
+    document_path = path.without(source_alias).parts
     starts_at_loaded = bool(further_names) and first_name in earlier_aliases
     written_id = load.written_id
 
@@ -84,7 +84,7 @@ def _id_reader(
         if written_id is not None and first_name not in row.fields:
             return [written_id]
         if not starts_at_loaded:
-            return texts_at(row.fields, own_parts)
+            return texts_at(row.fields, document_path)
         loaded = row.loaded[first_name]
         if isinstance(loaded, list):
             return [id for fields in loaded for id in texts_at(fields, further_names)]

@@ -120,11 +120,12 @@ class _Parser:
 
     def __init__(self, text: str) -> None:
         self.text = text
-        self.here = 0
-        self.terms = 0
+        self.here = 0  # the position of the next character
+        self.terms = 0  # counted for SEARCH_TERMS_MAX
         self.skip()
 
     def wrong(self, expected: str) -> InvalidQuery:
+        """Return the error for a text that lacks what is `expected` at the present position."""
         upcoming = self.text[self.here : self.here + 20] or "the end"
         return InvalidQuery(f"expected {expected} at character {self.here} of the search '{self.text[:80]}', "
                             f"got '{upcoming}'")  # fmt: skip
@@ -199,6 +200,7 @@ class _Parser:
         return self.boosted(node)
 
     def simple(self) -> Node:
+        """Parse a phrase, a regular expression, a range or a word, as its first character decides."""
         mark = self.text[self.here : self.here + 1]
         return _BY_MARK.get(mark, _Parser.word)(self)
 
@@ -255,8 +257,8 @@ class _Parser:
             return Fuzzy(unescape(text), similarity)
         if text == "*":
             return Everything()
-        bare = _ESCAPE.sub("", text)
-        return Pattern(text) if "*" in bare or "?" in bare else Term(unescape(text))
+        unescaped_part = _ESCAPE.sub("", text)
+        return Pattern(text) if "*" in unescaped_part or "?" in unescaped_part else Term(unescape(text))
 
     def tilde(self, default: float) -> float | None:
         """Consume a `~` and return the number after it, or `default` if it has none. Without a `~`, return None."""
@@ -270,6 +272,7 @@ class _Parser:
         return float(number.group())
 
     def boosted(self, node: Node) -> Node:
+        """Consume the `^factor` after a condition, if there is one, and return the condition with that boost."""
         if not self.text.startswith("^", self.here):
             self.skip()
             return node

@@ -76,9 +76,9 @@ class Matcher:
 
     def where(self, node: Expression | None) -> Matches:
         """All entries that fulfil the condition."""
-        found = self._snapshot.all() if node is None else self.match(node, None, False)
-        memory.hold(len(found) * memory.ENTRY_SIZE_BYTES)
-        return found
+        matches = self._snapshot.all() if node is None else self.match(node, within=None, exact=False)
+        memory.hold(len(matches) * memory.ENTRY_SIZE_BYTES)
+        return matches
 
     def match(self, node: Expression, within: Matches | None, exact: bool) -> Matches:
         """Return the entries of `within` (None: of all) that fulfil a condition. `exact` makes it case-sensitive."""
@@ -98,9 +98,10 @@ class Matcher:
         raise InvalidQuery(f"expected a condition at position {getattr(node, 'position', 0)}")
 
     def _or(self, node: Or, within: Matches | None, exact: bool) -> Matches:
-        sets, loans = [], []
-        for each in node.operands:
-            sets.append(self.match(each, within, exact))
+        sets = []
+        loans = []  # the memory of the sets counts against the query's limit while this list exists
+        for operand in node.operands:
+            sets.append(self.match(operand, within, exact))
             loans.append(memory.borrow(len(sets[-1]) * memory.ENTRY_SIZE_BYTES))
         return Matches.union_all(sets)
 
@@ -112,15 +113,15 @@ class Matcher:
     def _and(self, node: And, within: Matches | None, exact: bool) -> Matches:
         if searches_vectors(node):
             return self._and_vectors(node, within, exact)
-        asked = [each for each in node.operands if not isinstance(each, Not)]
-        refused = [each for each in node.operands if isinstance(each, Not)]
-        found = within
-        for each in self._rarest_first(asked, exact):
-            found = self.match(each, found, exact)
-            if not len(found):
-                return found
-        remaining = self._everything(found)
-        for negation in refused:
+        positive = [operand for operand in node.operands if not isinstance(operand, Not)]
+        negations = [operand for operand in node.operands if isinstance(operand, Not)]
+        matches = within
+        for operand in self._rarest_first(positive, exact):
+            matches = self.match(operand, matches, exact)
+            if not len(matches):
+                return matches
+        remaining = self._everything(matches)
+        for negation in negations:
             with self._words.refused():
                 remaining = remaining.minus(self.match(negation.operand, remaining, exact))
         return remaining
@@ -130,12 +131,13 @@ class Matcher:
 
         These run last, to find the nearest among what the others have matched.
         """
-        others = tuple(each for each in node.operands if not searches_vectors(each))
+        others = tuple(operand for operand in node.operands if not searches_vectors(operand))
         searches = filter(searches_vectors, node.operands)
-        left = self._and(And(others), within, exact) if others else within
-        return Matches.intersect_all([self.match(each, left, exact) for each in searches])
+        candidates = self._and(And(others), within, exact) if others else within
+        return Matches.intersect_all([self.match(operand, candidates, exact) for operand in searches])
 
     def _rarest_first(self, nodes: Sequence[Expression], exact: bool) -> Sequence[Expression]:
+        """Sort conditions by their estimated number of matches."""
         if len(nodes) < 2:
             return nodes
         # Estimate equalities first, which is cheap. A range then need not be counted beyond the smallest of those.
@@ -145,7 +147,7 @@ class Matcher:
             cost = self.estimate(node, exact, limit)
             limit = max(1, min(limit, int(cost)))
             costs.append((cost, node))
-        return [node for _, node in sorted(costs, key=lambda each: each[0])]
+        return [node for _, node in sorted(costs, key=lambda pair: pair[0])]
 
     def estimate(self, node: Expression, exact: bool, limit: int = ESTIMATE_LIMIT) -> float:
         """About how many entries fulfil a condition. Ranges are counted up to `limit`, and guessed beyond it."""
@@ -155,11 +157,11 @@ class Matcher:
         if isinstance(node, Comparison | Between) or (isinstance(node, In) and not node.every):
             return self._estimate_terms(node, exact, limit)
         if isinstance(node, And):
-            return min(self.estimate(each, exact) for each in node.operands)
+            return min(self.estimate(operand, exact) for operand in node.operands)
         if isinstance(node, Or):
-            return sum(self.estimate(each, exact) for each in node.operands)
+            return sum(self.estimate(operand, exact) for operand in node.operands)
         if is_call(node, "exact") or is_call(node, "verbatim"):
-            return self.estimate(node.arguments[0], True)
+            return self.estimate(node.arguments[0], exact=True)
         return max(ESTIMATE_LIMIT + 1, snapshot.entry_count * SHARE_OF_OTHERS)
 
     def _estimate_terms(self, node: Comparison | Between | In, exact: bool, limit: int) -> float:
@@ -183,13 +185,13 @@ class Matcher:
         else:
             value = self._values.scalar(node.right)
             if node.operator == "=":
-                return sum(snapshot.count_of(field.number, each) for each in written_as(value))
+                return sum(snapshot.count_of(field.number, spelling) for spelling in written_as(value))
             if value is None:
                 return 0
             low, high = (value, None) if node.operator in (">", ">=") else (None, value)
-        found = snapshot.count_estimate(field.number, low, high, limit=limit)
+        count = snapshot.count_estimate(field.number, low, high, limit=limit)
         # At the limit counting has stopped: how many there really are is not known.
-        return found if found < limit else max(found, snapshot.entry_count * SHARE_OF_OTHERS)
+        return count if count < limit else max(count, snapshot.entry_count * SHARE_OF_OTHERS)
 
     # ---- fields and values
 
@@ -197,24 +199,25 @@ class Matcher:
         return self._names.find_of(expression, exact=exact)
 
     def _terms(self, node: Comparison | Between | In, within: Matches | None, exact: bool) -> Matches:
+        """Match a comparison, `between` or `in` by the index, and check exact digits and spellings in the documents."""
         if self._is_verbatim and isinstance(node, Comparison) and node.operator == "!=":
             return self._everything(within).minus(self._terms(replace(node, operator="="), within, exact))
         if isinstance(node, Comparison):
-            left, found = node.left, self._comparison(node, within, exact)
+            left, matches = node.left, self._comparison(node, within, exact)
         elif isinstance(node, Between):
-            left, found = node.value, self._between(node, within, exact)
+            left, matches = node.value, self._between(node, within, exact)
         else:
-            left, found = node.value, self._in(node, within, exact)
+            left, matches = node.value, self._in(node, within, exact)
         if self._digits is None or not isinstance(left, Path):
-            return found
+            return matches
         if self._is_verbatim and (isinstance(node, In) or (isinstance(node, Comparison) and node.operator == "=")):
-            found = self._digits.verbatim(found, node, left.without(self._names.alias))
+            matches = self._digits.verbatim(matches, node, left.without(self._names.alias))
         if not (numbers := long_numbers(node, self._values)):
-            return found
+            return matches
         field = self._field(left, exact)
         if field is None or field.text:
-            return found
-        return self._digits.corrected(found, node, numbers, field.number, left.without(self._names.alias), within)
+            return matches
+        return self._digits.corrected(matches, node, numbers, field.number, left.without(self._names.alias), within)
 
     def _comparison(self, node: Comparison, within: Matches | None, exact: bool) -> Matches:
         value = self._values.scalar(node.right)
@@ -224,8 +227,8 @@ class Matcher:
         if node.operator == "!=":
             # An entry without the field is unequal to every value.
             with self._words.refused():
-                refused = NOTHING if field is None else self._equal(field, value, within)
-            return self._everything(within).minus(refused)
+                equal = NOTHING if field is None else self._equal(field, value, within)
+            return self._everything(within).minus(equal)
         if field is None:
             return NOTHING
         if node.operator == "=":
@@ -239,8 +242,8 @@ class Matcher:
     def _equal(self, field: IndexField, value: Scalar, within: Matches | None) -> Matches:
         values = written_as(value)
         if field.text and isinstance(value, str):
-            found = self._words.equal_text(field, value, within)
-            return found.union(self._snapshot.in_(field.number, values[1:], within=within)) if values[1:] else found
+            matches = self._words.equal_text(field, value, within)
+            return matches.union(self._snapshot.in_(field.number, values[1:], within=within)) if values[1:] else matches
         if len(values) > 1:
             return self._words.equal_value(field, self._snapshot.in_(field.number, values, within=within))
         return self._words.equal_value(field, self._snapshot.equal(field.number, value, within=within))
@@ -262,30 +265,31 @@ class Matcher:
         if field is None or not values:
             return NOTHING
         if node.every:
-            found = self._everything(within)
+            matches = self._everything(within)
             for value in values:
-                found = self._equal(field, value, found)
-            return found
+                matches = self._equal(field, value, matches)
+            return matches
         if field.text:
             return Matches.union_all([self._equal(field, value, within) for value in values])
-        values = [each for value in values for each in written_as(value)]
+        values = [spelling for value in values for spelling in written_as(value)]
         return self._words.equal_value(field, self._snapshot.in_(field.number, values, within=within))
 
     # ---- functions
 
     def _call(self, call: Call, within: Matches | None, exact: bool) -> Matches:
-        answer = CONDITIONS.get(call.name)
-        if answer is not None:
-            return answer(self, call, within, exact)
+        method = CONDITIONS.get(call.name)
+        if method is not None:
+            return method(self, call, within, exact)
         if call.name in fulltext.CONDITIONS:
             return self._words.match(call, within, exact)
         return self._places().match(call, within)
 
     def _exact(self, call: Call, within: Matches | None, exact: bool) -> Matches:
-        return self.match(call.arguments[0], within, True)
+        return self.match(call.arguments[0], within, exact=True)
 
     def _verbatim(self, call: Call, within: Matches | None, exact: bool) -> Matches:
-        before, self._is_verbatim = self._is_verbatim, True
+        before = self._is_verbatim
+        self._is_verbatim = True
         try:
             return self._exact(call, within, exact)
         finally:
@@ -313,19 +317,21 @@ class Matcher:
             return NOTHING
         part = fitting_part(text)
         if field.text:
-            found = self._words.prefix_text(field, part, within)
+            matches = self._words.prefix_text(field, part, within)
         else:
-            found = self._snapshot.prefix(field.number, part, within=within)
+            matches = self._snapshot.prefix(field.number, part, within=within)
         # A text that is too long is an error only if its beginning matches. Otherwise the result is certainly empty.
-        if len(found):
+        if len(matches):
             checked_part(text, "the string of startsWith()")
-        return found
+        return matches
 
     def _ends_with(self, call: Call, within: Matches | None, exact: bool) -> Matches:
         text = checked_part(self._text(call), "the string of endsWith()")
         if is_id(call.arguments[0]):
             end = lower(text)
-            return ids.chosen(self._snapshot, lambda some: [id.endswith(end) for id in some], self._everything(within))
+            return ids.chosen(
+                self._snapshot, lambda lower_ids: [id.endswith(end) for id in lower_ids], self._everything(within)
+            )
         field = self._field(call.arguments[0], exact)
         if field is None:
             return NOTHING
@@ -346,11 +352,11 @@ class Matcher:
         if snapshot.entry_count == snapshot.document_count:
             return self._and(And(call.arguments), within, exact)
         documents: set[str] | None = None
-        found = [self.match(each, within, exact) for each in call.arguments]
-        for each in found:
-            own = set(snapshot.documents(each))
-            documents = own if documents is None else documents & own
-        return snapshot.documents_in(sorted(documents or ())).intersect(Matches.union_all(found))
+        matches_by_condition = [self.match(item, within, exact) for item in call.arguments]
+        for item in matches_by_condition:
+            matched_documents = set(snapshot.documents(item))
+            documents = matched_documents if documents is None else documents & matched_documents
+        return snapshot.documents_in(sorted(documents or ())).intersect(Matches.union_all(matches_by_condition))
 
 
 # The method that matches each function, except for full-text (fulltext.py) and geospatial ones (places.py).

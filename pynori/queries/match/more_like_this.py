@@ -66,8 +66,8 @@ class LikeOptions:
 
 def read_options(value: Any) -> LikeOptions:
     """MoreLikeThisOptions from what a client sends."""
-    is_kept = isinstance(value, str) and len(value) <= KEPT_OPTIONS_SIZE_MAX
-    return _parse_kept_options(value) if is_kept else _parse_options(value)
+    is_cached = isinstance(value, str) and len(value) <= KEPT_OPTIONS_SIZE_MAX
+    return _parse_kept_options(value) if is_cached else _parse_options(value)
 
 
 def _parse_options(value: Any) -> LikeOptions:
@@ -168,11 +168,12 @@ def telling_words(
 
 
 def word_rater(document_count: int, options: LikeOptions) -> TellingWords:
+    """Return the engine's object that rates words, and ignores those in too few or too many documents."""
     documents = max(document_count, 1)
-    most = options.document_frequency_max
+    frequency_max = options.document_frequency_max
     if options.document_share_max is not None:
-        most = min(most, documents * options.document_share_max // 100)
-    return TellingWords(documents, max(options.document_frequency_min, 1), most)
+        frequency_max = min(frequency_max, documents * options.document_share_max // 100)
+    return TellingWords(documents, max(options.document_frequency_min, 1), frequency_max)
 
 
 def candidate_words(frequencies: Mapping[str, int], options: LikeOptions, stop_words: frozenset[str]) -> list[str]:
@@ -210,29 +211,29 @@ def frequencies_of(
     texts = source.texts(field.name)
     if not texts and len(source.entries):
         return _indexed_frequencies(snapshot, field, source.entries, options)
-    counted: dict[str, int] = {}
+    frequencies: dict[str, int] = {}
     remaining = options.tokens_max
     for text in texts:
-        cut = tokens(field, text)[:remaining]
-        count_tokens(counted, cut)
-        remaining -= len(cut)
-    return counted
+        text_tokens = tokens(field, text)[:remaining]
+        count_tokens(frequencies, text_tokens)
+        remaining -= len(text_tokens)
+    return frequencies
 
 
 def _indexed_frequencies(
     snapshot: IndexSnapshot, field: IndexField, entries: Matches, options: LikeOptions
 ) -> dict[str, int]:
-    counted: dict[str, int] = {}
-    terms = (term for each in snapshot.values(entries, field.number) for term in each)
+    frequencies: dict[str, int] = {}
+    terms = (term for entry_terms in snapshot.values(entries, field.number) for term in entry_terms)
     for term in islice(terms, options.tokens_max):
         if not isinstance(term, str):
             continue
         if field.text and snapshot.count_of(field.number, term) <= QUERY_LIKE_POSTINGS_MAX:
             postings = snapshot.postings(field.number, term)
-            counted[term] = sum(len(positions) for entry, positions in postings if entry in entries)
+            frequencies[term] = sum(len(positions) for entry, positions in postings if entry in entries)
         else:
-            counted[term] = 1
-    return counted
+            frequencies[term] = 1
+    return frequencies
 
 
 # ---------------------------------------------------------------- the answer
@@ -261,7 +262,7 @@ class Likeness:
         return Matches.union_all(parts).minus(self._source.entries) if parts else Matches.of(())
 
     def scores(self, ids: Ids) -> Column:
-        """The score of each entry, by its likeness to the source."""
+        """The score of each entry, by its similarity to the source."""
         scores = filled(len(ids))
         average = self._average_length()
         for field, tokens in self._texts.items():
@@ -319,13 +320,17 @@ def read_call(
     """
     if len(call.arguments) not in (1, 2):
         raise misused(call)
-    given = call.arguments[0]
+    source_argument = call.arguments[0]
     options = read_options(values.of(call.arguments[1]) if len(call.arguments) == 2 else None)
-    if isinstance(given, Literal | Parameter) and not isinstance(getattr(given, "value", None), bool):
-        source = read_source(values.of(given))
+    if isinstance(source_argument, Literal | Parameter) and not isinstance(
+        getattr(source_argument, "value", None), bool
+    ):
+        source = read_source(values.of(source_argument))
     else:
-        found = match(given)
-        source = _source_in_index(snapshot, found, load) if len(found) or needs_source else ABSENT_SOURCE
+        source_matches = match(source_argument)
+        source = (
+            _source_in_index(snapshot, source_matches, load) if len(source_matches) or needs_source else ABSENT_SOURCE
+        )
     stop_words: frozenset[str] = frozenset()
     if options.stop_words_id is not None:
         stop_words = stop_words_of(load(options.stop_words_id), options.stop_words_id)

@@ -71,9 +71,9 @@ class IndexNames:
         path = path.without(self.alias)
         text = path.auto_name if self._auto and path.auto_name in (self._declared or ()) else path.text
         if self._auto and (exact or search):
-            kept = self._fields.get(f"{'exact' if exact else 'search'}({text})")
-            if kept is not None:
-                return kept
+            wrapped_field = self._fields.get(f"{'exact' if exact else 'search'}({text})")
+            if wrapped_field is not None:
+                return wrapped_field
         return self._fields.get(text) or self._find_otherwise(text)
 
     def _find_otherwise(self, text: str) -> IndexField | None:
@@ -82,12 +82,13 @@ class IndexNames:
             self._lowered = {field.name.lower(): field for field in self._fields.values()}
         spellings = (text, text.replace("[]", "").replace(".", "_"))
         for spelling in spellings:
-            found = self._fields.get(spelling) or self._lowered.get(spelling.lower())
-            if found is not None:
-                return found
-        if self._declared is not None and not {each.lower() for each in spellings} & {
-            each.lower() for each in self._declared
-        }:
+            index_field = self._fields.get(spelling) or self._lowered.get(spelling.lower())
+            if index_field is not None:
+                return index_field
+        if self._declared is None:
+            return None
+        declared_names = {name.lower() for name in self._declared}
+        if not any(spelling.lower() in declared_names for spelling in spellings):
             raise FieldNotIndexed(
                 f"The field '{text}' is not indexed, cannot query/sort on fields that are not indexed"
             )

@@ -105,11 +105,13 @@ class Compiler:
         self._vector_defaults = vector_defaults or (lambda: view_defaults)
         self._is_highlighted = bool(included(query, "highlight"))
         self._names = names
-        self.analyzer, self._spatial, self._is_reduced = view.analyzer, view.spatial, view.reduced
+        self.analyzer = view.analyzer
+        self._spatial = view.spatial
+        self._is_reduced = view.reduced
         self._orders = order_of(query)
         where, self._values_first = (None, 0) if query.where is None else self._in_scoring_order(query.where)
         self._where = where  # in the order of scores
-        self._condition = None if where is None else self._of_where(where)
+        self._condition = None if where is None else self._compile_where(where)
 
     @property
     def names(self) -> IndexNames:
@@ -133,21 +135,21 @@ class Compiler:
 
     def searched(self, values: Values) -> dict[str, list[str]]:
         """Return the searched words by field, as `FullText.searched` has them, for highlighting."""
-        found: dict[str, list[str]] = {}
+        words_by_field: dict[str, list[str]] = {}
         for name, analyzer, text in self._searches:
-            found.setdefault(name, []).extend(plain_words(values.text(text, "a search"), analyzer))
-        return found
+            words_by_field.setdefault(name, []).extend(plain_words(values.text(text, "a search"), analyzer))
+        return words_by_field
 
     @cached_property
     def _searches(self) -> tuple[tuple[str, Analyzer, Expression], ...]:
         """The field, the analyzer and the text of each search that is not negated."""
         searches = []
-        waiting = [] if self._where is None else [(self._where, False)]
-        while waiting:
-            node, exact = waiting.pop()
+        pending = [] if self._where is None else [(self._where, False)]
+        while pending:
+            node, exact = pending.pop()
             if not is_call(node, "search"):
                 inner = () if isinstance(node, Not) else children(node)
-                waiting += [(each, exact or is_call(node, "exact")) for each in reversed(inner)]
+                pending += [(child, exact or is_call(node, "exact")) for child in reversed(inner)]
             elif (path := as_path(node.arguments[0])) is not None:
                 analyzer = self.analyzer(self._field(path, exact, search=True).name)
                 searches.append((path.without(self._names.alias).text, analyzer, node.arguments[1]))
@@ -155,24 +157,24 @@ class Compiler:
 
     def unordered(self, condition: Expression) -> Plan:
         """Return a plan that matches another condition on the same index, in no particular order."""
-        return Plan(self._of(condition, False), _written_as)
+        return Plan(self._compile(condition, False), _written_as)
 
-    def _of_where(self, where: Expression) -> Condition:
+    def _compile_where(self, where: Expression) -> Condition:
         """Return the whole condition. A search for what is similar must be the only part of it that is scored."""
         parts = where.operands if isinstance(where, And) else (where,)
         others = tuple(part for part in parts if not _finds_similar(part))
         if len(others) == len(parts):
-            return self._of(where, False)
+            return self._compile(where, False)
         require(len(others) == len(parts) - 1 and not self._is_reduced)
         require(not any(self._is_scored(part, False) for part in others))
         search = next(filter(_finds_similar, parts))
         if is_call(search, "moreLikeThis"):
-            return "all", (*(self._of(part, False) for part in others), *self._more_like_this(search))
+            return "all", (*(self._compile(part, False) for part in others), *self._more_like_this(search))
         if is_call(search, "exact"):
             search = search.arguments[0]
         if not is_call(search, SEARCH):
             raise NotNative
-        candidates = self._of(And(others), False) if others else None
+        candidates = self._compile(And(others), False) if others else None
         return "neighbours", candidates, PlannedSearch(search, self._names, self._vector_defaults)
 
     def _more_like_this(self, call: Call) -> tuple[Condition, ...]:
@@ -182,24 +184,27 @@ class Compiler:
         if self._read_json is None or len(call.arguments) not in (1, 2):
             raise NotNative
         source, *options = call.arguments
-        require(all(isinstance(given, Literal | Parameter) for given in options))
+        require(all(isinstance(option, Literal | Parameter) for option in options))
         words = ("computed", PlannedLikeness(call, self.analyzer, self._read_json))
         if isinstance(source, Literal | Parameter):
             return (words,)
         require(isinstance(source, Comparison) and source.operator == "=" and is_id(source.left))
-        return words, ("not", self._of(source, False))
+        return words, ("not", self._compile(source, False))
 
-    def _of(self, node: Expression, exact: bool) -> Condition:
+    def _compile(self, node: Expression, exact: bool) -> Condition:
+        """Translate a condition to the engine's tuples. `exact` says that it is inside `exact()`."""
         if isinstance(node, And | Or):
-            return "all" if isinstance(node, And) else "any", tuple(self._of(each, exact) for each in node.operands)
+            return "all" if isinstance(node, And) else "any", tuple(
+                self._compile(operand, exact) for operand in node.operands
+            )
         if isinstance(node, Not):
-            return "not", self._of(node.operand, exact)
+            return "not", self._compile(node.operand, exact)
         if isinstance(node, Comparison):
             return self._comparison(node, exact)
         if isinstance(node, Between):
             return "range", self._field(node.value, exact).number, slot_of(node.low), slot_of(node.high), True, True
         if isinstance(node, In) and is_id(node.value):
-            return self._of_ids("ids", tuple(map(slot_of, node.options)))
+            return self._id_condition("ids", tuple(map(slot_of, node.options)))
         if isinstance(node, In):
             return "all in" if node.every else "in", self._plain(node.value, exact), tuple(map(slot_of, node.options))
         if isinstance(node, Call):
@@ -211,7 +216,11 @@ class Compiler:
     def _comparison(self, node: Comparison, exact: bool) -> Condition:
         value = slot_of(node.right)
         if node.operator in ("=", "!="):
-            equal = self._of_ids("ids", (value,)) if is_id(node.left) else self._test("equal", node.left, value, exact)
+            equal = (
+                self._id_condition("ids", (value,))
+                if is_id(node.left)
+                else self._value_condition("equal", node.left, value, exact)
+            )
             return equal if node.operator == "=" else ("not", equal)
         field = self._field(node.left, exact).number
         if node.operator in (">", ">="):
@@ -220,13 +229,13 @@ class Compiler:
 
     def _call(self, call: Call, exact: bool) -> Condition:
         if call.name == "exact":
-            return self._of(call.arguments[0], True)
+            return self._compile(call.arguments[0], True)
         if call.name == "exists":
             return "exists", self._field(call.arguments[0], exact).number
         if call.name == "startsWith" and is_id(call.arguments[0]):
-            return self._of_ids("id prefix", slot_of(call.arguments[1]))
+            return self._id_condition("id prefix", slot_of(call.arguments[1]))
         if call.name == "startsWith":
-            return self._test("prefix", call.arguments[0], slot_of(call.arguments[1]), exact)
+            return self._value_condition("prefix", call.arguments[0], slot_of(call.arguments[1]), exact)
         if call.name == "endsWith":
             return "suffix", self._field(call.arguments[0], exact).number, slot_of(call.arguments[1])
         if call.name == "regex":
@@ -236,7 +245,7 @@ class Compiler:
             return "pattern", field.number, slot_of(call.arguments[1]), partial(automaton_of, not field.exact)
         if call.name == "search":
             field = self._field(call.arguments[0], exact, search=True)
-            return self._words("search", field, slot_of(call.arguments[1]), needs_every_word(call))
+            return self._word_condition("search", field, slot_of(call.arguments[1]), needs_every_word(call))
         if call.name == "fuzzy":
             return self._fuzzy(call, exact)
         if call.name == "proximity":
@@ -251,11 +260,11 @@ class Compiler:
             is_scored = self._is_scored(inner, exact)
             # Otherwise, which parts get a score would depend on the values.
             require(not is_scored or self._is_term(inner, exact))
-            return "boost", self._of(inner, exact), slot_of(factor), not is_scored
+            return "boost", self._compile(inner, exact), slot_of(factor), not is_scored
         if call.name in ("spatial.within", "spatial.intersects") and is_call(call.arguments[1], "spatial.circle"):
             radius, latitude, longitude, *units = call.arguments[1].arguments
             cells, point, options = self._points(call.arguments[0], latitude, longitude)
-            require(all(isinstance(each, Literal | Parameter) for each in call.arguments[2:]))
+            require(all(isinstance(argument, Literal | Parameter) for argument in call.arguments[2:]))
             return "circle", cells, point, slot_of(radius), slot_of(units[0]) if units else (options.units.value,)
         raise NotNative
 
@@ -263,7 +272,7 @@ class Compiler:
         comparison, similarity = call.arguments
         if not isinstance(comparison, Comparison) or comparison.operator != "=":
             raise NotNative
-        word = self._words("equal", self._field(comparison.left, exact), slot_of(comparison.right), False)
+        word = self._word_condition("equal", self._field(comparison.left, exact), slot_of(comparison.right), False)
         return "fuzzy", word, slot_of(similarity)
 
     def _proximity(self, call: Call, exact: bool) -> Condition:
@@ -271,7 +280,7 @@ class Compiler:
         if not is_call(search, "search") or self._is_highlighted:  # `searched` would cut its text into other words
             raise NotNative
         field = self._field(search.arguments[0], exact, search=True)
-        phrase = self._words("phrase", field, slot_of(search.arguments[1]), needs_every_word(search))
+        phrase = self._word_condition("phrase", field, slot_of(search.arguments[1]), needs_every_word(search))
         return "proximity", phrase, slot_of(slop)
 
     def _lucene_field(self, path: Expression, exact: bool) -> TextField:
@@ -279,15 +288,17 @@ class Compiler:
         require(not self._names.has(f"search({field.name})"))  # Lucene's syntax would look at both fields
         return field.number, self._native_analyzer(field)
 
-    def _of_ids(self, kind: str, slots: Slot | tuple[Slot, ...]) -> Condition:
+    def _id_condition(self, kind: str, slots: Slot | tuple[Slot, ...]) -> Condition:
         require(not self._is_reduced)
         return kind, slots
 
-    def _test(self, kind: str, path: Expression, value: Slot, exact: bool) -> Condition:
+    def _value_condition(self, kind: str, path: Expression, value: Slot, exact: bool) -> Condition:
         field = self._field(path, exact)
-        return self._words(kind, field, value, False) if field.text else (kind, self._plain(path, exact), value)
+        return (
+            self._word_condition(kind, field, value, False) if field.text else (kind, self._plain(path, exact), value)
+        )
 
-    def _words(self, kind: str, field: IndexField, value: Slot, every: bool) -> Condition:
+    def _word_condition(self, kind: str, field: IndexField, value: Slot, every: bool) -> Condition:
         return "search", field.number, self._native_analyzer(field), value, every, kind
 
     def _native_analyzer(self, field: IndexField) -> int:
@@ -344,27 +355,29 @@ class Compiler:
         prefix, or a boosted condition without words, by how many entries the earlier conditions have left.
         """
         parts = where.operands if isinstance(where, And) else (where,)
-        scored = [each for each in parts if self._is_scored(each, False)]
+        scored = [part for part in parts if self._is_scored(part, False)]
         if not scored:
             return where, 0
-        are_calls = all(isinstance(each, Call) and self._is_term(each, False) for each in scored)
+        are_calls = all(isinstance(part, Call) and self._is_term(part, False) for part in scored)
         require(are_calls or (len(scored) == 1 and self._is_always_reached(*scored)))
-        refused = [each for each in parts if isinstance(each, Not)]
-        others = [each for each in parts if not isinstance(each, Not) and not self._is_scored(each, False)]
-        are_values = all(isinstance(each, Comparison) and each.operator == "=" for each in others)
+        negations = [part for part in parts if isinstance(part, Not)]
+        unscored = [part for part in parts if not isinstance(part, Not) and not self._is_scored(part, False)]
+        are_values = all(isinstance(part, Comparison) and part.operator == "=" for part in unscored)
         # An equality of words may be the rarest, and then goes first together with what is joined to it by `or`.
-        is_last = not others or not any(self._is_words(each, False) for each in _alternatives(scored[0], Comparison))
-        joined = And((*others, *scored, *refused)) if len(parts) > 1 else where
-        return joined, len(others) if are_values and is_last else -1
+        is_last = not unscored or not any(self._is_words(part, False) for part in _alternatives(scored[0], Comparison))
+        joined = And((*unscored, *scored, *negations)) if len(parts) > 1 else where
+        return joined, len(unscored) if are_values and is_last else -1
 
     def _is_scored(self, node: Expression, exact: bool) -> bool:
+        """Return whether any part of a condition contributes to the score."""
         if isinstance(node, And | Or):
-            return any(self._is_scored(each, exact) for each in node.operands)
+            return any(self._is_scored(operand, exact) for operand in node.operands)
         if is_call(node, "exact"):
             return self._is_scored(node.arguments[0], True)
         return self._is_term(node, exact)
 
     def _is_words(self, node: Expression, exact: bool) -> bool:
+        """Return whether a node is a single condition on the words of a full-text field."""
         if isinstance(node, Comparison) and node.operator == "=":
             return not is_id(node.left) and self._field(node.left, exact).text
         if is_call(node, "startsWith"):
@@ -377,7 +390,10 @@ class Compiler:
 
     def _is_always_reached(self, node: Expression) -> bool:
         """Return whether every scored part is certain to be matched, because no `and` can end early before it."""
-        return all(self._is_term(each, False) or not self._is_scored(each, False) for each in _alternatives(node))
+        return all(
+            self._is_term(alternative, False) or not self._is_scored(alternative, False)
+            for alternative in _alternatives(node)
+        )
 
 
 def _finds_similar(node: Expression) -> bool:
@@ -387,7 +403,7 @@ def _finds_similar(node: Expression) -> bool:
 def _alternatives(node: Expression, kind: type = object) -> list[Expression]:
     """Return the operands of nested `or`s, or the node itself, keeping only those of the type `kind`."""
     if isinstance(node, Or):
-        return [each for operand in node.operands for each in _alternatives(operand, kind)]
+        return [alternative for operand in node.operands for alternative in _alternatives(operand, kind)]
     return [node] if isinstance(node, kind) else []
 
 

@@ -99,7 +99,7 @@ class Orderer:
             return order_by_columns(matches, (_best_first(ranks),), skip, take, scores)
         if keys is not None:
             return matches[skip : skip + take]
-        return order_by_columns(matches, tuple(self._column(each, matches) for each in orders), skip, take)
+        return order_by_columns(matches, tuple(self._column(order, matches) for order in orders), skip, take)
 
     # ---- columns
 
@@ -117,9 +117,9 @@ class Orderer:
 
     def _score(self, call: Call, order: Order, matches: Matches) -> Column:
         scores = self._words.scores(matches)
-        found = filled(len(matches)) if scores is None else scores
+        column = filled(len(matches)) if scores is None else scores
         # The highest score comes first, unless the query says `desc`.
-        return found if order.descending else _best_first(found)
+        return column if order.descending else _best_first(column)
 
     def _hybrid(self, call: Call, order: Order, matches: Matches) -> Column:
         share = self._values.number(call.arguments[0], "the weight of vectors in hybrid()") if call.arguments else 0.5
@@ -156,19 +156,19 @@ class Orderer:
         codes = array("q", (0,)) * len(matches)
         if field is None:
             return [None], codes
-        known: dict[tuple[Scalar, bool], int] = {}  # True equals 1 as a key of a dictionary
+        code_by_value: dict[tuple[Scalar, bool], int] = {}  # True equals 1 as a key of a dictionary
         for start in range(0, len(matches), QUERY_SORTED_STEP):
             part = matches[start : start + QUERY_SORTED_STEP]
-            before = len(known)
-            for index, found in enumerate(self._snapshot.values(part, field), start):
-                value = found[-1 if highest else 0] if found else None
-                codes[index] = known.setdefault((value, isinstance(value, bool)), len(known))
-            memory.hold((len(known) - before) * memory.VALUE_SIZE_BYTES)
-            if len(known) > QUERY_SORT_VALUES_MAX:
+            count_before = len(code_by_value)
+            for position, entry_values in enumerate(self._snapshot.values(part, field), start):
+                value = entry_values[-1 if highest else 0] if entry_values else None
+                codes[position] = code_by_value.setdefault((value, isinstance(value, bool)), len(code_by_value))
+            memory.hold((len(code_by_value) - count_before) * memory.VALUE_SIZE_BYTES)
+            if len(code_by_value) > QUERY_SORT_VALUES_MAX:
                 raise LimitExceeded(
                     f"a custom sorter takes at most {QUERY_SORT_VALUES_MAX} distinct values (QUERY_SORT_VALUES_MAX)"
                 )
-        return [value for value, _ in known], codes
+        return [value for value, _ in code_by_value], codes
 
     def _random(self, call: Call, order: Order, matches: Matches, salt: str = "") -> Column:
         seed = self._values.text(call.arguments[0], "the seed of random()") if call.arguments else self._random_seed()
@@ -196,7 +196,7 @@ def _best_first(scores: Column) -> Column:
 
 def place_order(orders: Sequence[Order]) -> Call | None:
     """The first key that orders by distance, if one does."""
-    return next((each.expression for each in orders if is_call(each.expression, "spatial.distance")), None)
+    return next((order.expression for order in orders if is_call(order.expression, "spatial.distance")), None)
 
 
 def is_sorted_by_index(orders: Sequence[Order]) -> bool:

@@ -2,7 +2,7 @@
 
 Clients write the patterns, and a short pattern can keep Python's own engine busy for hours. So the JavaScript engine,
 whose time is bounded, runs a pattern over many terms in one call. The dialect is JavaScript's, which equals .NET's for
-what queries use. A pattern may match anywhere within a term, in any letter case unless the field is exact.
+what queries use. A pattern may match anywhere within a term, case-insensitively unless the field is exact.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class RegularExpressions:
         self._find = find
 
     def matching(self, field: IndexField, pattern: str, within: Matches | None) -> Matches:
-        """Entries of `within` with a term that the pattern fits. Raises InvalidQuery for what is no pattern."""
+        """Entries of `within` with a term that the pattern fits. Raises InvalidQuery if it is not valid."""
         choose = partial(self._find, pattern if field.exact else IGNORE_CASE + pattern)
         return self._snapshot.terms_chosen(field.number, choose, QUERY_PATTERN_TERMS_STEP, within=within)
 

@@ -37,7 +37,7 @@ from pynori.spatial.stored import stored_places
 if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot
 
-RELATIONS: Final = {f"spatial.{each.value}": each for each in Relation}
+RELATIONS: Final = {f"spatial.{relation.value}": relation for relation in Relation}
 
 
 class Places:
@@ -69,12 +69,12 @@ class Places:
         shape = self._shape(call.arguments[1], options)
         if field is None:
             return NOTHING
-        reading = _Field(self._snapshot, field, options)
+        spatial_field = _Field(self._snapshot, field, options)
         relation = RELATIONS[call.name]
         if relation is Relation.DISJOINT:
             everywhere = self._snapshot.exists(field.number, within=within)
-            return everywhere.minus(reading.relating(Relation.INTERSECTS, shape, everywhere))
-        return reading.relating(relation, shape, within)
+            return everywhere.minus(spatial_field.relating(Relation.INTERSECTS, shape, everywhere))
+        return spatial_field.relating(relation, shape, within)
 
     def distances(self, call: Call, ids: Ids) -> Column:
         """How far each entry is from the place in `spatial.distance(field, place[, round])`; inf without a place.
@@ -84,13 +84,13 @@ class Places:
         """
         field = self._field(call.arguments[0])
         options = self._options_of(call.arguments[0], field)
-        place = center(self._shape(call.arguments[1], options))
+        origin = center(self._shape(call.arguments[1], options))
         step = self._step(call.arguments[2]) if len(call.arguments) == 3 else 0.0
         if field is None:
             return filled(len(ids), math.inf)
-        found = _Field(self._snapshot, field, options).distances(place, ids)
-        scale_column(found, 1, math.inf, step)
-        return found
+        column = _Field(self._snapshot, field, options).distances(origin, ids)
+        scale_column(column, 1, math.inf, step)
+        return column
 
     # ---- reading the query
 
@@ -125,7 +125,7 @@ class Places:
             raise InvalidQuery(str(error)) from None
 
     def _point(self, call: Call, options: SpatialOptions) -> Shape:
-        latitude, longitude = (self._values.number(each, "a coordinate") for each in call.arguments)
+        latitude, longitude = (self._values.number(argument, "a coordinate") for argument in call.arguments)
         return options.point(latitude, longitude)
 
     def _wkt(self, call: Call, options: SpatialOptions) -> Shape:
@@ -134,7 +134,7 @@ class Places:
 
     def _circle(self, call: Call, options: SpatialOptions) -> Shape:
         radius, latitude, longitude = (
-            self._values.number(each, "radius and coordinates") for each in call.arguments[:3]
+            self._values.number(argument, "radius and coordinates") for argument in call.arguments[:3]
         )
         units = self._units(call.arguments[3:], options)
         length = units.to_km(radius) if options.geographic else radius
@@ -143,8 +143,8 @@ class Places:
     def _units(self, arguments: Sequence[Expression], options: SpatialOptions) -> Units:
         if not arguments:
             return options.units
-        given = arguments[0]
-        return units_of(given.text if isinstance(given, Path) else self._values.of(given), options.units)
+        argument = arguments[0]
+        return units_of(argument.text if isinstance(argument, Path) else self._values.of(argument), options.units)
 
 
 # What answers each function that gives a shape.
@@ -162,27 +162,28 @@ class _Field:
         self._snapshot = snapshot
         self._cells = field.number
         self._options = options
+        # The numbers of the companion fields with coordinates and shapes, or None where no entry has one.
         self._x, self._y, self._shapes = (self._number(field.name + suffix) for suffix in (X, Y, SHAPE))
 
     def _number(self, name: str) -> int | None:
-        found = self._snapshot.field(name)
-        return None if found is None else found.number
+        index_field = self._snapshot.field(name)
+        return None if index_field is None else index_field.number
 
     def relating(self, relation: Relation, shape: Shape, within: Matches | None) -> Matches:
         """Return the entries that have a relation to a shape. It cannot be DISJOINT, which cells do not show."""
         cover = query_cover(shape, self._options.bounds)
         inside = self._in_cells(cover.inside, within)
         border = Matches.union_all([self._in_cells(cover.border, within), self._around(cover, within)]).minus(inside)
-        shaped = NOTHING if self._shapes is None else self._snapshot.exists(self._shapes, within=within)
+        with_shapes = NOTHING if self._shapes is None else self._snapshot.exists(self._shapes, within=within)
         if relation is Relation.CONTAINS and as_point(shape) is None:
             # Only an indexed shape can contain more than a point.
-            return self._shapes_relating(inside.union(border).intersect(shaped), relation, shape)
+            return self._shapes_relating(inside.union(border).intersect(with_shapes), relation, shape)
         if relation is Relation.INTERSECTS:
-            found, unsure = inside, border.intersect(shaped)
+            certain, unsure = inside, border.intersect(with_shapes)
         else:
-            found, unsure = inside.minus(shaped), inside.union(border).intersect(shaped)
-        points = self._points_within(border.minus(shaped), shape)
-        return Matches.union_all([found, points, self._shapes_relating(unsure, relation, shape)])
+            certain, unsure = inside.minus(with_shapes), inside.union(border).intersect(with_shapes)
+        points = self._points_within(border.minus(with_shapes), shape)
+        return Matches.union_all([certain, points, self._shapes_relating(unsure, relation, shape)])
 
     def _in_cells(self, names: Iterable[str], within: Matches | None) -> Matches:
         """Return the entries that have one of these cells, or a smaller cell within one."""
@@ -210,39 +211,43 @@ class _Field:
         return Matches.of(compress(memoryview(entries), points_within(shape, xs, ys)))
 
     def _shapes_relating(self, entries: Matches, relation: Relation, shape: Shape) -> Matches:
-        found = {entry for entry, other in self._shapes_of(entries) if relates(other, relation, shape)}
-        return Matches.of(sorted(found))
+        related = {entry for entry, other in self._shapes_of(entries) if relates(other, relation, shape)}
+        return Matches.of(sorted(related))
 
     def _shapes_of(self, entries: Ids) -> Iterable[tuple[int, Shape]]:
         """Each place of the entries that have shapes, a step at a time."""
-        for start in range(0, len(entries) if self._shapes is not None else 0, SPATIAL_SHAPES_STEP):
+        if self._shapes is None:
+            return
+        for start in range(0, len(entries), SPATIAL_SHAPES_STEP):
             part = entries[start : start + SPATIAL_SHAPES_STEP]
-            assert self._shapes is not None
             for entry, pieces in zip(part, self._snapshot.values(part, self._shapes), strict=True):
                 if pieces:
                     jobs.check()
-                    yield from ((entry, each) for each in stored_places(list(map(str, pieces)), self._options))
+                    yield from (
+                        (entry, stored_shape) for stored_shape in stored_places(list(map(str, pieces)), self._options)
+                    )
 
     def distances(self, place: tuple[float, float], ids: Ids) -> Column:
         """Return the distance to each entry's nearest location, in the field's units, or inf if it has none."""
         x, y = place
-        found = filled(len(ids), math.inf)
+        nearest = filled(len(ids), math.inf)
         if self._x is not None and self._y is not None:
             xs, ys = self._snapshot.numbers(ids, self._x), self._snapshot.numbers(ids, self._y)
-            found = self._measured(xs, ys, x, y)
-        middles = [(entry, *center(shape)) for entry, shape in self._shapes_of(ids)]
-        if middles:
-            entries, *columns = zip(*middles, strict=True)
+            nearest = self._measured(xs, ys, x, y)
+        centers = [(entry, *center(shape)) for entry, shape in self._shapes_of(ids)]
+        if centers:
+            entries, *columns = zip(*centers, strict=True)
             positions = {entry: position for position, entry in enumerate(ids)}
-            away = self._measured(array("d", columns[0]), array("d", columns[1]), x, y)
-            for entry, distance in zip(entries, away, strict=True):
-                found[positions[entry]] = min(found[positions[entry]], distance)
-        return found
+            center_distances = self._measured(array("d", columns[0]), array("d", columns[1]), x, y)
+            for entry, distance in zip(entries, center_distances, strict=True):
+                nearest[positions[entry]] = min(nearest[positions[entry]], distance)
+        return nearest
 
     def _measured(self, xs: Any, ys: Any, x: float, y: float) -> Column:
+        """Return the distance from (x, y) to each point of `xs` and `ys`, in the field's units."""
         if self._options.geographic:
-            away, unit = engine.distances(ys, xs, y, x), self._options.units.from_km(1.0)
+            column, unit = engine.distances(ys, xs, y, x), self._options.units.from_km(1.0)
         else:
-            away, unit = column_of(map(math.dist, zip(xs, ys, strict=True), repeat((x, y)))), 1.0
-        scale_column(away, unit, math.inf)
-        return away
+            column, unit = column_of(map(math.dist, zip(xs, ys, strict=True), repeat((x, y)))), 1.0
+        scale_column(column, unit, math.inf)
+        return column

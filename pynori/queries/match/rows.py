@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot, StoredDocument
 
 
-NOT_READ: Any = object()
+NOT_READ: Any = object()  # in place of a document that has not been read yet; None means that it is gone
 
 
 class Row:
@@ -66,8 +66,8 @@ class Row:
         if self._stored is NOT_READ:
             self._stored = self._snapshot.get(self.id) if self.id else None
             self._count_document()
-        found: StoredDocument | None = self._stored
-        return found
+        document: StoredDocument | None = self._stored
+        return document
 
     @property
     def json(self) -> bytes | None:
@@ -89,8 +89,8 @@ class Row:
         """The JSON of a field that the index keeps; None when it does not keep it."""
         if self._kept is None:
             self._kept = fields_of(self.kept) if self.kept is not None else {}
-        found = self._kept.get(name)
-        return None if found is None else bytes(found)
+        value = self._kept.get(name)
+        return None if value is None else bytes(value)
 
     def with_kept(self, names: Collection[str]) -> Row:
         """Return a row whose document has the index's stored values for these fields, instead of its own."""
@@ -104,8 +104,10 @@ class Row:
     def values_at(self, path: str) -> list[Any]:
         """The values at a path. An array gives its items."""
         text = cut(self.fields, path.split("."))
-        found = None if text is None else decode(text)
-        return found if isinstance(found, list) else [] if found is None else [found]
+        value = None if text is None else decode(text)
+        if value is None:
+            return []
+        return value if isinstance(value, list) else [value]
 
     def metadata_json(self) -> bytes | None:
         """The JSON of the metadata. That of a document is its last property, and is found without parsing."""
@@ -126,5 +128,5 @@ class Row:
     def metadata(self) -> dict[str, Any]:
         """The document's metadata as values; {} for a group."""
         raw = self.fields.get(METADATA)
-        found: dict[str, Any] = {} if raw is None else decode(raw)
-        return found
+        decoded: dict[str, Any] = {} if raw is None else decode(raw)
+        return decoded

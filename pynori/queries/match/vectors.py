@@ -57,15 +57,17 @@ class Vectors:
         target, question, similarity, candidates = _all_arguments(call)
         similarity_min = self._arguments.similarity(similarity)
         count = self._arguments.count(candidates)
-        found = self._names.find_vectors(target)
-        if found is None:
+        index_field = self._names.find_vectors(target)
+        if index_field is None:
             return NOTHING
-        field = vector_fields(self._snapshot).get(found.name)
+        field = vector_fields(self._snapshot).get(index_field.name)
         if field is None:
-            if self._snapshot.terms(found.number, limit=1):
-                raise InvalidQuery(f"the field '{found.name}' has no vectors. Create it with CreateVector in the map.")
+            if self._snapshot.terms(index_field.number, limit=1):
+                raise InvalidQuery(
+                    f"the field '{index_field.name}' has no vectors. Create it with CreateVector in the map."
+                )
             return NOTHING
-        scores = self._scores_in(found.name, field, question, count, similarity_min, within, exact)
+        scores = self._scores_in(index_field.name, field, question, count, similarity_min, within, exact)
         self._words.add_likeness(scores)
         return Matches.of(scores)
 
@@ -134,7 +136,8 @@ class PlannedSearch:
                 raise NotNative
             stored = (snapshot.txn_id, field, snapshot.meta(field.centres_key) or b"")
             self._stored = stored
-        return stored[1], stored[2]
+        _, field, centres = stored
+        return field, centres
 
 
 def _all_arguments(call: Call) -> tuple[Expression, ...]:
@@ -178,16 +181,16 @@ class Arguments:
             if function == "embedding.forDoc":
                 return self._of_documents(items, field)
             embeds = function == "embedding.text" or (function is None and field.source == TEXT)
-            vectors = [self._vector(each, field, embeds) for each in items]
-            for each in vectors:
-                if each.dimensions != field.dimensions:
-                    raise ValueError(f"'{name}' has {field.dimensions} dimensions, got a vector with {each.dimensions}")
+            vectors = [self._vector(item, field, embeds) for item in items]
+            for item in vectors:
+                if item.dimensions != field.dimensions:
+                    raise ValueError(f"'{name}' has {field.dimensions} dimensions, got a vector with {item.dimensions}")
             return list(map(field.packed, vectors))
         except ValueError as error:
             raise InvalidQuery(f"{SEARCH}(): {error}") from None
 
     def _of_documents(self, ids: list[Any], field: VectorField) -> list[bytes]:
-        if not all(isinstance(each, str) for each in ids):
+        if not all(isinstance(id, str) for id in ids):
             raise ValueError("embedding.forDoc() takes the ids of documents")
         entries = self._snapshot.exists(field.number, within=self._snapshot.documents_in(ids))
         return [vector for entry in entries for vector in field.vectors_of(self._snapshot, entry)]

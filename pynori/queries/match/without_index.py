@@ -36,7 +36,7 @@ def without_index(plan: Plan, snapshot: DocumentSnapshot, page: Page) -> Found:
     if not total:
         return Found(0, iter(()))
     scan = snapshot.of_collection(plan.collection, start=page.skip, count=page.take)
-    rows = (Row(snapshot, each.id, stored=each) for each in checked(scan))
+    rows = (Row(snapshot, document.id, stored=document) for document in checked(scan))
     return Found(total, rows, scan=scan, candidates=partial(CollectionCandidates, snapshot, plan.collection, total))
 
 
@@ -52,16 +52,16 @@ def everything(snapshot: DocumentSnapshot, page: Page) -> Found:
 
 def by_ids(plan: Plan, snapshot: DocumentSnapshot, page: Page) -> Found:
     ids = [head.id for head in map(snapshot.head, plan.ids) if head and _belongs(head, plan.collection)]
-    chosen = ids[page.skip : page.skip + page.take]
-    return Found(len(ids), (Row(snapshot, id) for id in chosen))
+    page_ids = ids[page.skip : page.skip + page.take]
+    return Found(len(ids), (Row(snapshot, id) for id in page_ids))
 
 
 def by_prefix(plan: Plan, snapshot: DocumentSnapshot, page: Page) -> Found:
-    total = sum(1 for each in checked(snapshot.by_prefix(plan.prefix)) if _belongs(each, plan.collection))
+    total = sum(1 for document in checked(snapshot.by_prefix(plan.prefix)) if _belongs(document, plan.collection))
     documents = (
-        Row(snapshot, each.id, stored=each)
-        for each in checked(snapshot.by_prefix(plan.prefix))
-        if _belongs(each, plan.collection)
+        Row(snapshot, document.id, stored=document)
+        for document in checked(snapshot.by_prefix(plan.prefix))
+        if _belongs(document, plan.collection)
     )
     return Found(total, islice(documents, page.skip, page.skip + page.take))
 

@@ -27,7 +27,7 @@ def written_as(value: Scalar) -> list[Scalar]:
     if not isinstance(value, str):
         return [value]
     if _NUMBER.fullmatch(value):
-        return [value, float(value) if any(each in value for each in ".eE") else int(value)]
+        return [value, float(value) if any(mark in value for mark in ".eE") else int(value)]
     truth = _TRUTHS.get(value.lower())
     return [value] if truth is None else [value, truth]
 
@@ -48,7 +48,9 @@ def fitting_part(text: str) -> str:
     if text.isascii():
         return text[:QUERY_TEXT_PART_SIZE_BYTES_MAX]
     texts = (text, lower(text))
-    return text[: min(len(each.encode()[:QUERY_TEXT_PART_SIZE_BYTES_MAX].decode(errors="ignore")) for each in texts)]
+    return text[
+        : min(len(spelling.encode()[:QUERY_TEXT_PART_SIZE_BYTES_MAX].decode(errors="ignore")) for spelling in texts)
+    ]
 
 
 def checked_part(text: str, what: str) -> str:

@@ -63,7 +63,7 @@ def with_group_fields(query: Query) -> Query:
         assert isinstance(expression, Path | Call)
         return replace(order, expression=expression)
 
-    where, filter = (None if each is None else field_of(each) for each in (query.where, query.filter))
+    where, filter = (None if clause is None else field_of(clause) for clause in (query.where, query.filter))
     return replace(query, where=where, filter=filter, order_by=tuple(map(by_field, query.order_by)))
 
 
@@ -89,10 +89,12 @@ def _meanings(query: Query) -> dict[str, Path]:
 
 def aggregations_of(query: Query) -> list[AutoField]:
     """The fields for the aggregations, wherever the query has them."""
-    used = [each.expression for each in query.select.fields] if query.select is not None else []
-    used += [each.expression for each in query.order_by]
-    used += [node for each in (query.where, query.filter) if each is not None for node in walk(each)]
-    fields = [aggregation_of(call, query) for call in used if isinstance(call, Call) and call.name in AGGREGATIONS]
+    expressions = [field.expression for field in query.select.fields] if query.select is not None else []
+    expressions += [order.expression for order in query.order_by]
+    expressions += [node for clause in (query.where, query.filter) if clause is not None for node in walk(clause)]
+    fields = [
+        aggregation_of(call, query) for call in expressions if isinstance(call, Call) and call.name in AGGREGATIONS
+    ]
     return fields + [_sum_of(path, query) for path in script_sums(query)]
 
 

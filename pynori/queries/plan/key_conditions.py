@@ -87,6 +87,7 @@ def _copies_of_key(script: str) -> Sequence[str]:
     names = [code[member.start].value for member in members]
     if len(set(names)) < len(names):
         return ()
+    # A member is a range of token positions, and `member[2:]` is its value, after the name and the colon.
     return tuple(name for name, member in zip(names, members, strict=True) if _is_key(code, member[2:], group))
 
 
@@ -109,6 +110,7 @@ def _aggregate_result(code: Code) -> tuple[str, int] | None:
     else:
         return None
     rest = [token.text for token in code.tokens[code.closing(opening) + 1 :] if token.text != ";"]
+    # Only closing brackets may follow, or something could still change the result.
     return (group.text, opening) if rest in ([")", ")"], ["}", ")"]) else None
 
 

@@ -122,6 +122,7 @@ def way(plan: Plan) -> str:
 
 
 # The results of `_needs_of`, by the `id` of the syntax tree. The parser returns the same tree for a repeated text.
+# Each value begins with that tree, which shows that the `id` has not been reused. The result follows it.
 _known_needs = LruCache[int, tuple[Query, Query, AutoIndexDefinition | None, tuple[str, ...]]](RQL_CACHED_QUERIES)
 
 
@@ -130,16 +131,16 @@ def _needs_of(query: Query) -> tuple[Query, AutoIndexDefinition | None, tuple[st
 
     The result is cached. Raises InvalidQuery if a function is called where it is not allowed.
     """
-    known = _known_needs.get(id(query))
-    if known is None or known[0] is not query:
+    cached = _known_needs.get(id(query))
+    if cached is None or cached[0] is not query:
         check_calls(query)
         needs = None
         if query.source.kind is not SourceKind.INDEX and needs_index(query):
             needs = requirements_of(query, _collection(query))
         reasons = () if needs is None else reasons_of(needs)
-        known = query, with_group_fields(query), needs, reasons
-        _known_needs.put(id(query), known)
-    return known[1:]
+        cached = query, with_group_fields(query), needs, reasons
+        _known_needs.put(id(query), cached)
+    return cached[1:]
 
 
 # The results of `_with_chosen_clauses`. A repeated choice gives the same tree, whose needs are then known.
@@ -149,12 +150,12 @@ _known_choices = LruCache[tuple[int, Outcomes], tuple[Query, Query]](RQL_CACHED_
 def _with_chosen_clauses(query: Query, outcomes: Outcomes) -> Query:
     """Return the query without `when()`. Raises InvalidQuery for a wrong call, also in a clause that is left out."""
     key = (id(query), outcomes)
-    known = _known_choices.get(key)
-    if known is None or known[0] is not query:
+    cached = _known_choices.get(key)
+    if cached is None or cached[0] is not query:
         check_calls(query)
-        known = query, choose_clauses(query, outcomes)
-        _known_choices.put(key, known)
-    return known[1]
+        cached = query, choose_clauses(query, outcomes)
+        _known_choices.put(key, cached)
+    return cached[1]
 
 
 def _collection(query: Query) -> str | None:
@@ -181,7 +182,7 @@ def needs_index(query: Query) -> bool:
 def selects_by_terms(query: Query) -> bool:
     """Whether the query selects facets or suggestions, which are made of an index's terms."""
     fields = query.select.fields if query.select is not None else ()
-    return any(isinstance(each.expression, Call) and is_a(each.expression, Role.TERMS) for each in fields)
+    return any(isinstance(selected.expression, Call) and is_a(selected.expression, Role.TERMS) for selected in fields)
 
 
 def is_true(expression: Expression) -> bool:

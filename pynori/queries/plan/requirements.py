@@ -35,12 +35,12 @@ PLACE_PATHS: Final = {"spatial.point": 2, "spatial.wkt": 1}
 def requirements_of(query: Query, collection: str | None) -> AutoIndexDefinition:
     """What the query needs of an index of its collection. Raises InvalidQuery."""
     collector = _Collector(query.source.alias, bool(query.group_by))
-    named = with_group_fields(query)
-    if named.where is not None:
-        collector.condition(named.where, exact=False)
-    for order in named.order_by:
+    rewritten = with_group_fields(query)
+    if rewritten.where is not None:
+        collector.condition(rewritten.where, exact=False)
+    for order in rewritten.order_by:
         collector.field(order.exact_path or order.expression, exact=order.exact_path is not None)
-    declared = {each.name for each in query.declarations}
+    declared = {declaration.name for declaration in query.declarations}
     for selected in query.select.fields if query.select is not None else ():
         if isinstance(selected.expression, Call) and selected.expression.name not in declared:
             collector.arguments(selected.expression)
@@ -51,21 +51,21 @@ def requirements_of(query: Query, collection: str | None) -> AutoIndexDefinition
         return AutoIndexDefinition.of(collection, collector.fields)
     keys = [group_key(key.expression, query.source.alias) for key in query.group_by]
     aggregations = aggregations_of(query)
-    names = {key.path for key in keys} | {key.alias for key in query.group_by if key.alias}
-    names |= {COUNT_FIELD, "count"} | {each.name for each in aggregations}
-    for each in collector.fields:
-        if each.name not in names:
-            raise InvalidQuery(f"'{each.name}' is neither a key of the grouping nor an aggregation of it")
-    kept = [each for each in collector.fields if each.search or each.exact]
-    return AutoIndexDefinition.of(collection, [*aggregations, *kept], keys)
+    group_fields = {key.path for key in keys} | {key.alias for key in query.group_by if key.alias}
+    group_fields |= {COUNT_FIELD, "count"} | {auto_field.name for auto_field in aggregations}
+    for auto_field in collector.fields:
+        if auto_field.name not in group_fields:
+            raise InvalidQuery(f"'{auto_field.name}' is neither a key of the grouping nor an aggregation of it")
+    searched_or_exact = [auto_field for auto_field in collector.fields if auto_field.search or auto_field.exact]
+    return AutoIndexDefinition.of(collection, [*aggregations, *searched_or_exact], keys)
 
 
 def reasons_of(definition: AutoIndexDefinition) -> tuple[str, ...]:
     """Why an index is needed, for people."""
     if definition.group_by:
         return ("the groups are stored in an index",)
-    asked = tuple(f"the query uses the field '{name}'" for name in definition.fields)
-    return asked or ("the order needs an index",)
+    reasons = tuple(f"the query uses the field '{name}'" for name in definition.fields)
+    return reasons or ("the order needs an index",)
 
 
 class _Collector:
@@ -77,6 +77,7 @@ class _Collector:
         self.fields: list[AutoField] = []
 
     def condition(self, node: Expression, *, exact: bool) -> None:
+        """Add the fields that a condition compares. `exact` says that it is inside `exact()`."""
         if isinstance(node, And | Or):
             for operand in node.operands:
                 self.condition(operand, exact=exact)
@@ -135,6 +136,7 @@ class _Collector:
         self.fields.append(AutoField(name, plain and not exact, search, exact, highlighting, suggestions))
 
     def place(self, expression: Expression) -> None:
+        """Add the geospatial field that a call such as `spatial.point(lat, lng)` describes."""
         if not isinstance(expression, Call):
             raise InvalidQuery(
                 f"in a query of a collection, a location must be given by {'() or '.join(PLACE_PATHS)}()"

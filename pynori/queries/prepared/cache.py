@@ -1,5 +1,7 @@
 """The prepared queries of one database: a cache of query shapes, each with its plan.
 
+A *shape* is the text of a query without its literals. To *decline* a request is to send it to the general path.
+
 The base class `PreparedRequests` is compiled, and does what every request needs: it finds the shape, checks that its
 entry is current, and runs the query on the event loop or in a worker. It calls the methods here for the rare work:
 adding a shape, planning it, and backing off from one that is declined. Slow shapes run in the thread pool, through
@@ -60,7 +62,7 @@ if TYPE_CHECKING:
 
 SLOW_MS: Final = 0.4  # a shape with more CPU time on average runs in threads, on all cores
 ENTRY_VALID_MS: Final = 20  # for this long, responses of a shape state the same time, and count as one use of the index
-BACKOFF_MAX: Final = 255  # requests between two tries of a shape that is declined every time
+BACKOFF_MAX: Final = 255  # the most requests between two tries of a shape that is declined every time
 
 DECLINING_ERRORS: Final = (*DECLINED, EngineError)
 DECODING_ERRORS: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError, OverflowError)

@@ -1,6 +1,7 @@
 """Turns the calls of `now()`, `today()` and `cmpxchg()` in conditions into parameters, which native plans can take.
 
-Each request computes these parameters before the plan is bound. The seed of `order by random()` is one more.
+For example, `where Due < now()` becomes `where Due < $p`, so that one plan serves all requests. Each request computes
+these parameters before the plan is bound. The seed of `order by random()` is passed in the same way.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ class ComputedParameters:
         self._needs_seed = any(is_call(order.expression, "random") for order in query.order_by)
 
     def _replace_calls(self, node: Expression, is_compared: bool) -> Expression:
+        """Return the node with parameters in place of calls. `is_compared`: it is an operand of a comparison."""
         if is_compared and isinstance(node, Call) and node.name in FUNCTIONS:
             name = f"{node.name}() {len(self._calls)}"  # no query can spell this name
             self._calls[name] = node

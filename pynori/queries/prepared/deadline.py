@@ -1,4 +1,8 @@
-"""Limits the time of the Python code that a prepared query calls."""
+"""Limits the time of the Python code that a prepared query calls.
+
+A prepared query usually runs on the event loop, where slow code would delay all other requests. There the code gets
+`QUERY_LOOP_MS_MAX`. Its next `jobs.check()` after that raises `NotNative`, which sends the request to the general path.
+"""
 
 from __future__ import annotations
 

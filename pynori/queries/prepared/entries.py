@@ -15,7 +15,11 @@ if TYPE_CHECKING:
 
 
 def list_entries(index: IndexSnapshot, entries: list[int], *, are_groups: bool) -> bytes:
-    """Return the results with commas between them. Raise NotNative if they are too large for one response."""
+    """Return the results with commas between them. Raise NotNative if they are too large for one response.
+
+    `entries` are the numbers of the page's entries. `are_groups` is true for a map-reduce index, which stores the JSON
+    of a group with each entry.
+    """
     groups: list[bytes | None] = [None] * len(entries)
     if are_groups:
         groups = [group or b"{}" for group in index.stored(Ordered.of(entries))]

@@ -1,8 +1,10 @@
 """The `filter` of a prepared query that calls declared functions or `regex()`.
 
-A simple script runs as native steps (simple_scripts.py). For any other, the engine writes the matches in batches, one
-on each line, and the script makes plain calls over them (pynori/js/many.py). If the page needs a call that is not
-plain, the request goes to the general path, which repeats it or words its error.
+`SplitFilter` divides the clause into native conditions and a script. A simple script runs as native steps
+(simple_scripts.py). For any other, the engine writes the matching documents in batches, one on each line, and the
+script is called for each line (pynori/js/many.py). That works only for *plain* calls, which return a value and neither
+write nor throw. If the page needs any other call, the request goes to the general path, which repeats the call or
+reports its error.
 """
 
 from __future__ import annotations
@@ -35,7 +37,10 @@ class ScriptedFilter:
     """A `filter` clause with a script. Any thread may call it. The constructor may raise `NotNative`."""
 
     def __init__(self, query: Query, request: QueryRequest, database: Database, now: datetime) -> None:
-        """The native conditions must not read the time. `request` is any request of the shape."""
+        """Prepare the filter of a shape. `request` is any request of that shape.
+
+        The native conditions must not read the time, because `now` stays the same for all requests.
+        """
         self._query = query
         self._database = database
         self._now = now
@@ -57,11 +62,13 @@ class ScriptedFilter:
     def __call__(self, parameters: dict[str, Any], body: bytes) -> DocumentFilter:
         """Return the filter for a request."""
         values = Values(parameters, self._now)
-        inner = [condition.bind(values) for condition in self._split.given]
-        first = self._split.first.bind(values)
+        conditions_in_script = [condition.bind(values) for condition in self._split.given]
+        precondition = self._split.first.bind(values)
         if self._simple is not None:
-            return first.with_script(self._simple.bind(parameters, body), inner)
-        return first.with_batches(partial(self._open_batches, self._arguments.encode(parameters, body)), inner)
+            return precondition.with_script(self._simple.bind(parameters, body), conditions_in_script)
+        return precondition.with_batches(
+            partial(self._open_batches, self._arguments.encode(parameters, body)), conditions_in_script
+        )
 
     def _open_batches(self, arguments: bytes, snapshot: DocumentSnapshot) -> Callable[[bytes], bytes]:
         """Return the function that runs the script over the lines of a batch."""

@@ -33,16 +33,17 @@ class HighlightedFields:
         nodes = [node for call in included(query, "highlight") for node in walk(call)]
         self._has_parameters = any(isinstance(node, Parameter) for node in nodes)
         self._constant_highlights: list[Highlight] | None = None  # kept if they depend on nothing in the request
+        # The words of comparisons such as `Name = "x"` are highlighted too. This is None if there are none.
         self._where = query.where if query.where is not None and compares_words(query.where) else None
 
     def __call__(self, parameters: dict[str, Any]) -> tuple[Highlighted, ...] | None:
-        """Return None if the engine cannot write these highlights. Raise InvalidQuery if they are wrong."""
+        """Return the fields to highlight, or None if the engine cannot do so. Raise InvalidQuery if they are wrong."""
         compiler = self._plans.compiler
         values = Values(parameters, UNUSED_TIME)
         highlights = self._constant_highlights or highlights_of(self._query, values)
         if not self._has_parameters:
             self._constant_highlights = highlights
-        searched = compiler.searched(values)
+        searched_words = compiler.searched(values)
         fields: dict[str, Highlighted] = {}
         for highlight in highlights:
             name = highlight.path.text
@@ -51,9 +52,11 @@ class HighlightedFields:
             analyzer = compiler.analyzer(name)
             if analyzer.native is None:
                 return None
-            words = searched.get(name, [])
+            words = searched_words.get(name, [])
             if self._where is not None:
                 words += compared_words(self._where, name, self._query.source.alias, values, analyzer)
             highlighter = highlighter_of(highlight, words, analyzer.native)
-            fields[name] = (quoted(name) + b":", tuple(name.encode().split(b".")), highlighter)
+            json_key = quoted(name) + b":"
+            document_path = tuple(name.encode().split(b"."))
+            fields[name] = (json_key, document_path, highlighter)
         return tuple(fields.values())

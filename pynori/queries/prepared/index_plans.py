@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from pynori_core.plans import NotNative
 
@@ -25,6 +25,16 @@ if TYPE_CHECKING:
     from pynori.rql.ast import Query
 
 
+class _CachedCompiler(NamedTuple):
+    field_count: int  # of the index when the compiler was made
+    compiler: Compiler
+
+
+class _CachedNames(NamedTuple):
+    field_count: int
+    names: IndexNames
+
+
 class IndexPlans:
     """A callable that returns the plan of one query for a snapshot of one index. Any thread may call it.
 
@@ -36,15 +46,15 @@ class IndexPlans:
         self._query = query
         self.index = index
         self.facets: FacetResults | None = None  # set for a query that selects facets
-        # The number of the index's fields, and the compiler for them. One tuple, so that threads replace both at once.
-        self._compiled: tuple[int, Compiler] | None = None
-        self._names: tuple[int, IndexNames] | None = None  # likewise
+        # Each is one tuple, so that a thread replaces the value and its count of fields at once.
+        self._compiled: _CachedCompiler | None = None
+        self._names: _CachedNames | None = None
 
     @property
     def compiler(self) -> Compiler:
         """The compiler that has made the last plan."""
         assert self._compiled is not None
-        return self._compiled[1]
+        return self._compiled.compiler
 
     def __call__(self, snapshot: IndexSnapshot) -> Plan | None:
         try:
@@ -60,23 +70,24 @@ class IndexPlans:
         """Return a compiler that knows the fields of this snapshot. Other threads may read other snapshots."""
         compiled = self._compiled
         field_count = len(snapshot.fields())  # fields are only added, so their number identifies the set
-        if compiled is None or compiled[0] != field_count:
+        if compiled is None or compiled.field_count != field_count:
             view = self.index.view(snapshot)
             read_json = partial(_read_json, self._database)
             compiler = Compiler(self._query, self.names_for(snapshot), view, self.index.vector_defaults, read_json)
-            compiled = (field_count, compiler)
+            compiled = _CachedCompiler(field_count, compiler)
             self._compiled = compiled
-        return compiled[1]
+        return compiled.compiler
 
     def names_for(self, snapshot: IndexSnapshot) -> IndexNames:
         """Return the names of the fields of this snapshot."""
-        known = self._names
+        cached = self._names
         field_count = len(snapshot.fields())
-        if known is None or known[0] != field_count:
+        if cached is None or cached.field_count != field_count:
             view = self.index.view(snapshot)
-            known = (field_count, IndexNames(snapshot, self._query, auto=view.auto, declared=view.declared))
-            self._names = known
-        return known[1]
+            names = IndexNames(snapshot, self._query, auto=view.auto, declared=view.declared)
+            cached = _CachedNames(field_count, names)
+            self._names = cached
+        return cached.names
 
 
 def _read_json(database: Database, id: str) -> bytes | None:

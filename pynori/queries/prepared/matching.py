@@ -33,7 +33,8 @@ if TYPE_CHECKING:
 
     MatchedPage = tuple[Ids, int, Column | None, Column | None]  # entries, number of all matches, scores, distances
 
-LOOP_MATCHES_MAX: Final = 100_000  # no deadline ends the ordering of matches, so a thread orders more than these
+# Sorting cannot be interrupted by a deadline, so more matches than these are sorted in a thread, not on the event loop.
+LOOP_MATCHES_MAX: Final = 100_000
 
 
 class PythonMatching:
@@ -52,10 +53,12 @@ class PythonMatching:
     def __call__(
         self, snapshot: IndexSnapshot, documents: DocumentSnapshot, values: Values, skip: int, take: int
     ) -> MatchedPage:
+        """Return the page of at most `take` entries that follows the first `skip` matches."""
         require(not self._database.query_memory.size_bytes_max)  # only the general path counts the memory of matches
         require(skip <= PAGE_SIZE_MAX)
-        require(sum(len(value) for value in values.parameters.values() if isinstance(value, list)) <= LOOP_ITEMS_MAX)
-        if self._is_intersection:  # it counts documents, whatever the query selects
+        list_item_count = sum(len(value) for value in values.parameters.values() if isinstance(value, list))
+        require(list_item_count <= LOOP_ITEMS_MAX)
+        if self._is_intersection:  # `intersect()` counts documents, so each must have exactly one entry
             require(snapshot.entry_count == snapshot.document_count)
         # Scripts and the embedding model may take any time, which only the general path limits.
         view = msgspec.structs.replace(self._plans.index.view(snapshot), embedder=None)
@@ -80,4 +83,5 @@ class PythonMatching:
 
 
 def _decline(*arguments: object) -> NoReturn:
+    """Stand in for a script runner or a custom sorter, and send a query that needs one to the general path."""
     raise NotNative

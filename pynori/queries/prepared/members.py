@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from pynori.queries.values import Values
     from pynori.runtime.time.clock import Clock
 
+# The functions of `include` that this module serves. Those of the second set are served only without `select`.
 NEED_ONLY_IDS: Final = frozenset(EXTENSION_INCLUDES)
 NEED_WHOLE_DOCUMENTS: Final = frozenset(("cmpxchg", "timings"))  # these look into a projection, or measure it
 
@@ -52,35 +53,39 @@ class _RowsOnDemand(msgspec.Struct):
 class FurtherMembers:
     """Makes these members for one shape. Any thread may call it.
 
-    The constructor and a call raise one of `DECLINED` if the query or the request needs more than that.
+    The constructor and a call raise one of `DECLINED` if the query or the request needs the general path.
     """
 
     def __init__(self, query: Query, clock: Clock) -> None:
-        called = {item.name for item in query.includes if isinstance(item, Call)}
+        include_functions = {item.name for item in query.includes if isinstance(item, Call)}
         if query.select is None:
-            require(called <= NEED_ONLY_IDS | NEED_WHOLE_DOCUMENTS)
+            require(include_functions <= NEED_ONLY_IDS | NEED_WHOLE_DOCUMENTS)
         else:
-            require(called <= NEED_ONLY_IDS and query.select.script is None)
+            require(include_functions <= NEED_ONLY_IDS and query.select.script is None)
         self._clause = IncludeClause(query)
         self._clock = clock
-        self._is_timed = "timings" in called
-        self._reads_series = "timeseries" in called
-        self._may_read_documents = bool(called & {"cmpxchg", "revisions"}) or _names_owner_of_counters(query)
-        self.needs_ids = called != {"timings"}
+        self._is_timed = "timings" in include_functions
+        self._reads_series = "timeseries" in include_functions
+        self._may_read_documents = bool(include_functions & {"cmpxchg", "revisions"}) or _names_owner_of_counters(query)
+        self.needs_ids = include_functions != {"timings"}
 
     def __call__(
         self, ids_json: bytes, documents: DocumentSnapshot, values: Values, matched_ms: float, retrieved_ms: float
     ) -> bytes:
-        """Return the JSON of the members, each after a comma."""
+        """Return the JSON of the members, each after a comma.
+
+        `ids_json` is the array of the results' ids. The durations are those that the engine has measured for its own
+        steps.
+        """
         timings = Timings(self._clock) if self._is_timed else None
         members: dict[str, Any] = {}
         if self.needs_ids:
             ids = _decode_ids(ids_json)
             # A deadline is checked only within a time series and between documents, so nothing else needs one.
             if self._reads_series or (self._may_read_documents and len(ids) > 1):
-                members = run_within_deadline(partial(self._included, ids, documents, values))
+                members = run_within_deadline(partial(self._read_includes, ids, documents, values))
             else:
-                members = self._included(ids, documents, values)
+                members = self._read_includes(ids, documents, values)
         if timings is not None:
             timings.add_earlier("Match", matched_ms)
             timings.add_earlier("Retrieve", retrieved_ms)
@@ -88,7 +93,7 @@ class FurtherMembers:
             members["Timings"] = timings.as_json()
         return b"," + encode(members)[1:-1]
 
-    def _included(self, ids: list[str], documents: DocumentSnapshot, values: Values) -> dict[str, Any]:
+    def _read_includes(self, ids: list[str], documents: DocumentSnapshot, values: Values) -> dict[str, Any]:
         require(len(ids) <= QUERY_ROWS_BATCH)
         includes = Includes(self._clause, values, NOTHING_INCLUDED, are_whole=True)
         includes.add_for_members(ids, _RowsOnDemand(documents, ids))

@@ -1,4 +1,9 @@
-"""Checks that the parameters which scripts and results get are exactly those that a request has sent."""
+"""Checks that the parameters which scripts and results get are exactly those that a request has sent.
+
+The fast path decodes a number such as `1.50` to a float, which would be written as `1.5`. The general path keeps the
+digits. So a parameter that may reach a script or a result is encoded again and compared with the request's body, and
+the request is declined if the two differ.
+"""
 
 from __future__ import annotations
 
@@ -34,12 +39,12 @@ def exact_parameters(names: Iterable[str], parameters: Mapping[str, Any], body: 
         require("$" + name not in parameters)  # only the general path takes this spelling
         if name in parameters:
             exact[name] = parameters[name]
-    doubtful_names = [name for name, value in exact.items() if isinstance(value, float | list | dict)]
-    if doubtful_names:
-        sent = _decode_sent(body).query_parameters or {}
-        for name in doubtful_names:
-            if name in sent:  # otherwise it is a short literal of the query's text
-                require(msgspec.json.format(bytes(sent[name]), indent=-1) == encode(exact[name]))
+    names_to_compare = [name for name, value in exact.items() if isinstance(value, float | list | dict)]
+    if names_to_compare:
+        sent_json = _decode_sent(body).query_parameters or {}
+        for name in names_to_compare:
+            if name in sent_json:  # otherwise it is a short literal of the query's text
+                require(msgspec.json.format(bytes(sent_json[name]), indent=-1) == encode(exact[name]))
     return exact
 
 

@@ -75,7 +75,7 @@ class PreparedPlan:
         self.is_volatile = is_volatile(query)
         self.reads_cluster_state = reads_cluster_state(request.text)
         self._reads_time = bool(time_read_by(query, clock.now()))
-        self._reads_all_parameters = script_facts(query).reads_all_parameters  # more than a shape knows
+        self._reads_all_parameters = script_facts(query).reads_all_parameters
         self._is_distinct = query.select is not None and query.select.distinct
         self._has_facets = selects_by_terms(query)
         self._include_paths = [include for include in query.includes if isinstance(include, Path)]
@@ -86,13 +86,14 @@ class PreparedPlan:
         self.may_need_much_memory = self._has_facets or self._is_distinct
         self.reads_series = has_series_queries(query) or bool(included(query, "timeseries"))
         require(query.filter is not None or query.filter_limit is None)
-        self._has_scripted_filter = not (declared_functions(query) | {"regex"}).isdisjoint(_calls_in_filter(query))
+        script_functions = declared_functions(query) | {"regex"}
+        self._has_scripted_filter = not script_functions.isdisjoint(_calls_in_filter(query))
         if query.filter is not None:
             require(not (self._has_facets or self._is_distinct))
             require(all(name not in FUNCTIONS for name in _calls_in_filter(query)))
         conditions = () if query.where is None else walk(query.where)
         require(not any(is_call(node, "embedding.text") for node in conditions))  # the model takes most of the time
-        if request.streams:  # a stream states its total before its results, and these would count it from them
+        if request.streams:  # a stream states its total first, but these queries know it only after their results
             require(not self._is_distinct)
             require(query.filter is None or self._plan.access in (Access.INDEX, Access.AUTO_INDEX))
 
@@ -117,13 +118,17 @@ class PreparedPlan:
     def query_for(self, database: Database, index: OpenIndex | None) -> PreparedQuery:
         """Return the engine's query for an index. It is built again only if the index has been replaced."""
         score = unranked_score(self._query, index)
-        wanted = None if index is None else (index.store, score)
-        if self._prepared is None or self._prepared_for != wanted:
+        built_for = None if index is None else (index.store, score)
+        if self._prepared is None or self._prepared_for != built_for:
             self._prepared = self._build_query(database, index, score)
-            self._prepared_for = wanted
+            self._prepared_for = built_for
         return self._prepared
 
     def _build_query(self, database: Database, index: OpenIndex | None, score: float | None) -> PreparedQuery:
+        """Build the engine's query: its page, its filter, its source and the writer of its results.
+
+        `score` is the score of results that are not ranked, or None if they show none.
+        """
         query = self._query
         score_json = b"" if score is None else encode(score)
         skip = slot_of(query.skip)
@@ -202,6 +207,7 @@ class PreparedPlan:
                 prepared.finish_by(self._row_results(database, plans), always=False)
 
     def _configure_entries(self, prepared: PreparedQuery, plans: IndexPlans | None) -> None:
+        """Let Python list the terms of the matching entries, for `debug=entries`."""
         query = self._query
         if plans is None:
             raise NotNative
@@ -210,6 +216,7 @@ class PreparedPlan:
         prepared.list_entries_by(partial(list_entries, are_groups=plans.index.is_reduced))
 
     def _configure_facets(self, prepared: PreparedQuery, plans: IndexPlans) -> None:
+        """Let the query return facets or suggestions in place of documents."""
         from pynori.queries.prepared.results import FacetResults, SuggestionResults
 
         query = self._query
@@ -269,7 +276,7 @@ class PreparedPlan:
             require(len(paths) + len(highlights) + len(explanations) == len(query.includes))
             require(not any(call.arguments for call in explanations))
             require(not (is_reduced or self._is_distinct or self.request.streams))
-        elif len(paths) + len(highlights) < len(query.includes):
+        elif len(paths) + len(highlights) < len(query.includes):  # there are others, such as counters or timings
             from pynori.queries.prepared.members import FurtherMembers
 
             require(not (is_reduced or self._is_distinct))
@@ -300,6 +307,7 @@ class PreparedPlan:
             prepared.explain_by(partial(explain_matches, unranked_score(query, index)))
 
     def _row_results(self, database: Database, plans: IndexPlans | None) -> RowResults:
+        """Return the fallback that makes results in Python. Raise NotNative if even that cannot serve the query."""
         from pynori.queries.prepared.rows import RowResults
 
         require(not (self._is_distinct or self._reads_all_parameters))

@@ -1,10 +1,11 @@
 """Projects the documents or groups of a prepared query by a script, without the rows of the general path.
 
-This serves the scripts, and the documents, that are too much for native steps (simple_scripts.py).
+This serves the scripts that do not compile to native steps (simple_scripts.py), and the documents that such steps
+cannot handle.
 
-The engine writes one of them on each line, in a worker if the event loop is busy. A line is empty if its document was
-deleted after it was indexed. Only the usual case is handled here: each call of the script gives an object and does
-nothing else. Otherwise the projection returns None, and the next requests of the shape are left to rows.py.
+The engine writes one document or group on each line, in a worker if the event loop is busy. A line is empty if its
+document was deleted after it was indexed. Only the usual case is handled here: each call of the script gives an object
+and does nothing else. Otherwise the projection returns None, and the next requests of the shape are left to rows.py.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ class ScriptProjection:
             results = iter(run_within_deadline(partial(self._run_script, rows, snapshot, values, parameters)))
         except ScriptWouldBlock:
             return None
-        projections = [document and next(results) for document in documents]
+        projections = [next(results) if document else b"" for document in documents]
         return self._join(documents, projections, scores)
 
     def _run_script(
@@ -93,11 +94,11 @@ def join_documents(
     for position, (document, projection) in enumerate(zip(documents, projections, strict=True)):
         if not document:
             continue
-        properties, key, metadata = document.rpartition(METADATA_KEY)
-        if projection[:2] != b'{"' or key in properties or key in projection:
+        properties, metadata_key, metadata = document.rpartition(METADATA_KEY)
+        if projection[:2] != b'{"' or metadata_key in properties or metadata_key in projection:
             return None
         if scores is not None:
             ending = metadata_end(scores[position])
-        # Both lose their closing braces, so that more can follow.
-        results.append(b"%b,%b%b%b}" % (projection[:-1], key, metadata[:-2], ending))
+        # Append the document's last member, its metadata, to the projection. The slices cut off closing braces.
+        results.append(b"%b,%b%b%b}" % (projection[:-1], metadata_key, metadata[:-2], ending))
     return b",".join(results)

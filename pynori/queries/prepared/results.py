@@ -84,6 +84,7 @@ class FacetResults:
             return ()
 
     def _plain_facet(self, facet: Facet, compiler: Compiler) -> PlainFacet:
+        """Return a facet as the engine takes it: the number of its field or None, its ranges, and its aggregations."""
         aggregations = tuple(_plain_aggregation(aggregates, compiler.names) for aggregates in facet.aggregates)
         if facet.path is not None:
             return _field_number(facet.path, compiler.names), (), aggregations
@@ -91,6 +92,7 @@ class FacetResults:
         return None, tuple(self._plain_range(facet_range, compiler) for facet_range in ranges), aggregations
 
     def _plain_range(self, facet_range: FacetRange, compiler: Compiler) -> PlainRange:
+        """Return the name and the plan of a range. A name that shows parameters is a function of them."""
         condition = facet_range.condition
         plan = self._range_plan(compiler, condition)
         if _parameter_names(condition):
@@ -114,8 +116,9 @@ class FacetResults:
 
     def _range_plan(self, compiler: Compiler, condition: Expression) -> Plan:
         """Return the plan of a range. Its condition is a node of the query, so its id stays the same."""
-        known = self._range_plans
-        plans = known[1] if known is not None and known[0] is compiler else {}
+        cached_compiler, plans = self._range_plans or (None, {})
+        if cached_compiler is not compiler:  # the index has gained fields, or nothing is cached yet
+            plans = {}
         plan = plans.get(id(condition))
         if plan is None:
             plan = compiler.unordered(condition)

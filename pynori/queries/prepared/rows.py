@@ -124,6 +124,7 @@ class RowResults:
     def _write(
         self, matches: list[Match], documents: DocumentSnapshot, values: Values, timings: Timings | None
     ) -> tuple[bytes, int]:
+        """Project the rows and add their includes. The result is that of `__call__`."""
         require(len(matches) <= QUERY_ROWS_BATCH)
         scripts = self._scripts_for(documents, values) if self._has_scripts else None
         projector = self._constant_projector or self._projector_for(values, scripts)
@@ -132,11 +133,12 @@ class RowResults:
             if self._query.loads:
                 load_documents(_rows_with_json(rows), self._query, values)
         with span(timings, "Project"):
-            rendered = list(projector.render(rows))  # for each row its JSON, None, or several results
-        results = [result for result in rendered if isinstance(result, bytes)]
-        require(len(results) + rendered.count(None) == len(rows))  # several results of a row would shift the page
+            rendered_rows = list(projector.render(rows))  # for each row its JSON, None, or several results
+        results = [result for result in rendered_rows if isinstance(result, bytes)]
+        # A row with several results would shift the page.
+        require(len(results) + rendered_rows.count(None) == len(rows))
         if len(results) < len(rows):  # only the general path replaces the documents that give no result
-            require(not any(row.json for row, result in zip(rows, rendered, strict=True) if result is None))
+            require(not any(row.json for row, result in zip(rows, rendered_rows, strict=True) if result is None))
 
         pieces = [b",".join(results), b'],"Includes":{']
         further_members: dict[str, Any] = {}
@@ -144,7 +146,7 @@ class RowResults:
         if self._has_includes or included_by_scripts:
             are_whole = isinstance(projector, WholeDocuments)
             includes = Includes(self._include_clause, values, included_by_scripts, are_whole=are_whole)
-            for row, result in zip(rows, rendered, strict=True):
+            for row, result in zip(rows, rendered_rows, strict=True):
                 if isinstance(result, bytes):
                     includes.add(row, result)
             pieces += _included_documents(includes, documents)
@@ -152,8 +154,8 @@ class RowResults:
         pieces.append(b"}")
 
         if self._highlight_plans is not None or self._is_explained:
-            shown_rows = [row for row, result in zip(rows, rendered, strict=True) if result is not None]
-            further_members |= self._annotations(values, shown_rows)
+            shown_rows = [row for row, result in zip(rows, rendered_rows, strict=True) if result is not None]
+            further_members |= self._highlights_and_explanations(values, shown_rows)
         if timings is not None:
             further_members["Timings"] = timings.as_json()
         if self._request.time_series_names and isinstance(projector, ShortSeriesFields):
@@ -197,7 +199,7 @@ class RowResults:
         row.distance = match.distance
         return row
 
-    def _annotations(self, values: Values, rows: list[Row]) -> dict[str, Any]:
+    def _highlights_and_explanations(self, values: Values, rows: list[Row]) -> dict[str, Any]:
         """Return the members of the response that have the highlights and the explanations of the rows."""
         members: dict[str, Any] = {}
         if self._highlight_plans is not None:

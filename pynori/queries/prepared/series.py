@@ -47,7 +47,10 @@ class SeriesProjection:
 
 
 class ShortSeriesFields(SeriesFields):
-    """Declines as soon as its results are too large for one response, since a prepared query holds all of them."""
+    """A projector of time series that declines as soon as its results are too large for one response.
+
+    A prepared query holds all its results in memory, whereas the general path sends them in pieces.
+    """
 
     def render(self, rows: Sequence[Row]) -> Iterator[bytes | None]:
         size_bytes = 0

@@ -22,15 +22,19 @@ class SimpleScript:
     """An expression in JavaScript, with the query's declared functions and `load` clauses. Any thread may use it."""
 
     def __init__(self, query: Query, text: str, *given_name: str) -> None:
-        """`given_name` is that of the value which a filter gives with each document."""
+        """Compile the expression `text` to native steps, or raise NotNative.
+
+        A filter passes one further value with each document: the outcomes of its native conditions. `given_name` is the
+        variable by which the script reads that value. A projection passes none.
+        """
         program = query_program(query, text, given_name)
         self._arguments = ScriptArguments(program.sources)
-        id_paths = []
+        id_paths = []  # for each `load`: the variable that holds the id, and the properties that lead to it
         for load in query.loads:
             id_path = plain_id_path(load, query)
             if id_path is None:
                 raise NotNative
-            earlier_alias, names = id_path
+            earlier_alias, names = id_path  # without an earlier alias, the path begins at the query's own document
             id_paths.append((earlier_alias or program.names[0], *names))
         steps = steps_for_stored(program, id_paths)
         if steps is None:

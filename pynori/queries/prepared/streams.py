@@ -32,7 +32,7 @@ def as_object(response: bytes) -> bytes:
 
 def as_lines(response: bytes) -> bytes:
     """Return the stream as JSON Lines."""
-    part = _decode(response)
-    lines = [b'{"Item":%b}\n' % result for result in part.results or ()]
-    part.results = msgspec.UNSET
-    return b"".join([b'{"Stats":%b}\n' % encode(part), *lines])
+    stream = _decode(response)
+    lines = [b'{"Item":%b}\n' % result for result in stream.results or ()]
+    stream.results = msgspec.UNSET  # leaves them out of the first line, which has only the statistics
+    return b"".join([b'{"Stats":%b}\n' % encode(stream), *lines])

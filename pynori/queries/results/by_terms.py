@@ -41,9 +41,9 @@ class Finished:
         return [_answer_json(self._answers[row.entry]) for row in rows]
 
 
-def _answer_json(answered: Mapping[str, Any]) -> bytes:
+def _answer_json(result: Mapping[str, Any]) -> bytes:
     return gil.joined_object(
-        {name: gil.encoded(each) if isinstance(each, list) else encode(each) for name, each in answered.items()}
+        {name: gil.encoded(member) if isinstance(member, list) else encode(member) for name, member in result.items()}
     )
 
 
@@ -51,36 +51,40 @@ def through_terms(reading: IndexedQuery) -> tuple[Found, Finished]:
     """Run a query for facets or suggestions, and return its rows and their projector. Paging does not apply."""
     select = reading.plan.query.select
     assert select is not None, "selects_by_terms says that this query selects a function of terms"
-    name = next(each.expression.name for each in select.fields if isinstance(each.expression, Call))
-    return finished_rows(reading, ANSWERS[name](reading))
+    function_name = next(field.expression.name for field in select.fields if isinstance(field.expression, Call))
+    return finished_rows(reading, ANSWERS[function_name](reading))
 
 
 def finished_rows(reading: IndexedQuery, finished: Answers) -> tuple[Found, Finished]:
     """Return the rows for some answers, and what makes results of them."""
-    answers, fields = finished
-    rows = [Row(reading.documents, "", json=encode(each), entry=number) for number, each in enumerate(fields)]
+    answers, stand_in_fields = finished
+    rows = [
+        Row(reading.documents, "", json=encode(row_fields), entry=position)
+        for position, row_fields in enumerate(stand_in_fields)
+    ]
     return Found(len(rows), iter(rows)), Finished(answers)
 
 
 def _suggestions(reading: IndexedQuery) -> Answers:
     from pynori.queries.results.suggestions import answer, suggests_of
 
-    asked = suggests_of(reading.plan.query, reading.values)
-    answers = [answer(each, reading.view.snapshot, reading.names.find) for each in asked]
+    suggests = suggests_of(reading.plan.query, reading.values)
+    answers = [answer(suggest, reading.view.snapshot, reading.names.find) for suggest in suggests]
     return answers, [{} for _ in answers]
 
 
 def _facets(reading: IndexedQuery) -> Answers:
     from pynori.queries.results.facets import facets_of
 
-    asked = facets_of(reading.plan.query, reading.values, reading.load)
+    selected_facets = facets_of(reading.plan.query, reading.values, reading.load)
     matches = reading.matcher.where(reading.plan.query.where)
-    facets = facet_reader(reading)
-    answers = [facets.answer(each, matches) for each in asked]
-    return answers, [named_terms(each.path, found) for each, found in zip(asked, answers, strict=True)]
+    reader = facet_reader(reading)
+    answers = [reader.answer(facet, matches) for facet in selected_facets]
+    return answers, [named_terms(facet.path, result) for facet, result in zip(selected_facets, answers, strict=True)]
 
 
 def facet_reader(reading: IndexedQuery) -> Facets:
+    """Return the object that computes facets on the query's snapshot of the index."""
     from pynori.queries.results.facets import Facets
 
     match = reading.matcher.match
@@ -121,14 +125,14 @@ def entries_json(index: IndexSnapshot, entries: list[int], groups: Sequence[byte
     ids = Ordered.of(entries)
     columns = [(field.name, index.values(ids, field.number)) for field in index.fields()]
     results = []
-    for number, owner in enumerate(index.documents(ids)):
+    for position, owner_id in enumerate(index.documents(ids)):
         entry: dict[str, Any] = {
-            name: terms[0] if len(terms) == 1 else terms for name, column in columns if (terms := column[number])
+            name: terms[0] if len(terms) == 1 else terms for name, column in columns if (terms := column[position])
         }
-        group = groups[number]
+        group = groups[position]
         if group is None:
-            entry["id()"] = lower(owner)
-        else:  # its id begins with the number of the group
-            entry |= {"hash(key())": str(int(owner[:16], 16)), "key()": msgspec.Raw(group or b"{}")}
+            entry["id()"] = lower(owner_id)
+        else:  # the id of a group begins with its number, in 16 hexadecimal digits
+            entry |= {"hash(key())": str(int(owner_id[:16], 16)), "key()": msgspec.Raw(group or b"{}")}
         results.append(encode(entry))
     return results

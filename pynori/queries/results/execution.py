@@ -89,21 +89,21 @@ def explanations_of(query: Query, values: Values) -> Explanations | None:
 class Distinct:
     """The results that `select distinct` has seen so far, each as a 16-byte hash of its finished JSON."""
 
-    __slots__ = ("_known",)
+    __slots__ = ("_hashes",)
 
     def __init__(self) -> None:
-        self._known: set[bytes] = set()
+        self._hashes: set[bytes] = set()
 
     def __len__(self) -> int:
-        return len(self._known)
+        return len(self._hashes)
 
     def is_new(self, result: bytes) -> bool:
         """Record a result, and return whether it was not seen before. Raises LimitExceeded."""
-        known = len(self._known)
-        self._known.add(xxh3_64_of(result).to_bytes(8, "little") + xxh3_64_of(result, 1).to_bytes(8, "little"))
-        if known == len(self._known):
+        count_before = len(self._hashes)
+        self._hashes.add(xxh3_64_of(result).to_bytes(8, "little") + xxh3_64_of(result, 1).to_bytes(8, "little"))
+        if count_before == len(self._hashes):
             return False
-        if known >= QUERY_DISTINCT_MAX:
+        if count_before >= QUERY_DISTINCT_MAX:
             raise LimitExceeded(f"more distinct results than QUERY_DISTINCT_MAX ({QUERY_DISTINCT_MAX})")
         memory.hold(memory.VALUE_SIZE_BYTES)
         return True
@@ -125,9 +125,9 @@ class Facts:
     index_time: str = ""
     query_time: str = ""
     total: int = 0
-    skipped: int = 0
-    scanned: int | None = None
-    capped: int | None = None
+    skipped: int = 0  # matches that gave no result
+    scanned: int | None = None  # matches that the `filter` has tested; None without a filter
+    capped: int | None = None  # the number of results that `limit` leaves; None without a limit
     more: dict[str, Any] = field(default_factory=dict)  # Highlightings, Explanations, Timings, counters and the like
 
     def ending(self, included_paths: Sequence[Path], clock: Clock, began_ms: float) -> dict[str, Any]:
@@ -216,15 +216,15 @@ class Execution:
         self._close = close
         self._running = running
         if running is not None:
-            running.asked_ms, running.matched_ms = self._began_ms, clock.monotonic_ms()
+            running.asked_ms = self._began_ms
+            running.matched_ms = clock.monotonic_ms()
         are_whole = isinstance(self._projector, WholeDocuments)
         self._includes = Includes(IncludeClause(query), values, included, are_whole=are_whole)
         self._distinct = Distinct() if query.select is not None and query.select.distinct else None
         self._filter = filter
         self._result_count = 0  # places of the page that are taken
         self._paged_late = filter is not None or self._distinct is not None  # matching gives the rows of all pages
-        limit = query.filter_limit
-        self._filter_limit = None if limit is None else values.count(limit, "filter_limit")
+        self._filter_limit = None if query.filter_limit is None else values.count(query.filter_limit, "filter_limit")
         if filter is not None:
             facts.scanned = 0
         # Without an index, the total counts only the matches that pass the filter.
@@ -259,7 +259,7 @@ class Execution:
 
     # ---- results
 
-    def _between(self, before: bytes, behind: bytes) -> Iterator[bytes]:
+    def _wrapped_results(self, before: bytes, behind: bytes) -> Iterator[bytes]:
         """Yield the JSON of the page's results, each between `before` and `behind`. This can be called only once.
 
         One piece may hold many results.
@@ -276,28 +276,28 @@ class Execution:
     def _all_results(self, between: bytes) -> Iterator[bytes]:
         """Yield results like `results`, for an unlimited page. Those of one batch are joined by `between`."""
         for rows in self._ahead(self._batches(self._found.rows), list):
-            made: list[bytes] = []
+            batch_results: list[bytes] = []
             try:
                 for result in self._rendered(rows):
                     if not result:
                         self.facts.skipped += 1
                     elif isinstance(result, bytes):
-                        made.append(result)
+                        batch_results.append(result)
                     else:
                         self.facts.total += len(result) - 1
-                        made += result
+                        batch_results += result
             except ROW_ERRORS:
-                yield from made
+                yield from batch_results
                 raise
             self._includes.add(rows[-1], b"")  # Check the limit on what scripts have included.
-            if made and sum(map(len, made)) <= QUERY_PIECES_SIZE_BYTES:
-                yield between.join(made)
+            if batch_results and sum(map(len, batch_results)) <= QUERY_PIECES_SIZE_BYTES:
+                yield between.join(batch_results)
             else:
-                yield from made
+                yield from batch_results
 
-    def _joined(self) -> Iterator[bytes]:
+    def _comma_separated_results(self) -> Iterator[bytes]:
         """The results with commas between them."""
-        pieces = self._between(b",", b"")
+        pieces = self._wrapped_results(b",", b"")
         first = next(pieces, None)
         if first is not None:
             yield from gil.in_slices(first, 1)
@@ -305,14 +305,14 @@ class Execution:
 
     def results(self) -> Iterator[bytes]:
         """The JSON of each result of the page. Usable once."""
-        made = self._made()
+        page_results = self._page_results()
         if self._page.take == 0:
             if self._paged_late:  # Run through all results only to count them.
-                deque(made, maxlen=0)
+                deque(page_results, maxlen=0)
             if self._distinct is not None:
                 self.facts.total = len(self._distinct)
             return
-        for row, result in made:
+        for row, result in page_results:
             self._note(row, result)
             yield result
 
@@ -328,18 +328,18 @@ class Execution:
         """The id of each document of the page. Usable once. Only a filter reads the documents."""
         if self._found.scan is not None and not self._paged_late:
             return (head.id for head in iter(self._found.scan.next_head, None))
-        rows = self._counted(chain.from_iterable(self._looked_at()))
+        rows = self._count_and_yield_passed(chain.from_iterable(self._outcome_batches()))
         return islice((row.id for row in rows), self._page.take)
 
-    def _made(self) -> Iterator[tuple[Row, bytes]]:
+    def _page_results(self) -> Iterator[tuple[Row, bytes]]:
         """Yield each result of the page, with its row.
 
         A match that is left out is counted as skipped only when the next result is needed. So a client that advances by
         the page size plus the skipped count misses no match.
         """
-        for outcomes in chain(self._ahead(self._looked_at(), passed_rows), self._replacements()):
-            results = self._rendered_for_page(passed_rows(outcomes))
-            for row in self._counted(outcomes):
+        for outcomes in chain(self._ahead(self._outcome_batches(), passed_rows), self._replacements()):
+            results = self._project_for_page(passed_rows(outcomes))
+            for row in self._count_and_yield_passed(outcomes):
                 result = next(results)
                 if isinstance(result, list) and self._pages_by_match:
                     yield from self._results_in_one_place(row, result)
@@ -362,14 +362,14 @@ class Execution:
         """Yield the results of a row until the page is full, and count those that are left out."""
         if not result and row.json:
             self._gap_count += 1
-        several = result if isinstance(result, list) else [result]
-        self.facts.total += max(0, len(several) - 1)  # a row that gives several counts as so many
-        for one in several or [None]:
-            if one is None or not self._is_new(one):
+        row_results = result if isinstance(result, list) else [result]
+        self.facts.total += max(0, len(row_results) - 1)  # a row that gives several counts as so many
+        for single_result in row_results or [None]:
+            if single_result is None or not self._is_new(single_result):
                 self.facts.skipped += 1
                 continue
             self._result_count += 1
-            yield row, one
+            yield row, single_result
             if self._is_page_full:
                 return
 
@@ -393,7 +393,7 @@ class Execution:
             start += size
             size *= 2  # Each page matches again, so there must be few of them.
 
-    def _rendered_for_page(self, rows: list[Row]) -> Iterator[bytes | list[bytes] | None]:
+    def _project_for_page(self, rows: list[Row]) -> Iterator[bytes | list[bytes] | None]:
         """Project rows like `_rendered`, but only as many as the page needs.
 
         A filter or a gap may supply more rows than that, and a script's error in one of those must not fail the query.
@@ -420,7 +420,7 @@ class Execution:
             yield from results
             rows = rows[count:]
 
-    def _looked_at(self) -> Iterator[Sequence[Outcome]]:
+    def _outcome_batches(self) -> Iterator[Sequence[Outcome]]:
         """Yield the matches from the start of the page on, in batches. Those that fail the filter are only counted.
 
         The start is a position among the matches, whether or not they give results. With `distinct`, the matches before
@@ -429,16 +429,18 @@ class Execution:
         found = self._found
         if self._filter is None:
             if self._distinct is not None:
-                self._learn(self._batches(islice(found.rows, self._page.skip)), self._distinct)
+                self._record_earlier_results(self._batches(islice(found.rows, self._page.skip)), self._distinct)
             return self._batches(found.rows)
         candidates = RowCandidates(found.rows) if found.candidates is None else found.candidates()
         if self._distinct is None:
             candidates.skip(self._page.skip)
         else:
-            self._learn(self._tested(self._filter, candidates, self._page.skip, QUERY_ROWS_BATCH), self._distinct)
-        return self._tested(self._filter, candidates, self._filter_limit, self._filter.batch_size_max)
+            self._record_earlier_results(
+                self._test_batches(self._filter, candidates, self._page.skip, QUERY_ROWS_BATCH), self._distinct
+            )
+        return self._test_batches(self._filter, candidates, self._filter_limit, self._filter.batch_size_max)
 
-    def _tested(
+    def _test_batches(
         self, filter: Filter, candidates: Candidates, count_max: int | None, size_max: int
     ) -> Iterator[list[Outcome]]:
         """Test matches in batches. Raise the error of a script only when the matches before it were not enough."""
@@ -446,15 +448,15 @@ class Execution:
             yield outcomes
             filter.raise_failure()
 
-    def _learn(self, batches: Iterator[Sequence[Outcome]], known: Distinct) -> None:
+    def _record_earlier_results(self, batches: Iterator[Sequence[Outcome]], distinct: Distinct) -> None:
         """Record the results of earlier pages, so that `distinct` does not repeat them."""
         for outcomes in batches:
             for result in self._rendered(passed_rows(outcomes)):
-                for one in result if isinstance(result, list) else [result]:
-                    if one is not None:
-                        known.is_new(one)
+                for single_result in result if isinstance(result, list) else [result]:
+                    if single_result is not None:
+                        distinct.is_new(single_result)
 
-    def _counted(self, outcomes: Iterable[Outcome]) -> Iterator[Row]:
+    def _count_and_yield_passed(self, outcomes: Iterable[Outcome]) -> Iterator[Row]:
         """Yield the rows that have passed, and count all matches up to each of them."""
         facts = self.facts
         for outcome in outcomes:
@@ -494,8 +496,8 @@ class Execution:
         waiting: deque[Item] = deque()
         for batch in batches:
             waiting.append(batch)
-            goes_on = isinstance(projector, ScriptResults) and projector.begin(rows_of(batch))
-            while len(waiting) > (SCRIPT_WORKERS_MAX if goes_on else 0):
+            has_started = isinstance(projector, ScriptResults) and projector.begin(rows_of(batch))
+            while len(waiting) > (SCRIPT_WORKERS_MAX if has_started else 0):
                 yield waiting.popleft()
         yield from waiting
 
@@ -503,18 +505,19 @@ class Execution:
         """What the projection makes of each row."""
         if self.query.loads:
             load_documents([row for row in rows if row.json is not None and not row.loaded], self.query, self._values)
-        for row in rows if self._unranked_score is not None else ():
-            if row.score is None:
-                row.score = self._unranked_score
+        if self._unranked_score is not None:
+            for row in rows:
+                if row.score is None:
+                    row.score = self._unranked_score
         with span(self._timings, "Project"):
             try:
                 return self._projector.render(rows)
             except ROW_ERRORS as error:
                 if not self._streams:
                     raise
-                return self._rendered_before(error, rows)
+                return self._project_until_error(error, rows)
 
-    def _rendered_before(self, error: Exception, rows: list[Row]) -> Iterator[bytes | list[bytes] | None]:
+    def _project_until_error(self, error: Exception, rows: list[Row]) -> Iterator[bytes | list[bytes] | None]:
         """Yield the results of the rows before the one that has failed, which a stream still sends, then raise."""
         if isinstance(self._projector, ScriptResults):
             self._projector.forget_begun()
@@ -529,7 +532,7 @@ class Execution:
         if self._running is not None and not self._paged_late:
             self._running.results = max(0, min(self._page.take, self._found.total - self._page.skip))
         yield b'{"Results":['
-        yield from self._joined()
+        yield from self._comma_separated_results()
         yield b'],"Includes":{'
         yield from self._includes.write(self._snapshot)
         yield b"}," + encode(self._ending())[1:]
@@ -564,12 +567,12 @@ class Execution:
     def lines(self) -> Iterator[bytes]:
         """Yield the response of /streams/queries as JSON lines."""
         yield b'{"Stats":' + encode(self.stream_facts()) + b"}\n"
-        yield from self._between(b'{"Item":', b"}\n")
+        yield from self._wrapped_results(b'{"Item":', b"}\n")
 
     def object_pieces(self) -> Iterator[bytes]:
         """Yield the response of /streams/queries as one JSON object, in pieces."""
         yield encode(self.stream_facts())[:-1] + b',"Results":['
-        yield from self._joined()
+        yield from self._comma_separated_results()
         yield b"]}"
 
     @property

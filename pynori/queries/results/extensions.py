@@ -97,26 +97,29 @@ def owner_ids(row: Row, path: Path | None, query: Query) -> list[str]:
     if path.parts[0] in row.loaded:
         loaded = row.loaded[path.parts[0]]
         documents = loaded if isinstance(loaded, list) else [] if loaded is None else [loaded]
-        found = [decode(cut(each, path.parts[1:] or (METADATA, "@id")) or b"null") for each in documents]
+        # An alias without a further path stands for the ids of the loaded documents themselves.
+        path_values = [decode(cut(value, path.parts[1:] or (METADATA, "@id")) or b"null") for value in documents]
     else:
-        found = row.values_at(path.without(query.source.alias).text)
-    return [each for each in found if isinstance(each, str) and each]
+        path_values = row.values_at(path.without(query.source.alias).text)
+    return [value for value in path_values if isinstance(value, str) and value]
 
 
 def counter_getter(call: Call, query: Query, values: Values, answers: Answers) -> Callable[[Row], bytes]:
     """Return a function that gives the JSON of a selected counter for a row. Raises InvalidQuery."""
-    *before, last = call.arguments
-    owner = before[0] if before else None
+    *leading_arguments, name_argument = call.arguments
+    owner = leading_arguments[0] if leading_arguments else None
     if owner is not None and not isinstance(owner, Path):
         raise misused(call)
-    name = last.text if isinstance(last, Path) else values.text(last, "the name of a counter")
+    name = (
+        name_argument.text if isinstance(name_argument, Path) else values.text(name_argument, "the name of a counter")
+    )
     read = answers[call.name]
     missing = b"{}" if call.name == "counterRaw" else b"null"
 
     def get(row: Row) -> bytes:
         ids = owner_ids(row, owner, query)
-        found = read(row.snapshot, ids[0], name) if ids else None
-        return missing if found is None else encode(found)
+        counter = read(row.snapshot, ids[0], name) if ids else None
+        return missing if counter is None else encode(counter)
 
     return get
 
@@ -193,8 +196,8 @@ def read_revision_includes(calls: Sequence[Call], query: Query, values: Values) 
     paths: list[str] = []
     before: int | None = None
     for call in calls:
-        for given in call.arguments:
-            text = given.text if isinstance(given, Path) else values.text(given, "an argument of revisions()")
+        for argument in call.arguments:
+            text = argument.text if isinstance(argument, Path) else values.text(argument, "an argument of revisions()")
             if not DATE.match(text):
                 paths.append(Path(split_path(text)).without(query.source.alias).text)
             elif before is None:
@@ -269,10 +272,11 @@ class SeriesIncludes:
 
 
 def _include_of(call: Call, values: Values) -> tuple[Path | None, Include]:
+    """Read one `timeseries()` of `include`. Return the path of its owner, if it has one, and the range it wants."""
     first = call.arguments[0]
     owner = first if isinstance(first, Path) and not first.quoted and call.arguments[1:] else None
-    given, *rest = call.arguments if owner is None else call.arguments[1:]
-    name = values.text(given, "the name of a time series")
+    name_argument, *rest = call.arguments if owner is None else call.arguments[1:]
+    name = values.text(name_argument, "the name of a time series")
     match rest:
         case []:
             return owner, Include(name, Range())
@@ -280,6 +284,6 @@ def _include_of(call: Call, values: Values) -> tuple[Path | None, Include]:
             return owner, Include(name, Range.parse(values.of(low), values.of(high)))
         case [Call(function, arguments)] if function.lower() == "last" and len(arguments) in (1, 2):
             amount, *units = map(values.of, arguments)
-            spelt = duration(f"1 {units[0]}") if units else None
-            return owner, Include.last(name, amount, *([spelt.unit] if spelt else units))
+            one_unit = duration(f"1 {units[0]}") if units else None
+            return owner, Include.last(name, amount, *([one_unit.unit] if one_unit else units))
     raise misused(call)

@@ -132,7 +132,7 @@ def facets_of(query: Query, values: Values, load: Load) -> list[Facet]:
     assert query.select is not None
     if query.filter is not None:
         raise InvalidQuery("Facet query does not support a filter clause. Move the condition to where.")
-    found: list[Facet] = []
+    facets: list[Facet] = []
     names: set[str] = set()
     for selected in query.select.fields:
         call = selected.expression
@@ -140,34 +140,34 @@ def facets_of(query: Query, values: Values, load: Load) -> list[Facet]:
             raise InvalidQuery("a query that selects facets can select nothing else")
         first = call.arguments[0] if call.arguments else None
         if first is not None and is_id(first):
-            found += _of_setup(_setup_id(call, values), load, values)
+            facets += _facets_of_setup(_setup_id(call, values), load, values)
         else:
-            found.append(_of_call(call, selected.alias, query.source.alias, values))
-            if (name := found[-1].name) in names and name != ALL_RESULTS:
+            facets.append(_facet_of_call(call, selected.alias, query.source.alias, values))
+            if (name := facets[-1].name) in names and name != ALL_RESULTS:
                 raise InvalidQuery(
                     f"Duplicate alias '{name}' detected: two facets have this name. Rename one with `as`."
                 )
             names.add(name)
-    if len(found) > QUERY_FACETS_MAX:
-        raise LimitExceeded(f"a query takes at most {QUERY_FACETS_MAX} facets (QUERY_FACETS_MAX), got {len(found)}")
-    return found
+    if len(facets) > QUERY_FACETS_MAX:
+        raise LimitExceeded(f"a query takes at most {QUERY_FACETS_MAX} facets (QUERY_FACETS_MAX), got {len(facets)}")
+    return facets
 
 
-def _of_call(call: Call, name: str | None, alias: str | None, values: Values) -> Facet:
-    """`facet(field, sum(a), $options)`, `facet(a < 1, a >= 1, sum(b))`, `facet(sum(a))`."""
+def _facet_of_call(call: Call, name: str | None, alias: str | None, values: Values) -> Facet:
+    """Read a call such as `facet(field, sum(a), $options)`, `facet(a < 1, a >= 1, sum(b))` or `facet(sum(a))`."""
     path: Path | None = None
     ranges: list[FacetRange] = []
-    asked: list[tuple[str, Path, str]] = []
+    aggregations: list[tuple[str, Path, str]] = []
     options = FacetOptions()
-    for number, argument in enumerate(call.arguments):
+    for position, argument in enumerate(call.arguments):
         inner = argument.expression if isinstance(argument, Named) else argument
         if isinstance(inner, Call) and inner.name in AGGREGATES:
-            field_path = _aggregated(inner).without(alias)
-            display = argument.name if isinstance(argument, Named) else field_path.text
-            asked.append((AGGREGATES[inner.name], field_path, display))
+            field_path = _aggregated_path(inner).without(alias)
+            display_name = argument.name if isinstance(argument, Named) else field_path.text
+            aggregations.append((AGGREGATES[inner.name], field_path, display_name))
         elif isinstance(inner, Comparison | And | Between):
             ranges.append(FacetRange(inner, range_text(inner, values, alias)))
-        elif number == 0 and as_path(inner) is not None:
+        elif position == 0 and as_path(inner) is not None:
             path = _path_of(inner).without(alias)
         elif isinstance(inner, Parameter | Literal):
             options = read_options(values.of(inner))
@@ -177,7 +177,9 @@ def _of_call(call: Call, name: str | None, alias: str | None, values: Values) ->
             raise misused(call)
     if path is not None and ranges:
         raise InvalidQuery("facet() takes either a field or ranges")
-    return Facet(name or _own_name(path, ranges, alias), path, tuple(ranges), _joined(asked), options)
+    return Facet(
+        name or _default_name(path, ranges, alias), path, tuple(ranges), _join_aggregations(aggregations), options
+    )
 
 
 def _path_of(expression: Expression) -> Path:
@@ -187,25 +189,25 @@ def _path_of(expression: Expression) -> Path:
     return path
 
 
-def _aggregated(call: Call) -> Path:
+def _aggregated_path(call: Call) -> Path:
     if len(call.arguments) != 1:
         raise InvalidQuery(f"{call.name}() within facet() takes one field")
     return _path_of(call.arguments[0])
 
 
-def _joined(asked: Iterable[tuple[str, Path, str]]) -> tuple[Aggregates, ...]:
+def _join_aggregations(aggregations: Iterable[tuple[str, Path, str]]) -> tuple[Aggregates, ...]:
     """Join the aggregations that have the same field and the same name."""
     kinds: dict[tuple[Path, str], dict[str, None]] = {}
-    for kind, path, name in asked:
+    for kind, path, name in aggregations:
         kinds.setdefault((path, name), {})[kind] = None
-    return tuple(Aggregates(path, name, tuple(each)) for (path, name), each in kinds.items())
+    return tuple(Aggregates(path, name, tuple(field_kinds)) for (path, name), field_kinds in kinds.items())
 
 
-def _own_name(path: Path | None, ranges: Sequence[FacetRange], alias: str | None) -> str:
+def _default_name(path: Path | None, ranges: Sequence[FacetRange], alias: str | None) -> str:
     """The name of a facet without an alias: its field, or the field of its ranges."""
     if path is not None:
         return path.text
-    names = {each.without(alias).text for one in ranges for each in _fields(one.condition)}
+    names = {compared.without(alias).text for facet_range in ranges for compared in _fields(facet_range.condition)}
     if len(names) > 1:
         raise InvalidQuery(f"the ranges of one facet must use one field, got {', '.join(sorted(names))}")
     return names.pop() if names else ALL_RESULTS
@@ -225,7 +227,7 @@ def _fields(condition: Expression) -> list[Path]:
 def range_text(condition: Expression, values: Values, alias: str | None = None) -> str:
     """A range as its result names it: `total >= 100 and total < 500`, parameters replaced by their values."""
     if isinstance(condition, And):
-        return " and ".join(range_text(each, values, alias) for each in condition.operands)
+        return " and ".join(range_text(operand, values, alias) for operand in condition.operands)
     if isinstance(condition, Comparison):
         name = _path_of(condition.left).without(alias).text
         return f"{name} {condition.operator} {_end_text(condition.right, values)}"
@@ -269,7 +271,7 @@ def _setup_id(call: Call, values: Values) -> str:
     return values.text(inner.arguments[0], "the id of a facet setup")
 
 
-def _of_setup(id: str, load: Load, values: Values) -> list[Facet]:
+def _facets_of_setup(id: str, load: Load, values: Values) -> list[Facet]:
     """The facets of a set-up document: `{Facets: [...], RangeFacets: [...]}`."""
     document = load(id)
     if document is None:
@@ -277,17 +279,17 @@ def _of_setup(id: str, load: Load, values: Values) -> list[Facet]:
     what = f"the facet setup '{id}'"
     setup = Options(document, what)
     facets = []
-    for each in _objects(setup.get("Facets"), what):
-        part = Options(each, what)
+    for definition in _objects(setup.get("Facets"), what):
+        part = Options(definition, what)
         name = part.text("FieldName")
         path = Path(tuple(name.split("."))) if name else None
-        own_name = part.text("DisplayFieldName") or name or ALL_RESULTS
-        facets.append(Facet(own_name, path, (), _setup_aggregates(part), _setup_options(part)))
-    for each in _objects(setup.get("RangeFacets"), what):
-        part = Options(each, what)
+        display_name = part.text("DisplayFieldName") or name or ALL_RESULTS
+        facets.append(Facet(display_name, path, (), _setup_aggregates(part), _setup_options(part)))
+    for definition in _objects(setup.get("RangeFacets"), what):
+        part = Options(definition, what)
         ranges = tuple(_setup_range(text, values) for text in part.texts("Ranges"))
-        own_name = part.text("DisplayFieldName") or _own_name(None, ranges, None)
-        facets.append(Facet(own_name, None, ranges, _setup_aggregates(part), _setup_options(part)))
+        display_name = part.text("DisplayFieldName") or _default_name(None, ranges, None)
+        facets.append(Facet(display_name, None, ranges, _setup_aggregates(part), _setup_options(part)))
     return facets
 
 
@@ -316,7 +318,7 @@ def _setup_range(text: str, values: Values) -> FacetRange:
 def _setup_aggregates(part: Options) -> tuple[Aggregates, ...]:
     """`{Sum: "field"}`, `{Sum: ["field"]}`, `{Sum: [{Name, DisplayName}]}`."""
     value = part.get("Aggregations")
-    asked: list[tuple[str, Path, str]] = []
+    aggregations: list[tuple[str, Path, str]] = []
     for kind, targets in value.items() if isinstance(value, Mapping) else ():
         kind_name = AGGREGATES.get(kind.lower())
         if kind_name is None:
@@ -325,8 +327,8 @@ def _setup_aggregates(part: Options) -> tuple[Aggregates, ...]:
             inner = Options({"Name": target} if isinstance(target, str) else target, part.what)
             name = inner.text("Name")
             if name:
-                asked.append((kind_name, Path(tuple(name.split("."))), inner.text("DisplayName") or name))
-    return _joined(asked)
+                aggregations.append((kind_name, Path(tuple(name.split("."))), inner.text("DisplayName") or name))
+    return _join_aggregations(aggregations)
 
 
 # ---------------------------------------------------------------- the answer
@@ -346,17 +348,18 @@ class Facets:
     def answer(self, facet: Facet, matches: Matches) -> dict[str, Any]:
         """One result: `{Name, Values, RemainingTerms, RemainingTermsCount, RemainingHits}`."""
         if facet.path is None:
-            return result_of_ranges(facet, self._of_ranges(facet, matches))
-        found = self._find(facet.path)
-        counted = FirstTerms.for_page(facet.options)
-        if found is not None and len(matches):
-            seen: Counter[str] = Counter()
+            return result_of_ranges(facet, self._count_ranges(facet, matches))
+        index_field = self._find(facet.path)
+        first_terms = FirstTerms.for_page(facet.options)
+        if index_field is not None and len(matches):
+            cut_text_counts: Counter[str] = Counter()
 
             def take(step: list[tuple[Scalar, int]]) -> None:
-                counted.add(_with_cut_texts(step, seen) if facet.aggregates else step)
+                first_terms.add(_with_cut_texts(step, cut_text_counts) if facet.aggregates else step)
 
-            take(self._snapshot.term_counts(found.number, matches, take))
-        return result_of_terms(facet, counted, partial(self._numbers_of_terms, facet, found, matches))
+            # The engine passes full steps to the callback, and returns the last one.
+            take(self._snapshot.term_counts(index_field.number, matches, take))
+        return result_of_terms(facet, first_terms, partial(self._numbers_of_terms, facet, index_field, matches))
 
     def all_values(self, facet: Facet, matches: Matches) -> Iterator[tuple[Scalar, int, list[Numbers], bytes | None]]:
         """Yield every term of a facet, or the position of every range, with its count, its numbers and its key.
@@ -364,52 +367,58 @@ class Facets:
         The key is that of a `LongTerm`, and empty for any other term.
         """
         if facet.path is None:
-            yield from ((position, *value, b"") for position, value in enumerate(self._of_ranges(facet, matches)))
+            yield from ((position, *value, b"") for position, value in enumerate(self._count_ranges(facet, matches)))
             return
-        found = self._find(facet.path)
-        if found is None or not len(matches):
+        index_field = self._find(facet.path)
+        if index_field is None or not len(matches):
             return
         counts: list[tuple[Scalar, int]] = []
 
         def take(step: list[tuple[Scalar, int]]) -> None:
             counts.extend(step[: SHARD_MERGE_ROWS_MAX + 1 - len(counts)])  # one too many, and the query is refused
 
-        take(self._snapshot.term_counts(found.number, matches, take))
+        take(self._snapshot.term_counts(index_field.number, matches, take))
         whole_counts = [(term, count) for term, count in counts if not may_be_cut(term)]
-        numbers = self._numbers_of_terms(facet, found, matches, [term for term, _ in whole_counts])
+        numbers = self._numbers_of_terms(facet, index_field, matches, [term for term, _ in whole_counts])
         for term, count in whole_counts:
             yield term, count, next(numbers) if facet.aggregates else [], b""
         for text in dict.fromkeys(term for term, _ in counts if may_be_cut(term)):
-            for key, entries in terms_with_text(self._snapshot, found.number, text, matches):
+            for key, entries in terms_with_text(self._snapshot, index_field.number, text, matches):
                 yield text, len(entries), self._numbers(facet, entries), key
 
-    def _of_ranges(self, facet: Facet, matches: Matches) -> Iterator[tuple[int, list[Numbers]]]:
-        for each in facet.ranges:
-            within = self._match(each.condition, matches) if len(matches) else matches
+    def _count_ranges(self, facet: Facet, matches: Matches) -> Iterator[tuple[int, list[Numbers]]]:
+        """Yield the count and the aggregated numbers of each range, or those of all matches if there are no ranges."""
+        for facet_range in facet.ranges:
+            within = self._match(facet_range.condition, matches) if len(matches) else matches
             yield len(within), self._numbers(facet, within)
         if not facet.ranges:
             yield len(matches), self._numbers(facet, matches)
 
     def _numbers_of_terms(
-        self, facet: Facet, found: IndexField | None, matches: Matches, terms: Sequence[Scalar | CutText]
+        self, facet: Facet, index_field: IndexField | None, matches: Matches, terms: Sequence[Scalar | CutText]
     ) -> Iterator[list[Numbers]]:
+        """Yield the aggregated numbers of each term, in the order of `terms`."""
         long_terms: dict[str, list[LongTerm]] = {}
         for start in range(0, len(terms), BUCKETS_STEP):
-            assert found is not None, "it has terms"
+            assert index_field is not None, "it has terms"
             step = terms[start : start + BUCKETS_STEP]
             whole_terms = [term for term in step if not isinstance(term, CutText)]
-            buckets = iter(matches_by_value(self._snapshot, found.number, whole_terms, matches))
+            buckets = iter(matches_by_value(self._snapshot, index_field.number, whole_terms, matches))
             for term in step:
                 if not isinstance(term, CutText):
                     yield self._numbers(facet, next(buckets))
                     continue
                 if term.text not in long_terms:
-                    long_terms[term.text] = terms_with_text(self._snapshot, found.number, term.text, matches)
+                    long_terms[term.text] = terms_with_text(self._snapshot, index_field.number, term.text, matches)
                 yield self._numbers(facet, long_terms[term.text][term.position].entries)
 
     def _numbers(self, facet: Facet, within: Matches) -> list[Numbers]:
-        fields = [self._find(each.path) for each in facet.aggregates]
-        return [NO_NUMBERS if found is None else self._snapshot.aggregate(within, found.number) for found in fields]
+        """Aggregate each of the facet's aggregated fields over some entries."""
+        fields = [self._find(aggregates.path) for aggregates in facet.aggregates]
+        return [
+            NO_NUMBERS if index_field is None else self._snapshot.aggregate(within, index_field.number)
+            for index_field in fields
+        ]
 
 
 def _with_cut_texts(counts: list[tuple[Scalar, int]], seen: Counter[str]) -> Iterator[tuple[Scalar | CutText, int]]:
@@ -424,7 +433,7 @@ def _with_cut_texts(counts: list[tuple[Scalar, int]], seen: Counter[str]) -> Ite
 
 def result_of_ranges(facet: Facet, counted: Iterable[tuple[int, list[Numbers]]]) -> dict[str, Any]:
     """Return the result of a facet from the count and the numbers of each range, or of all results."""
-    names = [each.text for each in facet.ranges] or [ALL_RESULTS]
+    names = [facet_range.text for facet_range in facet.ranges] or [ALL_RESULTS]
     values = [row for name, value in zip(names, counted, strict=True) for row in _rows(facet, name, *value)]
     return _result(facet.name, values, [], 0, 0)
 
@@ -446,8 +455,10 @@ def result_of_terms(
         values = [row for (text, count, _), numbers in aggregated for row in _rows(facet, text, count, numbers)]
     else:
         values = [{"Name": None, "Range": text, "Count": count} for text, count, _ in page]
-    hits = counted.hits - sum(map(itemgetter(1), terms[:end]))
-    return _result(facet.name, values, [text for text, _, _ in terms[end:]], max(0, counted.terms - end), hits)
+    remaining_hits = counted.hits - sum(map(itemgetter(1), terms[:end]))
+    return _result(
+        facet.name, values, [text for text, _, _ in terms[end:]], max(0, counted.terms - end), remaining_hits
+    )
 
 
 def _rows(facet: Facet, range_name: str, count: int, numbers: list[Numbers]) -> list[dict[str, Any]]:
@@ -455,15 +466,16 @@ def _rows(facet: Facet, range_name: str, count: int, numbers: list[Numbers]) -> 
     if not facet.aggregates:
         return [{"Name": None, "Range": range_name, "Count": count}]
     return [
-        {"Name": each.name, "Range": range_name, "Count": count} | _aggregated_numbers(each.kinds, *of_field)
-        for each, of_field in zip(facet.aggregates, numbers, strict=True)
+        {"Name": aggregates.name, "Range": range_name, "Count": count}
+        | _aggregated_numbers(aggregates.kinds, *field_numbers)
+        for aggregates, field_numbers in zip(facet.aggregates, numbers, strict=True)
     ]
 
 
 def _aggregated_numbers(kinds: Sequence[str], count: int, total: float, low: float, high: float) -> dict[str, Any]:
     """The numbers that the query asks for. Without values there is only a sum."""
-    known = {"Sum": total, "Average": total / count, "Min": low, "Max": high} if count else {"Sum": 0.0}
-    return {kind: known.get(kind) for kind in kinds}
+    by_kind = {"Sum": total, "Average": total / count, "Min": low, "Max": high} if count else {"Sum": 0.0}
+    return {kind: by_kind.get(kind) for kind in kinds}
 
 
 def _result(
@@ -500,7 +512,7 @@ class FirstTerms:
     def __init__(self, count: int, sort: TermSort) -> None:
         by_count: dict[TermSort, Callable[[Term], Any]] = {
             TermSort.COUNT_ASCENDING: itemgetter(1, 0),
-            TermSort.COUNT_DESCENDING: lambda each: (-each[1], each[0]),
+            TermSort.COUNT_DESCENDING: lambda term: (-term[1], term[0]),
         }
         self.terms = 0
         self.hits = 0
@@ -517,8 +529,8 @@ class FirstTerms:
         for step in gil.in_steps((term_text(term), count, term) for term, count in counted):
             jobs.check()
             if memory.is_limited():
-                kept = step[: max(0, self._count - self.terms)]  # each also becomes a row and a text of the answer
-                memory.hold(sum(3 * (memory.VALUE_SIZE_BYTES + len(text)) for text, _, _ in kept))
+                retained = step[: max(0, self._count - self.terms)]  # each also becomes a row and a text of the answer
+                memory.hold(sum(3 * (memory.VALUE_SIZE_BYTES + len(text)) for text, _, _ in retained))
             self.terms += len(step)
             self.hits += sum(map(itemgetter(1), step))
             self._runs.append(sorted(step, key=self._key, reverse=self._reverse)[: self._count])
@@ -526,6 +538,7 @@ class FirstTerms:
                 self.first()
 
     def first(self) -> list[Term]:
+        """Merge the runs into one, and return it: the first terms so far, in order."""
         if len(self._runs) == 1:
             return self._runs[0]
         first = list(islice(heapq.merge(*self._runs, key=self._key, reverse=self._reverse), self._count))

@@ -17,8 +17,8 @@ def validate_format(form: str) -> str:
 def file_pieces(read: Callable[[], Iterable[bytes]], form: str) -> Iterator[bytes]:
     """Yield the file in pieces. `read` gives each document's JSON. For CSV it runs twice, first for the columns."""
     if form == "csv":
-        columns = tables.columns_of(tables.rows_of(read(), ()), True)
-        yield from tables.lines_of(tables.rows_of(read(), ()), columns)
+        columns = tables.columns_of(tables.rows_of(read(), series=()), metadata_last=True)
+        yield from tables.lines_of(tables.rows_of(read(), series=()), columns)
         return
     yield b'{"Results":['
     for position, json in enumerate(read()):

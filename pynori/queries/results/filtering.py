@@ -58,16 +58,20 @@ class SplitFilter:
         self._accepts_truthy = accepts_truthy
         self._query = query
         self._values = values
-        self._scripted = declared_functions(query) | {"regex"}
+        self._script_functions = declared_functions(query) | {"regex"}
         operands = query.filter.operands if isinstance(query.filter, And) else (query.filter,)
-        plain = tuple(each for each in operands if not self._is_scripted(each))
-        asked = tuple(each for each in operands if self._is_scripted(each))
-        self.first = self._compile(And(plain) if plain else Literal(True))  # decides which rows the script sees
+        native_operands = tuple(operand for operand in operands if not self._is_scripted(operand))
+        scripted_operands = tuple(operand for operand in operands if self._is_scripted(operand))
+        self.first = self._compile(
+            And(native_operands) if native_operands else Literal(True)
+        )  # decides which rows the script sees
         self.given: list[CompiledFilter] = []  # native conditions within the script
-        self.script = self._text(And(asked)) if asked else None
+        self.script = self._condition_script(And(scripted_operands)) if scripted_operands else None
 
     def _is_scripted(self, node: Expression) -> bool:
-        return any(isinstance(each, Call) and each.name in self._scripted for each in walk(node))
+        return any(
+            isinstance(descendant, Call) and descendant.name in self._script_functions for descendant in walk(node)
+        )
 
     def _compile(self, node: Expression) -> CompiledFilter:
         from pynori.queries.match.filter import CompiledFilter
@@ -76,31 +80,34 @@ class SplitFilter:
 
     # ---- conditions in JavaScript
 
-    def _text(self, node: Expression) -> str:
+    def _condition_script(self, node: Expression) -> str:
         """Translate a condition to JavaScript. Parts without scripts are compiled natively, and read from GIVEN."""
         if not self._is_scripted(node):
             self.given.append(self._compile(node))
             return f"{GIVEN}[{len(self.given) - 1}]"
         if isinstance(node, And | Or):
-            return f"({(' && ' if isinstance(node, And) else ' || ').join(map(self._text, node.operands))})"
+            joiner = " && " if isinstance(node, And) else " || "
+            return f"({joiner.join(map(self._condition_script, node.operands))})"
         if isinstance(node, Not):
-            return f"!{self._text(node.operand)}"
+            return f"!{self._condition_script(node.operand)}"
         if isinstance(node, Comparison):
-            return f"({self._value(node.left)} {OPERATORS.get(node.operator, node.operator)} {self._value(node.right)})"
+            operator = OPERATORS.get(node.operator, node.operator)
+            return f"({self._value_script(node.left)} {operator} {self._value_script(node.right)})"
         if isinstance(node, Between):
-            low, high = self._value(node.low), self._value(node.high)
-            return f"(value => value >= {low} && value <= {high})({self._value(node.value)})"
+            low, high = self._value_script(node.low), self._value_script(node.high)
+            return f"(value => value >= {low} && value <= {high})({self._value_script(node.value)})"
         if isinstance(node, In) and not node.every:
-            return f"[{', '.join(map(self._value, node.options))}].flat().includes({self._value(node.value)})"
+            options = ", ".join(map(self._value_script, node.options))
+            return f"[{options}].flat().includes({self._value_script(node.value)})"
         if is_call(node, "regex"):
-            field, pattern = map(self._value, node.arguments)
+            field, pattern = map(self._value_script, node.arguments)
             return f"[{field}].flat().some(text => typeof text === 'string' && regex(text, {pattern}))"
-        if isinstance(node, Call) and node.name in self._scripted:
-            call = self._value(node)
+        if isinstance(node, Call) and node.name in self._script_functions:
+            call = self._value_script(node)
             return f"(!!{call})" if self._accepts_truthy else f"({call} === true)"
         raise InvalidQuery("a declared function or regex() is not allowed at this position in a filter")
 
-    def _value(self, node: Expression) -> str:
+    def _value_script(self, node: Expression) -> str:
         return script_text(node, self._query)
 
 
@@ -131,15 +138,15 @@ class Filter:
             return outcomes
         rows = passed_rows(outcomes)
         load_documents([row for row in rows if not row.loaded], self._query, self._values)
-        given = [b"[]"] * len(rows)
+        native_outcomes = [b"[]"] * len(rows)
         if self._given:
-            given = [encode([condition.holds(row) for condition in self._given]) for row in rows]
-        values = self._runner.results(rows, given)
+            native_outcomes = [encode([condition.holds(row) for condition in self._given]) for row in rows]
+        verdicts = self._runner.results(rows, native_outcomes)
         decided: list[Outcome] = []
         try:
             for outcome in outcomes:
-                is_rejected = isinstance(outcome, Row) and next(values) != b"true"
-                decided.append(1 if is_rejected else outcome)
+                is_rejected = isinstance(outcome, Row) and next(verdicts) != b"true"
+                decided.append(1 if is_rejected else outcome)  # a number counts matches that have not passed
         except JavaScriptError as error:
             if not decided:
                 raise

@@ -66,10 +66,10 @@ class Highlight(msgspec.Struct, frozen=True):
 
 def highlights_of(query: Query, values: Values) -> list[Highlight]:
     """What a query wants highlighted. Raises InvalidQuery."""
-    return [_of_call(each, query.source.alias, values) for each in included(query, "highlight")]
+    return [_highlight_of_call(call, query.source.alias, values) for call in included(query, "highlight")]
 
 
-def _of_call(call: Call, alias: str | None, values: Values) -> Highlight:
+def _highlight_of_call(call: Call, alias: str | None, values: Values) -> Highlight:
     arguments = call.arguments
     path = as_path(arguments[0]) if len(arguments) in (3, 4) else None
     if path is None:
@@ -142,12 +142,12 @@ def compares_words(where: Expression) -> bool:
 def compared_words(where: Expression, name: str, alias: str | None, values: Values, analyzer: Analyzer) -> list[str]:
     """The words that a field is compared with, by `=`, `in`, `startsWith` and `endsWith`; not those under `not`."""
     words: list[str] = []
-    waiting = [where]
-    while waiting:
-        node = waiting.pop()
+    pending_nodes = [where]
+    while pending_nodes:
+        node = pending_nodes.pop()
         field, texts = _compared(node, values)
         if field is None:
-            waiting.extend(() if isinstance(node, Not) else reversed(children(node)))
+            pending_nodes.extend(() if isinstance(node, Not) else reversed(children(node)))
         elif field.without(alias).text == name:
             for text in texts:
                 if is_call(node, "startsWith"):
@@ -189,9 +189,9 @@ class Highlightings:
                     fragments += highlighter.fragments(value)
             if fragments:
                 key = self._key(highlight, id, values_of)
-                kept = fragments[: highlight.fragment_count]
-                memory.hold(sum(memory.VALUE_SIZE_BYTES + len(each) for each in (key, *kept)))
-                self.found[name].setdefault(key, []).extend(kept)
+                shown = fragments[: highlight.fragment_count]
+                memory.hold(sum(memory.VALUE_SIZE_BYTES + len(text) for text in (key, *shown)))
+                self.found[name].setdefault(key, []).extend(shown)
 
     def _key(self, highlight: Highlight, id: str, values_of: Callable[[str], Sequence[Any]]) -> str:
         if highlight.group_key is None:

@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 
     from pynori.documents.other_shards import ForeignDocument
 
+# A path whose values get a prefix, as in `Company(companies/)`, or a suffix, as in `Company[{0}/details]`.
 AFFIXED = re.compile(r"(?P<path>[^({]+)(?:\((?P<prefix>.*)\)|\[\{0\}(?P<suffix>.*)\])")
 _items_of = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
@@ -130,7 +131,7 @@ class Includes:
             self._extensions[name] = begin()
         self._value_keys: dict[str, None] = {}
         self._ids: dict[str, str] = {}  # as written, by lower case, in the order in which they were met
-        self._results: set[str] = set()
+        self._result_ids: set[str] = set()  # in lower case, of the results that are whole documents
 
     @property
     def wanted(self) -> bool:
@@ -143,15 +144,15 @@ class Includes:
             self.add_for_members((row.id,), (row,), result)
         if not self.paths and not self._by_scripts:
             return
-        before = len(self._results) + len(self._ids)
+        count_before = len(self._result_ids) + len(self._ids)
         if self._are_whole:
-            self._results.add(lower(row.id))
+            self._result_ids.add(lower(row.id))
         for path in self.paths:
-            dotted = self._at(row, result, path.names) if path.names != path.parts else []
-            for id in dotted or self._at(row, result, path.parts):
+            ids_by_names = self._ids_at_path(row, result, path.names) if path.names != path.parts else []
+            for id in ids_by_names or self._ids_at_path(row, result, path.parts):
                 self._ids.setdefault(lower(id), id)
-        memory.hold((len(self._results) + len(self._ids) - before) * memory.VALUE_SIZE_BYTES)
-        self._check()
+        memory.hold((len(self._result_ids) + len(self._ids) - count_before) * memory.VALUE_SIZE_BYTES)
+        self._check_count()
 
     def add_for_members(self, ids: Sequence[str], rows: Iterable[Row], result: bytes = b"") -> None:
         """Take in the extensions and compare-exchange values that rows name, but not the documents.
@@ -165,20 +166,21 @@ class Includes:
         for row in rows:
             jobs.check()
             for path in self._value_paths:
-                for key in self._at(row, result, path.parts):
+                for key in self._ids_at_path(row, result, path.parts):
                     self._value_keys[key] = None
 
-    def _at(self, row: Row, result: bytes, parts: tuple[str, ...]) -> list[str]:
+    def _ids_at_path(self, row: Row, result: bytes, parts: tuple[str, ...]) -> list[str]:
+        """Return the ids at a path: in a loaded document, in the row's document or, failing that, in its result."""
         if parts == ("id()",):
             return [row.id] if row.id else []
         if len(parts) > 1 and parts[0] in row.loaded:
             loaded = row.loaded[parts[0]]
             documents = loaded if isinstance(loaded, list) else [] if loaded is None else [loaded]
-            return [id for each in documents for id in ids_at(each, parts[1:])]
-        found = ids_at(row.fields, parts)
-        if not found and not self._are_whole and result.startswith(b"{"):
+            return [id for document in documents for id in ids_at(document, parts[1:])]
+        ids = ids_at(row.fields, parts)
+        if not ids and not self._are_whole and result.startswith(b"{"):
             return ids_at(fields_of(result), parts)
-        return found
+        return ids
 
     def compare_exchange_values(self) -> dict[str, Any] | None:
         """The compare-exchange values that results name by their keys; None when the query includes none."""
@@ -209,7 +211,7 @@ class Includes:
     def wanted_ids(self) -> tuple[list[str], list[str]]:
         """Return the ids of the documents to include, and in lower case those of the results that need not be."""
         self._take_from_scripts()
-        return list(self._ids.values()), list(self._results)
+        return list(self._ids.values()), list(self._result_ids)
 
     def _all_extensions(self) -> Iterable[ExtensionIncludes]:
         extensions = self._extensions
@@ -232,9 +234,9 @@ class Includes:
         for kind, id in self._by_scripts:
             if kind == "document":
                 self._ids.setdefault(lower(id), id)
-        self._check()
+        self._check_count()
 
-    def _check(self) -> None:
+    def _check_count(self) -> None:
         check_included_count(len(self._ids))
 
     def write(self, snapshot: DocumentSnapshot) -> Iterator[bytes]:
@@ -243,7 +245,7 @@ class Includes:
         read = partial(snapshot.get, conflict_raises=True)
         separator = b""
         for lowered, id in self._ids.items():
-            if lowered not in self._results and (member := included_member(id, read)):
+            if lowered not in self._result_ids and (member := included_member(id, read)):
                 yield separator + member
                 separator = b","
 
@@ -258,11 +260,13 @@ def check_included_count(count: int) -> None:
 def included_member(id: str, read: Callable[[str], StoredDocument | ForeignDocument | None]) -> bytes:
     """Return the property of `Includes` for a document, or nothing if it is missing. `read` raises at a conflict."""
     try:
-        found = read(id)
+        document = read(id)
     except ConflictError:
         # Node's client demands a change vector before it looks at the mark.
         return b'%b:{"@metadata":{"@id":%b,"@change-vector":"","@conflict":true}}' % (quoted(id), quoted(id))
-    return b"" if found is None else quoted(found.id) + b":" + found.json  # The key is the id in its stored case.
+    return (
+        b"" if document is None else quoted(document.id) + b":" + document.json
+    )  # The key is the id in its stored case.
 
 
 def ids_at(fields: RawObject, parts: tuple[str, ...]) -> list[str]:
@@ -271,7 +275,9 @@ def ids_at(fields: RawObject, parts: tuple[str, ...]) -> list[str]:
         return [decode(json)]  # the usual case: a plain name that holds a string
     prefix = suffix = ""
     if parts[-1].endswith((")", "]")) and (affixed := AFFIXED.fullmatch(".".join(parts))):
-        parts, prefix, suffix = split_path(affixed["path"]), affixed["prefix"] or "", affixed["suffix"] or ""
+        parts = split_path(affixed["path"])
+        prefix = affixed["prefix"] or ""
+        suffix = affixed["suffix"] or ""
     texts: list[str] = []
     _add_texts_in_object(texts, fields, parts, is_entered=False)
     if not (prefix or suffix):
@@ -283,8 +289,8 @@ def _add_texts_in_object(texts: list[str], fields: RawObject, parts: tuple[str, 
     """Append the texts at a path in an object. is_entered: the path has `[]` after this object."""
     name, entered = (parts[0], None) if parts[0] in fields else split_part(parts[0])
     if name in fields:
-        found = cut(fields, parts[:1]) if isinstance(entered, int) else bytes(fields[name])
-        _add_texts(texts, found or b"null", parts[1:], entered == "[]")
+        value_json = cut(fields, parts[:1]) if isinstance(entered, int) else bytes(fields[name])
+        _add_texts(texts, value_json or b"null", parts[1:], entered == "[]")
     elif name == "$Keys" and len(parts) == 1:
         texts.extend(fields)
     elif name == "$Values" or is_entered:

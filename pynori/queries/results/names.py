@@ -19,8 +19,8 @@ from pynori.rql.ast import Call, Literal, Parameter, Path, Query, SelectField, a
 def names_of(fields: Sequence[SelectField], query: Query) -> list[str]:
     """The name of each selected expression. Raises InvalidQuery when there is none, or when two have the same."""
     names: list[str] = []
-    for each in fields:
-        name = _name(each, query)
+    for field in fields:
+        name = _name(field, query)
         if name in names:
             raise InvalidQuery(
                 f"Duplicate alias '{name}' detected: two expressions of select have this name in the result. "
@@ -37,7 +37,8 @@ def _name(selected: SelectField, query: Query) -> str:
     if isinstance(expression, Path):
         path = expression.without(query.source.alias)
         alias, _ = split_part(path.parts[0])
-        if path is not expression or path.quoted or alias not in [load.alias for load in query.loads]:
+        has_source_alias = path is not expression
+        if has_source_alias or path.quoted or alias not in [load.alias for load in query.loads]:
             return path.text
         return path.without(path.parts[0]).text if len(path.parts) > 1 else alias
     if isinstance(expression, Call):
@@ -73,6 +74,6 @@ def omits_missing(query: Query, stores: Callable[[str], bool]) -> bool:
 
     As in RavenDB, it does so if it also selects something that the index holds: the id, or a field that it `stores`.
     """
-    selected = [] if query.select is None else [each.expression for each in query.select.fields]
+    selected = [] if query.select is None else [field.expression for field in query.select.fields]
     paths = [path.without(query.source.alias) for path in map(as_path, selected) if path is not None]
     return any(map(is_id, selected)) or any(stores(name) for path in paths for name in stored_names(path))

@@ -56,11 +56,11 @@ def group_script(text: str, query: Query) -> str:
     once, on an object that has each sum at its path.
     """
     keys = key_names(query)
-    key = field_script(keys[0]) if len(keys) == 1 else _object({name: field_script(name) for name in keys})
-    sums = _nested({path: field_script(sum_field(path, keys)) for path in script_sums(query)})
+    key = field_script(keys[0]) if len(keys) == 1 else _object_script({name: field_script(name) for name in keys})
+    sums = _nested_object_script({path: field_script(sum_field(path, keys)) for path in script_sums(query)})
     functions = {"key": f"() => ({key})", "count": f"() => {field_script(count_field(keys))}", "sum": f"f => f({sums})"}
-    taken = {query.source.alias, *(load.alias for load in query.loads), *declared_functions(query)}
-    names = [name for name in functions if name in text and name not in taken]
+    names_in_use = {query.source.alias, *(load.alias for load in query.loads), *declared_functions(query)}
+    names = [name for name in functions if name in text and name not in names_in_use]
     return f"(({', '.join(names)}) => ({text}))({', '.join(functions[name] for name in names)})" if names else text
 
 
@@ -69,16 +69,16 @@ def field_script(name: str) -> str:
     return f"this[{quoted(name).decode()}]"
 
 
-def _nested(values: Mapping[str, str]) -> str:
+def _nested_object_script(values: Mapping[str, str]) -> str:
     """An object that has these expressions at their paths."""
     below: dict[str, dict[str, str]] = {}
     for path, value in values.items():
         name, _, rest = path.partition(".")
         below.setdefault(name, {})[rest] = value
-    return _object({name: inner.get("") or _nested(inner) for name, inner in below.items()})
+    return _object_script({name: inner.get("") or _nested_object_script(inner) for name, inner in below.items()})
 
 
-def _object(values: Mapping[str, str]) -> str:
+def _object_script(values: Mapping[str, str]) -> str:
     return "{" + ", ".join(f"{quoted(name).decode()}: {value}" for name, value in values.items()) + "}"
 
 
@@ -144,7 +144,7 @@ def projector_of(query: Query, sources: Sources) -> Projector:
     if (script := result_script(query)) is not None:
         return ScriptResults(sources.script(script), sources)
     if len(select.fields) == 1:
-        single = _single(select.fields[0], query, sources)
+        single = _whole_result_projector(select.fields[0], query, sources)
         if single is not None:
             return single
     return Fields(query, select.fields, sources)
@@ -171,7 +171,7 @@ def projected_parameters(query: Query) -> set[str]:
     return selected | script_facts(query).parameters
 
 
-def _single(selected: SelectField, query: Query, sources: Sources) -> Projector | None:
+def _whole_result_projector(selected: SelectField, query: Query, sources: Sources) -> Projector | None:
     """Return the projector for a `select` whose one expression is the whole result, or None if `Fields` is needed.
 
     Such an expression is the source's alias, or a loaded document's alias.
@@ -190,7 +190,7 @@ def script_text(expression: Expression, query: Query) -> str:
     """A value as JavaScript: a call of a declared function, or what may stand among its arguments."""
     if isinstance(expression, Call):
         arguments = expression.arguments or ((THIS,) if is_id(expression) else ())
-        return f"{expression.name}({', '.join(script_text(each, query) for each in arguments)})"
+        return f"{expression.name}({', '.join(script_text(argument, query) for argument in arguments)})"
     if isinstance(expression, Path) and not expression.quoted:
         names = (*THIS.parts, query.source.alias, *(load.alias for load in query.loads))
         if expression.parts[0] in names:
@@ -226,12 +226,12 @@ class WholeDocuments:
             return json[:-1] + (b"," if row.fields else b"") + b'"@metadata":{}}'
         if json is None or (row.score is None and row.distance is None):
             return json
-        more = []
+        metadata_members = []
         if row.score is not None:
-            more.append(b'"@index-score":' + encode(row.score))
+            metadata_members.append(b'"@index-score":' + encode(row.score))
         if row.distance is not None:
-            more.append(b'"@spatial":' + encode({"Distance": row.distance}))
-        return with_metadata(json, b",".join(more))
+            metadata_members.append(b'"@spatial":' + encode({"Distance": row.distance}))
+        return with_metadata(json, b",".join(metadata_members))
 
 
 class MetadataOnly:
@@ -278,7 +278,7 @@ class Fields:
         self._loads = {load.alias for load in query.loads}
         self._declared = declared_functions(query)
         named = zip(names_of(fields, query), fields, strict=True)
-        self._getters = [(quoted(name) + b":", self._getter(each)) for name, each in named]
+        self._getters = [(quoted(name) + b":", self._getter(field)) for name, field in named]
         self._scripts = [getter for _, getter in self._getters if isinstance(getter, ScriptGetter)]
 
     def render(self, rows: Sequence[Row]) -> list[bytes | None]:
@@ -340,11 +340,14 @@ class Fields:
             return lambda row: loaded_field(row, (alias, *parts[1:]))
         if parts == (self._alias,):
             return lambda row: row.json
-        own = path.without(self._alias)
-        get = self._document_getter(own, None if self._sources.omits_missing or own is not path else NULL)
-        return self._kept_getter(own, get) if self._sources.kept else get
+        document_path = path.without(self._alias)
+        has_alias = document_path is not path
+        missing = None if self._sources.omits_missing or has_alias else NULL
+        get = self._document_getter(document_path, missing)
+        return self._stored_getter(document_path, get) if self._sources.kept else get
 
     def _document_getter(self, path: Path, missing: bytes | None) -> Getter:
+        """Return a getter that cuts a field out of the row's document, and gives `missing` if it is not there."""
         names, parts = path.names, path.parts
         is_required = self._sources.behavior is ProjectionBehavior.FROM_DOCUMENT_OR_THROW
         if names == parts and not is_required:
@@ -361,12 +364,13 @@ class Fields:
 
         return get
 
-    def _kept_getter(self, path: Path, of_document: Getter) -> Getter:
+    def _stored_getter(self, path: Path, of_document: Getter) -> Getter:
         """Return a getter that reads the index's stored field or, if the behavior allows, the document's."""
-        (name, joined), behavior = stored_names(path), self._sources.behavior
+        name, underscored_name = stored_names(path)
+        behavior = self._sources.behavior
 
         def get(row: Row) -> bytes | None:
-            value = row.kept_field(name) or row.kept_field(joined)
+            value = row.kept_field(name) or row.kept_field(underscored_name)
             if value is not None:
                 return value
             if behavior is ProjectionBehavior.FROM_INDEX_OR_THROW:
@@ -421,8 +425,8 @@ def loaded_field(row: Row, parts: Sequence[str]) -> bytes | None:
     if loaded is None:
         return None
     if isinstance(loaded, list):
-        texts = (cut(each, parts[1:]) or b"[]" for each in loaded)
-        return b"[%b]" % b",".join(filter(None, (each[1:-1] if each[0] == OPEN_BRACKET else each for each in texts)))
+        texts = (cut(item, parts[1:]) or b"[]" for item in loaded)
+        return b"[%b]" % b",".join(filter(None, (item[1:-1] if item[0] == OPEN_BRACKET else item for item in texts)))
     return cut(loaded, parts[1:])
 
 
@@ -464,30 +468,39 @@ class ScriptResults:
         finished: list[bytes | list[bytes] | None] = []
         shows_metadata = not self._sources.bare_metadata
         score: float | None = None
-        end = metadata_end(score)
+        metadata_ending = metadata_end(score)
         for row, text in zip(rows, texts, strict=True):
             if not text:
                 finished.append(None)
                 continue
             result = next(script_results)
-            own, name, metadata = text.rpartition(b'"@metadata":')
+            properties, metadata_key, metadata = text.rpartition(b'"@metadata":')
             # A fast path with the same result as `_finish`, for the usual case: the script returns an object without
             # metadata, and the document has one `@metadata`.
-            if shows_metadata and name and row.id and result[:2] == b'{"' and name not in own and name not in result:
+            if (
+                shows_metadata
+                and metadata_key
+                and row.id
+                and result[:2] == b'{"'
+                and metadata_key not in properties
+                and metadata_key not in result
+            ):
                 if row.score is not score:
-                    score, end = row.score, metadata_end(row.score)
-                finished.append(b"%b,%b%b%b}" % (result[:-1], name, metadata[:-2], end))
+                    score, metadata_ending = row.score, metadata_end(row.score)
+                finished.append(b"%b,%b%b%b}" % (result[:-1], metadata_key, metadata[:-2], metadata_ending))
             else:
                 finished.append(self._finish_all(row, result))
         return finished
 
     def _finish_all(self, row: Row, result: bytes) -> bytes | list[bytes] | None:
+        """Turn what the script returned for a row into its result, or into several if it is an array."""
         if result[0] != OPEN_BRACKET:
             return self._finish(row, result)
-        finished = (self._finish(row, bytes(each)) for each in msgspec.json.decode(result, type=list[msgspec.Raw]))
-        return [each for each in finished if each is not None]
+        finished = (self._finish(row, bytes(item)) for item in msgspec.json.decode(result, type=list[msgspec.Raw]))
+        return [item for item in finished if item is not None]
 
     def _finish(self, row: Row, result: bytes) -> bytes | None:
+        """Add the row's metadata to an object that has none. Null gives no result, and other values are unchanged."""
         if result[0] != OPEN_BRACE:
             return None if result == NULL else result
         if result.find(b'"@metadata"') > 0 and METADATA in fields_of(result):

@@ -1,6 +1,11 @@
 """Describes the fields of a `select` for the engine, which cuts them out of documents faster than projection.py.
 
-Fields that are more than plain paths raise `NotNative`.
+The engine compares JSON text, so each name is given as a *key*: the bytes `"name":`. A field is described by a
+`Selected` tuple with four parts: its key in the result, the keys under which the index may store it, the keys of its
+path in the document, and whether to leave it out, instead of writing null, if it is missing. For example, `select
+o.Ship.City as Town` has the result key `"Town":` and the path `"Ship":`, `"City":`.
+
+Fields that are more than plain paths raise `NotNative`. The caller then uses projection.py.
 """
 
 from __future__ import annotations
@@ -45,6 +50,7 @@ class CutFields:
             return self._fields.render([row])[0]
         if row.score is None:
             return result
+        # The result ends with the closing braces of its metadata and of itself. The score goes before them.
         return b'%b,"@index-score":%b}}' % (result[:-2], encode(row.score))
 
 
@@ -64,13 +70,13 @@ def selected_fields(query: Query, index: OpenIndex | None, reads_stored: bool) -
             require(len(loaded_path) > 1 or len(select.fields) > 1)  # a loaded document alone is the whole result
             selected.append((result_name, (), loaded_path, True))
             continue
-        if is_id(expression) and not is_reduced:
+        if is_id(expression) and not is_reduced:  # a group has no id
             selected.append((result_name, (), json_keys(METADATA, "@id"), False))
             continue
         if not isinstance(expression, Path) or expression.parts == (query.source.alias,):
             raise NotNative
         path = expression.without(query.source.alias)
-        if query.group_by:
+        if query.group_by:  # a group's properties are named by whole paths, and the index stores the group
             selected.append((result_name, json_keys(path.text), (), False))
             continue
         require(path.names == path.parts and not any(map(computed_name, path.parts[1:])))
@@ -95,7 +101,7 @@ def loaded_documents(query: Query) -> tuple[tuple[bytes, tuple[bytes, ...]], ...
 
 
 def _loaded_path(expression: Expression, query: Query) -> tuple[bytes, ...] | None:
-    """Return the keys of a field that lies in a loaded document, or None for any other field."""
+    """Return the keys of a field of a loaded document, or None for any other field."""
     aliases = [load.alias for load in query.loads]
     if is_call(expression, "id") and expression.arguments:
         argument = expression.arguments[0]

@@ -53,15 +53,15 @@ class SeriesFunctions:
         self._query = query
         self._values = values
         self._declared = {
-            each.name: (each.parameters, SeriesQuery(each.query, values, configuration))
-            for each in query.declarations
-            if isinstance(each, TimeSeriesDeclaration)
+            node.name: (node.parameters, SeriesQuery(node.query, values, configuration))
+            for node in query.declarations
+            if isinstance(node, TimeSeriesDeclaration)
         }
-        self._selected = [] if query.select is None else [each.expression for each in query.select.fields]
+        self._selected = [] if query.select is None else [node.expression for node in query.select.fields]
         self._inline = {
-            each.position: SeriesQuery(each, values, configuration)
-            for each in self._selected
-            if isinstance(each, TimeSeriesQuery)
+            node.position: SeriesQuery(node, values, configuration)
+            for node in self._selected
+            if isinstance(node, TimeSeriesQuery)
         }
 
     @property
@@ -96,6 +96,7 @@ class SeriesFunctions:
         return msgspec.Raw(b"{%b}" % self.call(snapshot, id, name, arguments).members())
 
     def run(self, node: Expression, row: Row) -> SeriesResult:
+        """Run a selected time-series query, inline or declared, for the document of a row."""
         reads_document = isinstance(node, Call) or self._query.source.alias is not None
         document = decode(row.json or b"{}") if reads_document else None
         documents = decode(encode(row.loaded)) if row.loaded else {}
@@ -104,12 +105,12 @@ class SeriesFunctions:
         if not isinstance(node, Call):
             return self.run_by_key(row.snapshot, node.position, row.id, documents)
 
-        def argument(given: Expression) -> Any:
-            if isinstance(given, Path) and not given.quoted:
-                return value_at(documents if given.parts[0] in documents else document, given.parts)
-            if is_id(given):
-                return value_at(argument(given.arguments[0]), ID) if given.arguments else row.id
-            return self._values.of(given)
+        def argument(expression: Expression) -> Any:
+            if isinstance(expression, Path) and not expression.quoted:
+                return value_at(documents if expression.parts[0] in documents else document, expression.parts)
+            if is_id(expression):
+                return value_at(argument(expression.arguments[0]), ID) if expression.arguments else row.id
+            return self._values.of(expression)
 
         return self.call(row.snapshot, row.id, node.name, list(map(argument, node.arguments)))
 
@@ -123,11 +124,17 @@ class SeriesLayout:
             raise InvalidQuery("a query with group by cannot select time series")
         fields = list(query.select.fields)
         self.is_whole = len(fields) == 1 and fields[0].alias is None and not request.streams
-        inline = [at for at, each in enumerate(fields) if isinstance(each.expression, TimeSeriesQuery)]
-        for number, at in enumerate(inline):
-            fields[at] = replace(fields[at], alias=fields[at].alias or f"{UNNAMED}{number}")
+        inline_positions = [
+            position
+            for position, select_field in enumerate(fields)
+            if isinstance(select_field.expression, TimeSeriesQuery)
+        ]
+        for number, position in enumerate(inline_positions):
+            fields[position] = replace(fields[position], alias=fields[position].alias or f"{UNNAMED}{number}")
         named = zip(names_of(fields, query), fields, strict=True)
-        self.series = {name: each.expression for name, each in named if functions.answers(each.expression)}
+        self.series = {
+            name: select_field.expression for name, select_field in named if functions.answers(select_field.expression)
+        }
         other_fields = [field for field in fields if not functions.answers(field.expression)]
         self.others = Fields(query, other_fields, sources)
         # Whether the layout can be reused with other values of the parameters.
@@ -159,21 +166,21 @@ class SeriesFields:
     def render(self, rows: Sequence[Row]) -> Iterator[bytes | None]:
         """Yield the results one at a time, since each may be large."""
         for row, others in zip(rows, self._others.render(rows), strict=True):
-            yield None if others is None else self._one(row, others)
+            yield None if others is None else self._project_row(row, others)
 
-    def _one(self, row: Row, others: bytes) -> bytes:
+    def _project_row(self, row: Row, others: bytes) -> bytes:
         """Return the result of a row. `others` is the JSON object of its other fields, which ends with the metadata."""
         members = []
         for name, node in self._series.items():
             result = self._functions.run(node, row)
             has_names = self._request.time_series_names and result.value_names is not None
-            named = b'"@timeseries-named-values":' + encode(result.value_names) if has_names else b""
+            names_member = b'"@timeseries-named-values":' + encode(result.value_names) if has_names else b""
             if self._is_whole:
-                return b"{%b,%b%b}}" % (result.members(), others[1:-2], named and b"," + named)
+                return b"{%b,%b%b}}" % (result.members(), others[1:-2], b"," + names_member if names_member else b"")
             if self._request.streams:
                 members.append(b"%b:%b" % (quoted(name), result.results))
             else:
-                metadata = b',"@metadata":{%b}' % named if self._request.time_series_names else b""
+                metadata = b',"@metadata":{%b}' % names_member if self._request.time_series_names else b""
                 members.append(b"%b:{%b%b}" % (quoted(name), result.members(), metadata))
         # A client that streams the entries has to meet the metadata first.
         return b"%b,%b}" % (others[:-1], b",".join(members))

@@ -66,11 +66,11 @@ class EntryScope:
         self._values = values
         self._bound = bound
         self._offset_ms = 0 if query.offset is None else offset_of(values.of(query.offset))
-        self._named = [each.lower() for each in named]
+        self._named = [name.lower() for name in named]
 
         def loaded(tag: str | None) -> Any:
-            found = series.snapshot.get(tag) if tag else None
-            return None if found is None else decode(found.json)
+            document = series.snapshot.get(tag) if tag else None
+            return None if document is None else decode(document.json)
 
         # Making a cache takes longer than a short query, and only `load Tag` needs one.
         self._loaded = loaded if query.load is None else lru_cache(SERIES_CHUNK_ENTRIES)(loaded)
@@ -88,7 +88,7 @@ class EntryScope:
 
         Return None for other expressions.
         """
-        return self._of_tag(node, self._word(node))
+        return self._of_tag(node, self._entry_path(node))
 
     def _of_tag(self, node: Expression, word: str) -> Callable[[str | None], Any] | None:
         if word == "tag":
@@ -99,9 +99,10 @@ class EntryScope:
         return None
 
     def condition(self, node: Expression) -> Condition:
+        """Compile a condition to a function that returns the mask of a chunk."""
         match node:
             case And() | Or():
-                operands = [self.condition(each) for each in node.operands]
+                operands = [self.condition(child) for child in node.operands]
                 join = operator.and_ if isinstance(node, And) else operator.or_
                 return lambda chunk: _join_masks(join, [operand(chunk) for operand in operands])
             case Not():
@@ -111,7 +112,7 @@ class EntryScope:
                 ends = Comparison(">=", node.value, node.low), Comparison("<=", node.value, node.high)
                 return self.condition(And(ends))
             case In():
-                return self._among(node)
+                return self._in_condition(node)
             case Comparison():
                 return self._comparison(node)
             case Literal(bool()):
@@ -119,8 +120,8 @@ class EntryScope:
         raise InvalidQuery("the where of a time series takes comparisons, between, in, and, or, not")
 
     def _comparison(self, node: Comparison) -> Condition:
-        left_word = self._word(node.left)
-        right_word = self._word(node.right)
+        left_word = self._entry_path(node.left)
+        right_word = self._entry_path(node.right)
         is_time = "timestamp" in (left_word, right_word)
         left = self._operand(node.left, left_word, is_time)
         right = self._operand(node.right, right_word, is_time)
@@ -133,24 +134,24 @@ class EntryScope:
 
         return lambda chunk: _compare(chunk, left, right, test)
 
-    def _among(self, node: In) -> Condition:
-        given = [self.constant(each) for each in node.options]
-        options = [one for each in given for one in (each if isinstance(each, list) else [each])]
-        word = self._word(node.value)
+    def _in_condition(self, node: In) -> Condition:
+        constants = [self.constant(option) for option in node.options]
+        options = [item for option in constants for item in (option if isinstance(option, list) else [option])]
+        word = self._entry_path(node.value)
         if word == "timestamp":
             options = list(map(self._time_of, options))
-        known = {each for each in options if not isinstance(each, list | dict)}
+        scalar_options = {option for option in options if not isinstance(option, list | dict)}
         operand = self._operand(node.value, word)
 
         def is_known(value: Any) -> bool:
-            return not isinstance(value, list | dict) and value in known
+            return not isinstance(value, list | dict) and value in scalar_options
 
         def among(chunk: Chunk) -> bytes:
             if isinstance(operand, TagValue):
                 return bytes(chunk.map_tags(lambda tag: is_known(operand.of_tag(tag))))
             cells = operand.of_chunk(chunk)
-            mask = bytes(map(known.__contains__, cells))
-            if None in known:
+            mask = bytes(map(scalar_options.__contains__, cells))
+            if None in scalar_options:
                 return _join_masks(operator.or_, [mask, bytes(map(math.isnan, cells))])
             return mask
 
@@ -162,12 +163,12 @@ class EntryScope:
         """
         return bound_of(text) - (0 if OWN_OFFSET.search(str(text)) else self._offset_ms)
 
-    def _word(self, node: Expression) -> str:
+    def _entry_path(self, node: Expression) -> str:
         """Return an unquoted path in lower case and without the alias, such as "timestamp", or "" for anything else."""
         return node.without(self._query.alias).text.lower() if isinstance(node, Path) and not node.quoted else ""
 
     def _operand(self, node: Expression, word: str, is_time: bool = False) -> Column | TagValue:
-        """Return one side of a comparison, given its `_word`. With `is_time`, it is compared with the timestamp."""
+        """Return one side of a comparison, given its `_entry_path`. `is_time`: it is compared with the timestamp."""
         if word == "timestamp":
             return Column(lambda chunk: chunk.times)
         if (of_tag := self._of_tag(node, word)) is not None:
@@ -202,6 +203,7 @@ def _compare(chunk: Chunk, left: Column | TagValue, right: Column | TagValue, te
         return _compare(chunk, right, left, lambda one, other: test(other, one))
     cells = left.of_chunk(chunk)
     if isinstance(right, Column):
+        # `translate` needs a table of 256 bytes, so the outcomes are padded.
         outcomes = bytes(test(one, other) for one, other in EXAMPLES_OF_ORDERS)
         return order_cells(cells, right.of_chunk(chunk)).translate(outcomes.ljust(256))
     if right.is_constant:
@@ -226,11 +228,13 @@ def _pivot_of(value: Any) -> float:
 def _outcomes_against(value: Any, test: Test) -> bytes:
     """For each order of a cell and the pivot of a value, return whether the cell passes a test against the value."""
     pivot = _pivot_of(value)
+    # One example cell for each result of `order_cells`, as in EXAMPLES_OF_ORDERS.
     cells = (math.nextafter(pivot, -math.inf), pivot, math.nextafter(pivot, math.inf), None, 0.0, None)
     return bytes([test(cell, value) for cell in cells])
 
 
 def _are_ordered(one: Any, other: Any) -> bool:
+    """Return whether `<` applies to two values: both are strings, or both are numbers."""
     return type(other) is str if type(one) is str else type(one) in NUMBERS and type(other) in NUMBERS
 
 

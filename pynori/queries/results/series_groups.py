@@ -51,6 +51,6 @@ def aggregations_of(selected: Sequence[SelectField], values: Values) -> Aggregat
         elif isinstance(call, Call) and name in AGGREGATIONS and not call.arguments:
             members.append(AGGREGATIONS[name])
         else:
-            known = ", ".join(f"{function}()" for function in AGGREGATIONS)
-            raise InvalidQuery(f"the select of a time series takes {known} and percentile(n)")
+            function_list = ", ".join(f"{function}()" for function in AGGREGATIONS)
+            raise InvalidQuery(f"the select of a time series takes {function_list} and percentile(n)")
     return Aggregations(tuple(dict.fromkeys(members)), percent)

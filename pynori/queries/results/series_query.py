@@ -88,13 +88,16 @@ class SeriesQuery:
         is_raw = ROLLUP_SEPARATOR not in series.name
         policies = self._configuration.policies_of(head.collection) if is_raw else CollectionPolicies()
         levels = Levels(series, policies.chain, 0 if policies.disabled else self._now)  # at 0 nothing is due to expire
-        part = self._range(levels, scope)
-        parts, low, high = levels.parts(part.low), part.low, part.high
+        time_range = self._find_range(levels, scope)
+        parts = levels.parts(time_range.low)
+        low, high = time_range.low, time_range.high
         if self._members:
-            part, low, high = _with_whole_rollups(part, levels, parts)
+            time_range, low, high = _with_whole_rollups(time_range, levels, parts)
         periods = levels if is_raw else self._levels_above(series, head.collection)
-        chunks = self._prepared(chunks_of(parts, low, high, periods), scope)
-        entry_count, items = self._write_groups(chunks, scope, part) if self._members else self._write_entries(chunks)
+        chunks = self._filter_and_scale(chunks_of(parts, low, high, periods), scope)
+        entry_count, items = (
+            self._write_groups(chunks, scope, time_range) if self._members else self._write_entries(chunks)
+        )
         if items is None:
             raise LimitExceeded(
                 f"time series '{series.name}' of '{series.id}' has more results than SERIES_RESULTS_MAX "
@@ -112,6 +115,7 @@ class SeriesQuery:
         return Levels(raw, self._configuration.policies_of(collection).chain, self._now)
 
     def _source(self, snapshot: DocumentSnapshot, id: str, bound: Mapping[str, Any]) -> Series:
+        """Return the series that `from` names. It is of document `id`, unless `from` begins with a name in `bound`."""
         source = self._query.source
         names_owner = isinstance(source, Path) and len(source.parts) > 1 and source.parts[0] in bound
         if not id and not names_owner:
@@ -126,7 +130,8 @@ class SeriesQuery:
         bound_name = None if source.quoted else bound.get(name)
         return Series(snapshot, id, bound_name if isinstance(bound_name, str) else name)
 
-    def _range(self, levels: Levels, scope: EntryScope) -> Range:
+    def _find_range(self, levels: Levels, scope: EntryScope) -> Range:
+        """Return the times to read: those of `between`, the first or last period of the series, or else all."""
         query = self._query
         if query.low is not None and query.high is not None:
             return Range.parse(scope.constant(query.low), scope.constant(query.high))
@@ -144,7 +149,7 @@ class SeriesQuery:
             return Range.between(period.shift(last, -1), last)
         return Range()
 
-    def _prepared(self, chunks: Iterator[Chunk], scope: EntryScope) -> Iterator[Chunk]:
+    def _filter_and_scale(self, chunks: Iterator[Chunk], scope: EntryScope) -> Iterator[Chunk]:
         """The entries that pass the condition, scaled."""
         condition = None if self._query.where is None else scope.condition(self._query.where)
         for chunk in chunks:
@@ -166,16 +171,16 @@ class SeriesQuery:
             pieces.append(chunk.json(self._offset_ms))
         return entry_count, b",".join(pieces)
 
-    def _write_groups(self, chunks: Iterator[Chunk], scope: EntryScope, part: Range) -> tuple[int, bytes | None]:
+    def _write_groups(self, chunks: Iterator[Chunk], scope: EntryScope, time_range: Range) -> tuple[int, bytes | None]:
         """Return the number of entries, and the JSON of their groups as `_write_entries` does."""
-        keeps = "Percentile" in self._members
-        frames = frames_of(chunks, self._period, self._offset_ms or 0, self._key_of(scope), keeps)
+        keeps_values = "Percentile" in self._members
+        frames = frames_of(chunks, self._period, self._offset_ms or 0, self._key_of(scope), keeps_values)
         writer = GroupWriter(
             members=self._members,
             percent=self._aggregations.percent,
             period=self._period,
             offset_ms=self._offset_ms,
-            range_members=encode(part.ends())[1:-1],
+            range_members=encode(time_range.ends())[1:-1],
             interpolation=self._query.interpolation,
             groups_max=SERIES_RESULTS_MAX,
             check=jobs.check,
@@ -195,22 +200,24 @@ class SeriesQuery:
         return lambda tag: encode(of_tag(tag))
 
 
-def _with_whole_rollups(part: Range, levels: Levels, parts: list[tuple[Series, int, int]]) -> tuple[Range, int, int]:
+def _with_whole_rollups(
+    time_range: Range, levels: Levels, parts: list[tuple[Series, int, int]]
+) -> tuple[Range, int, int]:
     """The range that an aggregation covers, and the first and last time to read for it.
 
     It grows to hold each rollup entry that it reaches into. One that begins only at its last instant stays out.
     """
-    low, high = part.low, part.high
+    low, high = time_range.low, time_range.high
     if low > high:
-        return part, low, high
+        return time_range, low, high
     if (frame := levels.rollup_at(parts, low)) is not None and frame[0] < low:
-        part, low = msgspec.structs.replace(part, low_ticks=frame[0] * TICKS_PER_MS), frame[0]
+        time_range, low = msgspec.structs.replace(time_range, low_ticks=frame[0] * TICKS_PER_MS), frame[0]
     if (frame := levels.rollup_at(parts, high)) is not None:
         if low < frame[0] == high:
             high -= 1
         elif high < frame[1] - 1:
-            part = msgspec.structs.replace(part, high_ticks=frame[1] * TICKS_PER_MS)
-    return part, low, high
+            time_range = msgspec.structs.replace(time_range, high_ticks=frame[1] * TICKS_PER_MS)
+    return time_range, low, high
 
 
 def _scaled(chunk: Chunk, factor: float) -> Chunk:
@@ -218,8 +225,8 @@ def _scaled(chunk: Chunk, factor: float) -> Chunk:
     columns = [array("d", scale_cells(column, factor)) for column in chunk.columns]
     if chunk.is_rollup:
         for first in range(0, len(columns) - ROLLUP_WIDTH + 1, ROLLUP_WIDTH):
-            least, greatest, count = first + 2, first + 3, first + 5
-            columns[count] = chunk.columns[count]
+            min_column, max_column, count_column = first + 2, first + 3, first + 5
+            columns[count_column] = chunk.columns[count_column]
             if factor < 0:
-                columns[least], columns[greatest] = columns[greatest], columns[least]
+                columns[min_column], columns[max_column] = columns[max_column], columns[min_column]
     return replace(chunk, columns=columns)

@@ -29,7 +29,7 @@ Find = Callable[[Path], "IndexField | None"]
 
 
 class Distance(Enum):
-    """The measure of likeness."""
+    """The measure of similarity."""
 
     DEFAULT = "Default"
     LEVENSHTEIN = "Levenshtein"
@@ -87,7 +87,7 @@ def suggests_of(query: Query, values: Values) -> list[Suggest]:
     assert query.select is not None
     if query.where is not None:
         raise InvalidQuery("a query for suggestions cannot have a where clause, since they use all terms of a field")
-    found = []
+    suggests = []
     for selected in query.select.fields:
         call = selected.expression
         if not is_call(call, "suggest") or len(call.arguments) not in (2, 3):
@@ -97,15 +97,15 @@ def suggests_of(query: Query, values: Values) -> list[Suggest]:
             raise InvalidQuery("the first argument of suggest() must be a field")
         path = path.without(query.source.alias)
         words = values.scalars((call.arguments[1],))
-        if not words or not all(isinstance(each, str) and each for each in words):
+        if not words or not all(isinstance(item, str) and item for item in words):
             raise InvalidQuery("suggest() takes a word or an array of words")
         options = read_options(values.of(call.arguments[2]) if len(call.arguments) == 3 else None)
-        found.append(Suggest(selected.alias or path.text, path, tuple(str(each) for each in words), options))
-    if sum(len(each.words) for each in found) > QUERY_SUGGEST_WORDS_MAX:
+        suggests.append(Suggest(selected.alias or path.text, path, tuple(str(item) for item in words), options))
+    if sum(len(item.words) for item in suggests) > QUERY_SUGGEST_WORDS_MAX:
         raise LimitExceeded(
             f"suggest() takes at most {QUERY_SUGGEST_WORDS_MAX} words in a query (QUERY_SUGGEST_WORDS_MAX)"
         )
-    return found
+    return suggests
 
 
 def read_options(value: Any) -> SuggestOptions:
@@ -123,16 +123,19 @@ def read_options(value: Any) -> SuggestOptions:
 
 def answer(suggest: Suggest, snapshot: IndexSnapshot, find: Find) -> dict[str, Any]:
     """One result: `{Name, Suggestions}`. The words' suggestions follow one another, each term once."""
-    field, options = find(suggest.path), suggest.options
-    measure, size = MEASURES[options.distance], options.size
-    found: dict[str, None] = {}
-    for word in suggest.words if field is not None else ():
-        assert field is not None
-        spelt = word if field.exact else lower(word)
-        own_count = snapshot.count_of(field.number, spelt)
-        if own_count and options.sort is Sort.NONE:
-            found[spelt] = None  # The word itself is in the index.
+    field = find(suggest.path)
+    if field is None:
+        return {"Name": suggest.name, "Suggestions": []}
+    options = suggest.options
+    measure = MEASURES[options.distance]
+    size = options.size
+    suggested: dict[str, None] = {}
+    for word in suggest.words:
+        indexed_word = word if field.exact else lower(word)
+        word_entry_count = snapshot.count_of(field.number, indexed_word)
+        if word_entry_count and options.sort is Sort.NONE:
+            suggested[indexed_word] = None  # The word itself is in the index.
             continue
-        for term in terms_like(snapshot, field.number, spelt, measure, options.accuracy, own_count, size):
-            found[term] = None
-    return {"Name": suggest.name, "Suggestions": list(found)[:size]}
+        for term in terms_like(snapshot, field.number, indexed_word, measure, options.accuracy, word_entry_count, size):
+            suggested[term] = None
+    return {"Name": suggest.name, "Suggestions": list(suggested)[:size]}

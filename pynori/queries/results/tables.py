@@ -38,28 +38,32 @@ def rows_of(results: Iterable[bytes], series: Sequence[str]) -> Iterator[Cells]:
             yield cells
             continue
         for entry in jobs.checked(_items(cells.pop(series[0], b"[]"))):
-            own = fields_of(bytes(entry)).items()
-            yield cells | {f"{series[0]}.{name}" if name in cells else name: bytes(value) for name, value in own}
+            entry_fields = fields_of(bytes(entry)).items()
+            yield cells | {
+                f"{series[0]}.{name}" if name in cells else name: bytes(value) for name, value in entry_fields
+            }
 
 
 def _cells_of(result: bytes) -> Cells:
+    """Flatten one result: first its id, then its fields, and last its metadata."""
     if not result.startswith(b"{"):
         return {"Value": result}
     fields = fields_of(result)
-    held = bytes(fields.pop(METADATA, b""))
-    metadata = fields_of(held) if held.startswith(b"{") else {}
+    metadata_json = bytes(fields.pop(METADATA, b""))
+    metadata = fields_of(metadata_json) if metadata_json.startswith(b"{") else {}
     cells = {ID: bytes(metadata[ID])} if ID in metadata else {}
     if ID in fields and ("@projection" in metadata or bytes(fields[ID]) == cells.get(ID)):
         cells.pop(ID, None)  # the query has asked for this column, or it says the same
     for name, value in fields.items():
-        _add(cells, name, bytes(value))
+        _add_cells(cells, name, bytes(value))
     for name in ("@projection",) if "@projection" in metadata else metadata:
         if name not in LEFT_OUT:
-            _add(cells, f"{METADATA}.{name}", bytes(metadata[name]))
+            _add_cells(cells, f"{METADATA}.{name}", bytes(metadata[name]))
     return cells
 
 
-def _add(cells: Cells, column: str, value: bytes) -> None:
+def _add_cells(cells: Cells, column: str, value: bytes) -> None:
+    """Add a value under a column's name. An object adds a column `name.member` for each of its members."""
     if not value.startswith(b"{"):
         free_column, number = column, 1
         while free_column in cells:  # the member "a.b" beside the member "b" of "a"
@@ -68,20 +72,20 @@ def _add(cells: Cells, column: str, value: bytes) -> None:
         cells[free_column] = value
         return
     for name, inner in fields_of(value).items():
-        _add(cells, f"{column}.{name}", bytes(inner))
+        _add_cells(cells, f"{column}.{name}", bytes(inner))
 
 
 def survey(rows: Iterator[Cells], metadata_last: bool) -> tuple[list[str], bytes | None]:
     """Return the columns of all rows, and the whole table if it is short."""
-    kept: list[Cells] = []
+    first_rows: list[Cells] = []
     size_bytes = 0
     for cells in rows:
-        kept.append(cells)
+        first_rows.append(cells)
         size_bytes += sum(map(len, cells)) + sum(map(len, cells.values())) + 1
-        if size_bytes > QUERY_PIECES_SIZE_BYTES or len(kept) > QUERY_ROWS_BATCH:
-            return columns_of(chain(kept, rows), metadata_last), None
-    columns = columns_of(kept, metadata_last)
-    return columns, b"".join(lines_of(kept, columns))
+        if size_bytes > QUERY_PIECES_SIZE_BYTES or len(first_rows) > QUERY_ROWS_BATCH:
+            return columns_of(chain(first_rows, rows), metadata_last), None
+    columns = columns_of(first_rows, metadata_last)
+    return columns, b"".join(lines_of(first_rows, columns))
 
 
 def columns_of(rows: Iterable[Cells], metadata_last: bool) -> list[str]:
@@ -94,8 +98,8 @@ def columns_of(rows: Iterable[Cells], metadata_last: bool) -> list[str]:
             raise LimitExceeded(
                 f"a CSV stream can have at most {QUERY_CSV_COLUMNS_MAX} columns (QUERY_CSV_COLUMNS_MAX)"
             )
-    objects = {name[:at] for name in has_values for at, letter in enumerate(name) if letter == "."}
-    names = [name for name, is_used in has_values.items() if is_used or name not in objects]
+    object_paths = {name[:position] for name in has_values for position, letter in enumerate(name) if letter == "."}
+    names = [name for name, is_used in has_values.items() if is_used or name not in object_paths]
     return sorted(names, key=lambda name: (name != ID, metadata_last and name.startswith(METADATA)))
 
 
@@ -104,7 +108,7 @@ def lines_of(rows: Iterable[Cells], columns: Sequence[str]) -> Iterator[bytes]:
     yield BYTE_ORDER_MARK
     if not columns:
         return
-    yield _line(name if _OWN_COLUMN.fullmatch(name) else _quoted(_as_text(name)) for name in columns)
+    yield _line(name if _OWN_COLUMN.fullmatch(name) else _quoted(_escape_formula(name)) for name in columns)
     for cells in rows:
         yield _line(_cell(cells.get(name, b"null")) for name in columns)
 
@@ -125,13 +129,13 @@ def _line(cells: Iterable[str]) -> bytes:
 
 def _cell(json: bytes) -> str:
     if json.startswith(b'"'):
-        return _quoted(_as_text(decode(json)), always=True)
+        return _quoted(_escape_formula(decode(json)), always=True)
     return WORDS[json] if json in WORDS else _quoted(json.decode())
 
 
-def _as_text(text: str) -> str:
+def _escape_formula(text: str) -> str:
     return f"'{text}" if text.lstrip(" \n").startswith(FORMULA_STARTS) else text
 
 
 def _quoted(text: str, always: bool = False) -> str:
-    return '"' + text.replace('"', '""') + '"' if always or any(each in text for each in ',;"\r\n') else text
+    return '"' + text.replace('"', '""') + '"' if always or any(special in text for special in ',;"\r\n') else text

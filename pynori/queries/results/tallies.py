@@ -86,9 +86,12 @@ def merge(subjects: Subjects, tallies: Iterable[Tally]) -> Answers:
 
 
 def _add_numbers(left: Numbers, right: Numbers) -> Numbers:
-    if not left[0] or not right[0]:
-        return left if left[0] else right
-    return left[0] + right[0], left[1] + right[1], min(left[2], right[2]), max(left[3], right[3])
+    """Combine the aggregates of two shards. The minimum and maximum of a shard without numbers mean nothing."""
+    left_count, left_sum, left_min, left_max = left
+    right_count, right_sum, right_min, right_max = right
+    if not left_count or not right_count:
+        return left if left_count else right
+    return left_count + right_count, left_sum + right_sum, min(left_min, right_min), max(left_max, right_max)
 
 
 def _add_up(tallies: Iterable[Tally], subject_count: int) -> list[list[Tally]]:
@@ -100,9 +103,9 @@ def _add_up(tallies: Iterable[Tally], subject_count: int) -> list[list[Tally]]:
         if tally.key != b"":
             identity = (identity, tally.key)
             long_keys.setdefault((tally.subject, str(tally.term)), []).append(tally.key)
-        known = subjects[tally.subject].setdefault(identity, tally)
-        if known is not tally:
-            known.add(tally)
+        total = subjects[tally.subject].setdefault(identity, tally)
+        if total is not tally:
+            total.add(tally)
     for (_, text), keys in long_keys.items():
         check_keys(text, keys)
     return [list(terms.values()) for terms in subjects]
@@ -116,60 +119,60 @@ def _identity(term: Scalar | CutText) -> Hashable:
 # ---------------------------------------------------------------- facets
 
 
-def _tally_facets(reading: IndexedQuery, asked: Sequence[Facet]) -> Iterator[Tally]:
+def _tally_facets(reading: IndexedQuery, selected_facets: Sequence[Facet]) -> Iterator[Tally]:
     """Yield what one shard has for some facets."""
     reader = facet_reader(reading)
     matches = reading.matcher.where(reading.plan.query.where)
-    for subject, facet in enumerate(asked):
+    for subject, facet in enumerate(selected_facets):
         for term, count, numbers, key in reader.all_values(facet, matches):
             yield Tally(subject, term, count, numbers, key=key)
 
 
-def _merge_facets(asked: Sequence[Facet], tallies: Iterable[Tally]) -> Answers:
+def _merge_facets(selected_facets: Sequence[Facet], tallies: Iterable[Tally]) -> Answers:
     """Return the results of some facets, from what all shards have for them."""
-    answers = list(map(_merge_facet, asked, _add_up(tallies, len(asked))))
-    return answers, [named_terms(facet.path, answer) for facet, answer in zip(asked, answers, strict=True)]
+    answers = list(map(_merge_facet, selected_facets, _add_up(tallies, len(selected_facets))))
+    return answers, [named_terms(facet.path, answer) for facet, answer in zip(selected_facets, answers, strict=True)]
 
 
 def _merge_facet(facet: Facet, tallies: list[Tally]) -> dict[str, Any]:
     if facet.path is None:
         return facets.result_of_ranges(facet, [(tally.count, tally.numbers) for tally in tallies])
-    counted = FirstTerms.for_page(facet.options)
+    first_terms = FirstTerms.for_page(facet.options)
     # A number and a string may have the same text, and so may long strings. They come in the order of the index.
-    whole = [tally for tally in tallies if tally.key == b""]
-    counted.add((tally.term, tally.count) for tally in whole if not isinstance(tally.term, str))
-    counted.add((tally.term, tally.count) for tally in whole if isinstance(tally.term, str))
-    numbers = {_identity(tally.term): tally.numbers for tally in whole if tally.numbers}
-    long = sorted((tally for tally in tallies if tally.key != b""), key=lambda tally: tally.key or b"")
-    cut = {CutText(str(tally.term), position): tally for position, tally in enumerate(long)}
-    counted.add((term, tally.count) for term, tally in cut.items())
-    numbers.update((_identity(term), tally.numbers) for term, tally in cut.items())
-    return facets.result_of_terms(facet, counted, lambda terms: (numbers[_identity(term)] for term in terms))
+    whole_tallies = [tally for tally in tallies if tally.key == b""]
+    first_terms.add((tally.term, tally.count) for tally in whole_tallies if not isinstance(tally.term, str))
+    first_terms.add((tally.term, tally.count) for tally in whole_tallies if isinstance(tally.term, str))
+    numbers = {_identity(tally.term): tally.numbers for tally in whole_tallies if tally.numbers}
+    long_tallies = sorted((tally for tally in tallies if tally.key != b""), key=lambda tally: tally.key or b"")
+    by_cut_text = {CutText(str(tally.term), position): tally for position, tally in enumerate(long_tallies)}
+    first_terms.add((term, tally.count) for term, tally in by_cut_text.items())
+    numbers.update((_identity(term), tally.numbers) for term, tally in by_cut_text.items())
+    return facets.result_of_terms(facet, first_terms, lambda terms: (numbers[_identity(term)] for term in terms))
 
 
 # ---------------------------------------------------------------- suggestions
 
 
-def _tally_suggestions(reading: IndexedQuery, asked: Sequence[Suggest]) -> Iterator[Tally]:
+def _tally_suggestions(reading: IndexedQuery, suggests: Sequence[Suggest]) -> Iterator[Tally]:
     """Yield each word, and all terms of one shard that are like it."""
     snapshot = reading.view.snapshot
-    words = [(suggest, word) for suggest in asked for word in suggest.words]
+    words = [(suggest, word) for suggest in suggests for word in suggest.words]
     for subject, (suggest, word) in enumerate(words):
         if (field := reading.names.find(suggest.path)) is None:
             continue
-        spelt = word if field.exact else lower(word)
-        yield Tally(subject, spelt, snapshot.count_of(field.number, spelt), is_word=True)
+        indexed_word = word if field.exact else lower(word)
+        yield Tally(subject, indexed_word, snapshot.count_of(field.number, indexed_word), is_word=True)
         measure, accuracy = suggestions.MEASURES[suggest.options.distance], suggest.options.accuracy
-        for term in terms_like(snapshot, field.number, spelt, measure, accuracy, 0, SHARD_MERGE_ROWS_MAX):
+        for term in terms_like(snapshot, field.number, indexed_word, measure, accuracy, 0, SHARD_MERGE_ROWS_MAX):
             yield Tally(subject, term, snapshot.count_of(field.number, term))
 
 
-def _merge_suggestions(asked: Sequence[Suggest], tallies: Iterable[Tally]) -> Answers:
+def _merge_suggestions(suggests: Sequence[Suggest], tallies: Iterable[Tally]) -> Answers:
     """Return the results of some suggestions, from what all shards have for them."""
-    of_words = iter(_add_up(tallies, sum(len(suggest.words) for suggest in asked)))
+    tallies_by_word = iter(_add_up(tallies, sum(len(suggest.words) for suggest in suggests)))
     answers = []
-    for suggest in asked:
-        terms = [term for _ in suggest.words for term in _best_terms(suggest, next(of_words))]
+    for suggest in suggests:
+        terms = [term for _ in suggest.words for term in _best_terms(suggest, next(tallies_by_word))]
         answers.append({"Name": suggest.name, "Suggestions": list(dict.fromkeys(terms))[: suggest.options.size]})
     return answers, [{} for _ in answers]
 

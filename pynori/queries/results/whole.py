@@ -50,12 +50,12 @@ class WholeResults:
         while start < len(self._ids):
             if self._running is not None:
                 self._running.check()
-            made, start, missing = write_documents(
+            piece, start, missing = write_documents(
                 self._index, self._documents, self._ids, start, QUERY_PIECES_SIZE_BYTES, before, behind
             )
             self.missing += missing
-            if made:
-                yield made
+            if piece:
+                yield piece
 
 
 class ScannedResults:
@@ -72,12 +72,12 @@ class ScannedResults:
         if score is not None:
             yield from _scored(self.pieces(before, END_MARK), score, behind)
             return
-        while made := write_scan(self._scan, QUERY_SCAN_SIZE_BYTES, before, behind):
-            yield made
+        while piece := write_scan(self._scan, QUERY_SCAN_SIZE_BYTES, before, behind):
+            yield piece
             jobs.check()
 
 
 def _scored(pieces: Iterator[bytes], score: float, behind: bytes) -> Iterator[bytes]:
     """Add a score to each document's metadata, which is its last property. END_MARK must follow each document."""
     ending = b',"@index-score":%g}}%b' % (score, behind)
-    return (made.replace(b"}}" + END_MARK, ending) for made in pieces)
+    return (piece.replace(b"}}" + END_MARK, ending) for piece in pieces)

@@ -83,8 +83,10 @@ def has_strings(snapshot: IndexSnapshot, field: IndexField) -> bool:
 
 
 def _has_times(snapshot: IndexSnapshot, field: IndexField, kind: str) -> bool:
+    """Return whether this shard's field has a term of a kind, which is TIMESTAMPS or DURATIONS."""
     after = _LAST_STRING if kind == TIMESTAMPS else _LAST_TIMESTAMP
     terms = snapshot.terms(field.number, after=after, limit=_SPELLINGS)
+    # A timestamp has a hyphen after its year, and a duration has none there.
     return any((str(term)[4:5] == "-") == (kind == TIMESTAMPS) for term, _ in terms)
 
 
@@ -95,6 +97,7 @@ def _kind_of_range(low: Scalar, high: Scalar) -> str:
 
 
 def _kind_of(bound: Scalar) -> str:
+    """Return TIMESTAMPS or DURATIONS if a bound looks like one, and otherwise an empty string."""
     if not isinstance(bound, str) or len(bound) not in _TIME_LENGTHS or bound[0] > "9":
         return ""
     kind = TIMESTAMPS if bound[4] == "-" else DURATIONS
@@ -124,11 +127,11 @@ class ShardNames(IndexNames):
             totals.tell(fact, field is not None and (kind == FIELD or _has_times(view.snapshot, field, kind)))
 
     def _find_otherwise(self, text: str) -> IndexField | None:
-        found = super()._find_otherwise(text)
-        if found is None or found.name.lower() != text.lower():
-            return found
+        field = super()._find_otherwise(text)
+        if field is None or field.name.lower() != text.lower():
+            return field
         may_exist = self._declared is None or text in self._declared
-        return None if may_exist and self._totals.ask(f"{FIELD} {text}") else found
+        return None if may_exist and self._totals.ask(f"{FIELD} {text}") else field
 
 
 class ShardRanges(FullText):
@@ -139,13 +142,14 @@ class ShardRanges(FullText):
         self._totals = totals
 
     def in_range(self, field: IndexField, low: Scalar, high: Scalar, within: Matches | None, **ends: bool) -> Matches:
-        found = super().in_range(field, low, high, within, **ends)
+        matches = super().in_range(field, low, high, within, **ends)
         kind = _kind_of_range(low, high)
-        if not kind or field.text or not len(found) or _has_times(self._snapshot, field, kind):
-            return found
+        if not kind or field.text or not len(matches) or _has_times(self._snapshot, field, kind):
+            return matches
         if not self._totals.ask(f"{kind} {field.name}"):
-            return found
-        return NOTHING if all(_is_time(bound) for bound in (low, high) if bound is not None) else found
+            return matches
+        # Another shard has such times, so an unsharded index would not have compared these strings as text.
+        return NOTHING if all(_is_time(bound) for bound in (low, high) if bound is not None) else matches
 
 
 class AskingQuery(IndexedQuery):

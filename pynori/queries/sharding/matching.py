@@ -68,6 +68,7 @@ class FieldKeys:
         if (key := self._keys[position]) is not None:
             return sort_keys(snapshot, entries, key, position == self._last)
         order = self._orders[position]
+        # No entry of this shard has the field. One byte sorts them all as nulls, and is inverted for `desc`.
         no_value = 2 if has_high_nulls(order) else 0
         return [bytes([no_value ^ 0xFF if order.descending else no_value])] * len(entries)
 
@@ -80,6 +81,7 @@ def joined_keys(parts: Sequence[list[bytes]], snapshot: IndexSnapshot, entries: 
 def number_keys(numbers: Iterable[float]) -> list[bytes]:
     """Return strings that ascend as the numbers do."""
     all_bits = (int.from_bytes(_pack_double(number + 0.0)) for number in numbers)  # the addition makes -0.0 positive
+    # Doubles sort as their bytes do once negative ones are inverted and the others get the sign bit.
     return [(bits ^ _ALL_BITS if bits & _SIGN else bits | _SIGN).to_bytes(8) for bits in all_bits]
 
 
@@ -170,11 +172,12 @@ class ShardMatcher(Matcher):
         return super().match(node, within, exact)
 
     def _and(self, node: And, within: Matches | None, exact: bool) -> Matches:
-        found = super()._and(node, within, exact)
+        matches = super()._and(node, within, exact)
+        # The base class stops at the first empty set. Match the rest against nothing, so that they add their shares.
         for operand in node.operands:
             if id(operand) not in self._visited and not (isinstance(operand, Not) or searches_vectors(operand)):
                 self.match(operand, NOTHING, exact)
-        return found
+        return matches
 
 
 class ShardOrderer(Orderer):
@@ -215,16 +218,16 @@ class ShardOrderer(Orderer):
         A value that was indexed after the gathering gets a rank between those of its neighbours.
         """
         gathered = self._totals.gather(f"sorted {len(self._columns)}", list(values)) or []
-        shared = dict.fromkeys(map(_typed, gathered))
-        if len(shared) > QUERY_SORT_VALUES_MAX:
+        gathered_values = dict.fromkeys(map(_typed, gathered))
+        if len(gathered_values) > QUERY_SORT_VALUES_MAX:
             raise LimitExceeded(
                 f"a custom sorter takes at most {QUERY_SORT_VALUES_MAX} distinct values (QUERY_SORT_VALUES_MAX)"
             )
-        all_values = list(shared | dict.fromkeys(map(_typed, values)))
+        all_values = list(gathered_values | dict.fromkeys(map(_typed, values)))
         ranks = {}
         rank = 0
         for position in self._sort(name, [value for value, _ in all_values]):
-            is_shared = position < len(shared)
+            is_shared = position < len(gathered_values)
             rank += is_shared
             ranks[all_values[position]] = rank if is_shared else rank + 0.5
         return [ranks[_typed(value)] for value in values]

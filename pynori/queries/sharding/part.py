@@ -198,6 +198,7 @@ class Part:
         return PartExecution(self._keys_of, self._load, self._wants_ids, keeps_results, *arguments, **options)
 
     def _keys_of(self, rows: list[Row]) -> list[bytes]:
+        """Return the sort keys of rows: those of the index, or without an index keys made of their ids."""
         if self._indexed is not None:
             return self._indexed.sort_keys(Ordered.of([row.entry for row in rows]))
         if self.planned.plan.access is Access.COLLECTION:
@@ -332,6 +333,7 @@ class PartExecution(Execution):
         return outcomes
 
     def _outcomes_of(self, rows: list[Row]) -> Iterator[Outcome]:
+        """Load, filter and project some rows, and yield the outcome of each."""
         if self._running is not None:
             self._running.check()
         if self.query.loads and (self._filter is not None or not self._wants_ids):

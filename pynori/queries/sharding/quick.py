@@ -138,36 +138,36 @@ class QuickParts:
             if shard.database.cold_reads.are_likely or shard.database.query_memory.size_bytes_max:
                 return None
         key = (request.text, *[shard.database.id for shard in shards])
-        text = self._texts.get(key)
-        if text is None:
+        cached_text = self._texts.get(key)
+        if cached_text is None:
             self._texts.put(key, _Text(len(shards)))
             return None
-        if text.skips_left:
-            text.skips_left -= 1
+        if cached_text.skips_left:
+            cached_text.skips_left -= 1
             return None
         began_ms = cpu_ms()  # on a busy machine, the clock would send short queries to the more costly general path
         try:
-            openings = self._open(text, shards, request)
+            openings = self._open(cached_text, shards, request)
         except (*DECLINED, EngineError):
-            text.back_off()
+            cached_text.back_off()
             return None
         if cpu_ms() - began_ms > QUERY_SHORT_MS * len(shards):
-            text.back_off()
+            cached_text.back_off()
         else:
-            text.backoff = 0
+            cached_text.backoff = 0
         return openings
 
-    def _open(self, text: _Text, shards: Sequence[OpenShard], request: QueryRequest) -> list[Opening] | None:
+    def _open(self, cached_text: _Text, shards: Sequence[OpenShard], request: QueryRequest) -> list[Opening] | None:
         values = Values(request.parameters, self._clock.now())
-        if text.plan is None:
-            text.plan = _plain_plan(request, values)
-        page = page_of(text.plan.query, request, values)
-        if not is_eager(text.plan.query, page, request):
+        if cached_text.plan is None:
+            cached_text.plan = _plain_plan(request, values)
+        page = page_of(cached_text.plan.query, request, values)
+        if not is_eager(cached_text.plan.query, page, request):
             return None
         now_ms = self._clock.monotonic_ms()
-        with closing(_Run(text.plan, request, values, depth_of(page), shards[0].indexes.sorters())) as run:
-            for part, shard in zip(text.parts, shards, strict=True):
-                index = part.find_index(text.plan, shard.indexes, now_ms)
+        with closing(_Run(cached_text.plan, request, values, depth_of(page), shards[0].indexes.sorters())) as run:
+            for part, shard in zip(cached_text.parts, shards, strict=True):
+                index = part.find_index(cached_text.plan, shard.indexes, now_ms)
                 if index is None or not run.match(part, shard.database, index):
                     return None
             return run.openings()
@@ -218,7 +218,7 @@ class _Run:
             keys = list(accumulate(keys, max))  # as in `PartExecution.next_keys`
         etag = result_etag(seed, snapshot.txn_id, request.text, request.start, request.page_size, self._parameters)
         # Each match gives a result, so the page can never need more of them.
-        batch = Batch(keys, False, [])
+        batch = Batch(keys, has_more=False, outcomes=[])
         opening = Opening(total, is_stale, index.name, etag, False, None, compiled.shares, batch, open_index.map_counts)
         self._matched.append((database, entries, compiled.selection, opening))
         return True
@@ -254,6 +254,7 @@ def _commit_of(index: Index, snapshot: IndexSnapshot) -> tuple[object, ...]:
 
 
 def _compile(query_plan: Plan, index: Index, open_index: OpenIndex, snapshot: IndexSnapshot) -> _Compiled:
+    """Compile a query for the present commit of a shard's index. Raise NotNative if the fast path cannot take it."""
     require(not (open_index.is_reduced or open_index.always_scores) and snapshot.entry_count == snapshot.document_count)
     query = query_plan.query
     view = open_index.view(snapshot)
@@ -277,12 +278,16 @@ def _compile(query_plan: Plan, index: Index, open_index: OpenIndex, snapshot: In
 
 
 def _results(database: Database, index: IndexSnapshot, entries: Ordered, selection: Selection | None) -> list[Outcome]:
+    """Return the JSON of the entries' documents, or of their selected fields. Decline if one is missing."""
     with closing(database.snapshot()) as documents:
         written, end, missing_count = write_documents(index, documents, entries, 0, OUTCOMES_SIZE_BYTES, b"", END_MARK)
     require(end == len(entries) and not missing_count)
-    whole = written.split(END_MARK)[:-1]
+    documents_json = written.split(END_MARK)[:-1]
     if selection is None:
-        return [*whole]
-    projected = [selection.project(json, kept or b"") for json, kept in zip(whole, index.stored(entries), strict=True)]
+        return [*documents_json]
+    projected = [
+        selection.project(json, stored_json or b"")
+        for json, stored_json in zip(documents_json, index.stored(entries), strict=True)
+    ]
     require(None not in projected)
     return [*filter(None, projected)]

@@ -71,8 +71,10 @@ class Statistics:
     def spreads(self, name: str, tokens: list[str]) -> list[int]:
         """Return for each token the number of entries that have it in a field."""
         field = self.fields.get(name)
-        own = [0] * len(tokens) if field is None else counts_by_value(self._snapshot, field.number, tokens)
-        return [self.totals.sum(f"word {name} {token}", count) for token, count in zip(tokens, own, strict=True)]
+        shard_counts = [0] * len(tokens) if field is None else counts_by_value(self._snapshot, field.number, tokens)
+        return [
+            self.totals.sum(f"word {name} {token}", count) for token, count in zip(tokens, shard_counts, strict=True)
+        ]
 
     def weighted(self, number: int, boosts: Sequence[tuple[str, float]]) -> tuple[list[tuple[str, float]], float]:
         """Return the tokens with the weights that `weighted_scores` takes, and the average length of their field."""
@@ -159,12 +161,13 @@ class ShardVectors(Vectors):
         entry_counts = Counter({field.dimensions: 0})
         for dimensions, entry_count in shapes:
             entry_counts[dimensions] += entry_count
-        usual = max(sorted(entry_counts), key=entry_counts.__getitem__)
-        if field.dimensions == usual:
+        majority_dimensions = max(sorted(entry_counts), key=entry_counts.__getitem__)
+        if field.dimensions == majority_dimensions:
             return super()._scores_in(name, field, *search)
         if IndexProgress.read(self._snapshot).map_errors:  # these may be vectors that an unsharded index would have
             raise OperationFailed(
-                f"most vectors of '{name}' have {usual} dimensions. The first one of a shard has {field.dimensions}, "
+                f"most vectors of '{name}' have {majority_dimensions} dimensions. "
+                f"The first one of a shard has {field.dimensions}, "
                 "and that shard has refused others. Correct that document, and reset the index."
             )
         return {}
@@ -222,14 +225,14 @@ class ShardLikeness(Likeness):
         self, snapshot: IndexSnapshot, source: LikeSource, options: LikeOptions, tokens: more_like_this.Tokens
     ) -> tuple[str, Frequencies]:
         """Return the id of the source, which is empty for JSON, and its tokens. Both are empty in the first round."""
-        own = None
+        shard_source = None
         if source is not ABSENT_SOURCE:
             fields: list[IndexField] = more_like_this.wanted_fields(snapshot, options)
             own_frequencies = {
                 field.name: more_like_this.frequencies_of(snapshot, field, source, options, tokens) for field in fields
             }
-            own = ("".join(snapshot.documents(source.entries[:1])), own_frequencies)
-        gathered = self._statistics.totals.gather(f"source {self._statistics.next_name()}", [own])
+            shard_source = ("".join(snapshot.documents(source.entries[:1])), own_frequencies)
+        gathered = self._statistics.totals.gather(f"source {self._statistics.next_name()}", [shard_source])
         if gathered is None:
             return "", {}
         sources = list(filter(None, gathered))
@@ -256,5 +259,5 @@ class ShardLikeness(Likeness):
         return self._average
 
     def _token_scores(self, field: int, tokens: list[tuple[str, float]], ids: Ids, average: float) -> Column:
-        weights, own_average = self._statistics.weighted(field, tokens)
-        return weighted_scores(self._snapshot, field, weights, ids, average or own_average)
+        weights, field_average = self._statistics.weighted(field, tokens)
+        return weighted_scores(self._snapshot, field, weights, ids, average or field_average)

@@ -53,10 +53,12 @@ class Totals:
         return [name.removeprefix(_ASKED) for name in self.known if name.startswith(_ASKED)]
 
     def tell(self, fact: str, holds: bool) -> None:
+        """Record whether a fact that some shard has asked for holds in this one."""
         self.shares[fact] = int(holds)
 
 
 def add_up(shares_of_shards: Iterable[Shares]) -> Shares:
+    """Combine the shares of all shards into totals: numbers are summed, and lists are concatenated."""
     totals: Shares = {}
     for shares in shares_of_shards:
         for name, share in shares.items():
