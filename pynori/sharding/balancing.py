@@ -39,16 +39,16 @@ class Balancing:
 
 def checked_balancing(settings: Mapping[str, object] | None) -> Balancing:
     """Parse the balancing settings among a database's settings. Raises InvalidArgument for a wrong value."""
-    given = {name.strip().lower(): str(value).strip() for name, value in (settings or {}).items() if value is not None}
+    values = {name.strip().lower(): str(value).strip() for name, value in (settings or {}).items() if value is not None}
     default = Balancing()
 
     def size_bytes(name: str, default_bytes: int) -> int:
-        text = given.get(name.lower(), str(default_bytes // MIB))
+        text = values.get(name.lower(), str(default_bytes // MIB))
         if not (text.isascii() and text.isdecimal() and len(text) < 12):
             raise InvalidArgument(f"the setting {name} must be a whole number of megabytes, got '{text[:40]}'")
         return int(text) * MIB
 
-    moves = given.get(MOVES.lower(), "true").lower()
+    moves = values.get(MOVES.lower(), "true").lower()
     if moves not in ("true", "false"):
         raise InvalidArgument(f"the setting {MOVES} must be true or false, got '{moves[:40]}'")
     split_size_bytes = size_bytes(SPLIT_SIZE, default.split_size_bytes)
@@ -90,7 +90,8 @@ def median_bucket(sizes: Mapping[int, int]) -> int | None:
     """
     buckets = sorted(sizes)
     total = sum(sizes.values())
-    below = accumulate(sizes[bucket] for bucket in buckets)
-    candidates = [(min(size, total - size), bucket) for size, bucket in zip(below, buckets[1:], strict=False)]
+    sizes_below = accumulate(sizes[bucket] for bucket in buckets)
+    # For each possible split: the bytes of its smaller side, and the first bucket of its upper side.
+    candidates = [(min(size, total - size), bucket) for size, bucket in zip(sizes_below, buckets[1:], strict=False)]
     smaller_part, bucket = max(candidates, default=(0, 0))
     return bucket if smaller_part > total * SMALLER_PART_MIN else None

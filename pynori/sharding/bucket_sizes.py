@@ -78,10 +78,11 @@ def _sample(read: _Read, row_count: int, last_etag: int) -> Iterator[tuple[_Row,
         yield from ((row, 1.0) for row in read(0, row_count))
         return
     run_length = ROWS_MAX // RUN_COUNT
-    step = -(-last_etag // RUN_COUNT)
+    step = -(-last_etag // RUN_COUNT)  # rounded up
     for start in range(0, last_etag, step):
         end = min(start + step, last_etag)
         run = [row for row in read(start, run_length) if row.etag <= end]
+        # A full run covers only the first etags of its step, and represents the rest. A shorter one has all its rows.
         weight = (end - start) / (run[-1].etag - start) if len(run) == run_length else 1.0
         yield from ((row, weight) for row in run)
 

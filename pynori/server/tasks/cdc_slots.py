@@ -39,8 +39,9 @@ Entry = Mapping[str, Any]
 
 
 def registered_slots(state: ClusterState) -> Mapping[str, Entry]:
-    found: Mapping[str, Entry] = state.tables["cluster"].get(KEY) or {}
-    return found
+    """Return the entries of all slots in the cluster's state, by `slot_key`."""
+    entries: Mapping[str, Entry] = state.tables["cluster"].get(KEY) or {}
+    return entries
 
 
 def slot_key(group: str, task_id: int) -> str:
@@ -74,9 +75,10 @@ class CdcSlots(Service):
         while True:
             self._wake.clear()
             abandoned = self._abandoned()
-            for key in abandoned if self._state.driver.is_leader else ():
-                await self._drop(key, is_retry=backoff.last_ms > 0)
-            self._problems = {key: each for key, each in self._problems.items() if key in self._abandoned()}
+            if self._state.driver.is_leader:
+                for key in abandoned:
+                    await self._drop(key, is_retry=backoff.last_ms > 0)
+            self._problems = {key: problem for key, problem in self._problems.items() if key in self._abandoned()}
             if not abandoned:
                 backoff.reset()
             with suppress(TimeoutError):
@@ -84,7 +86,7 @@ class CdcSlots(Service):
                     await self._wake.wait()
 
     def problems(self) -> list[Problem]:
-        return [each for key, each in self._problems.items() if key in registered_slots(self._state)]
+        return [problem for key, problem in self._problems.items() if key in registered_slots(self._state)]
 
     def _changed(self, changed: Changed) -> None:
         if registered_slots(self._state) and any(table in ("records", "cluster") for table, _ in changed):
@@ -94,6 +96,7 @@ class CdcSlots(Service):
         return {key: entry for key, entry in registered_slots(self._state).items() if not self._has_task(key, entry)}
 
     def _has_task(self, key: str, entry: Entry) -> bool:
+        """Return whether the CDC sink that an entry belongs to still exists."""
         name = self._state.sharded.record_name(entry["Database"])
         if not self._state.records.has(name):
             return False
@@ -105,8 +108,8 @@ class CdcSlots(Service):
         await self._state.driver.read_barrier()
         abandoned = self._abandoned()
         if not (keys := [key for key, entry in abandoned.items() if entry["Slot"] == slot]):
-            known = ", ".join(entry["Slot"] for entry in abandoned.values()) or "there is none"
-            raise InvalidArgument(f"the slot must be that of a removed CDC sink ({known}), got '{slot[:100]}'")
+            slot_names = ", ".join(entry["Slot"] for entry in abandoned.values()) or "there is none"
+            raise InvalidArgument(f"the slot must be that of a removed CDC sink ({slot_names}), got '{slot[:100]}'")
         for key in keys:
             await self._state.driver.propose("cdc_slot.put", {"key": key, "entry": None})
 
@@ -115,9 +118,9 @@ class CdcSlots(Service):
         others = dict(registered_slots(self._state))
         if (entry := others.pop(key, None)) is None:
             return
-        living = {other for other in others if self._has_task(other, others[other])}
+        live_keys = {other for other in others if self._has_task(other, others[other])}
         try:
-            bequests = await asyncio.to_thread(_remove, entry, others, living, self._folders)
+            bequests = await asyncio.to_thread(_clean_up_source, entry, others, live_keys, self._folders)
             for heir, alterations in bequests.items():
                 if (heir_entry := registered_slots(self._state).get(heir)) is not None:
                     fields = {"key": heir, "entry": with_alterations(heir_entry, alterations)}
@@ -142,12 +145,12 @@ class _UndoFailed(OperationFailed):
     code = "source_undo_failed"
 
 
-def _remove(
-    entry: Entry, others: Mapping[str, Entry], living: Collection[str], folders: Folders
+def _clean_up_source(
+    entry: Entry, others: Mapping[str, Entry], live_keys: Collection[str], folders: Folders
 ) -> dict[str, list[Alteration]]:
     """Drop an entry's slot and undo its alterations. Return, by key, the alterations that other entries inherit.
 
-    `living` has the keys of those `others` whose tasks still exist. A later task may have been given the same slot or
+    `live_keys` has the keys of those `others` whose tasks still exist. A later task may have been given the same slot or
     publication, which is then kept. Blocks.
     """
     from pynori.cdc.slots import remove_slot
@@ -156,23 +159,27 @@ def _remove(
     from pynori.sql.postgresql import Session
 
     address = parse_address(entry["ConnectionString"], entry["FactoryName"]).with_files(folders.allowed)
-    near = {
+    same_database = {
         key: other
         for key, other in others.items()
         if parse_address(other["ConnectionString"], other["FactoryName"]).database == address.database
     }
     # A task that is removed too takes over what its own publication needs, but keeps no publication alive.
-    publications = {key: other["Publication"] for key, other in near.items()}
-    heirs = {key: name for key, name in publications.items() if key in living or name != entry["Publication"]}
+    publications = {key: other["Publication"] for key, other in same_database.items()}
+    heirs = {
+        key: publication
+        for key, publication in publications.items()
+        if key in live_keys or publication != entry["Publication"]
+    }
     with closing(Session(address)) as session:
-        if not any(key in living and other["Slot"] == entry["Slot"] for key, other in near.items()):
+        if not any(key in live_keys and other["Slot"] == entry["Slot"] for key, other in same_database.items()):
             remove_slot(session, entry["Slot"])
         try:
             bequests = undo_all(session, entry["Publication"], alterations_of(entry), set(heirs.values()))
         except OperationFailed as error:
             raise _UndoFailed(str(error)) from None
     inherited: dict[str, list[Alteration]] = {}
-    for key, name in heirs.items():
-        if alterations := [bequest.alteration for bequest in bequests if bequest.publication == name]:
+    for key, publication in heirs.items():
+        if alterations := [bequest.alteration for bequest in bequests if bequest.publication == publication]:
             inherited[key] = alterations
     return inherited

@@ -50,11 +50,11 @@ def checked(task: dict[str, Any]) -> dict[str, Any]:
 
 def destination_of(record: Mapping[str, Any], task: ReplicationTask) -> Destination:
     """Where a task sends, as its connection string says; without one there are no addresses."""
-    string = record["RavenConnectionStrings"].get(task.connection_string_name) or {}
+    connection_string = record["RavenConnectionStrings"].get(task.connection_string_name) or {}
     return Destination(
         name=task.name,
-        database=string.get("Database") or task.database,
-        urls=tuple(string.get("TopologyDiscoveryUrls") or ()),
+        database=connection_string.get("Database") or task.database,
+        urls=tuple(connection_string.get("TopologyDiscoveryUrls") or ()),
         is_internal=False,
         task_id=task.id,
         delay_ms=task.delay_ms,
@@ -68,7 +68,8 @@ class Feed(Task):
     """
 
     def __init__(self, replication: Replication, destination: Destination) -> None:
-        self.id, self.key = destination.task_id, f"replication/{destination.task_id}"
+        self.id = destination.task_id
+        self.key = f"replication/{destination.task_id}"
         self.title = f"the external replication '{destination.name}'"
         self.definition = self.destination = destination
         self._replication = replication
@@ -77,14 +78,16 @@ class Feed(Task):
         self._replication.pause_tasks(reason)
 
     def status(self) -> tuple[str, str | None]:
-        link = next((each for each in self._replication.outgoing if each.destination == self.destination), None)
-        return "Active" if link and link.is_connected else "Reconnect", link.failure or None if link else None
+        for link in self._replication.outgoing:
+            if link.destination == self.destination:
+                return ("Active" if link.is_connected else "Reconnect"), link.failure or None
+        return "Reconnect", None
 
 
 def feeds(replication: Replication, record: Mapping[str, Any]) -> list[Feed]:
     """Return a `Feed` for each task of a record that is enabled and has an address."""
     destinations = (destination_of(record, task) for task in replication_tasks(record) if not task.is_disabled)
-    return [Feed(replication, each) for each in destinations if each.urls]
+    return [Feed(replication, destination) for destination in destinations if destination.urls]
 
 
 def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:

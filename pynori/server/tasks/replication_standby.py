@@ -39,15 +39,15 @@ class ReplicationStandby(Part):
         self._group = group_id(record)
         self._state = state
         self._replication = replication
-        self._elsewhere: list[int] = []  # the tasks that this instance does not do
+        self._task_ids_elsewhere: list[int] = []  # the tasks that this instance does not do
         self._noted: dict[OutgoingLink, tuple[str, int]] = {}  # the vector and the etag that each link has to reach
         self._tasks = Tasks()
         self._running: asyncio.Task[None] | None = None
 
     def follow(self, record: Record) -> None:
         ids = [task.id for task in replication_tasks(record)]
-        self._elsewhere = [id for id in ids if responsible_node(record, id) != self._state.node_tag]
-        self._hold()
+        self._task_ids_elsewhere = [id for id in ids if responsible_node(record, id) != self._state.node_tag]
+        self._hold_tombstones()
         if ids and len(instances(record)) > 1:
             self._running = self._running or self._tasks.start(f"standby of {self._database.name}", self._run())
         elif self._running is not None:
@@ -60,28 +60,33 @@ class ReplicationStandby(Part):
     async def _run(self) -> None:
         while True:
             await asyncio.sleep(limits.REPLICATION_STATUS_MS / 1_000)
-            self._hold()
+            self._hold_tombstones()
             await self._publish()
 
-    def _hold(self) -> None:
+    def _hold_tombstones(self) -> None:
+        """Keep the tombstones that the target of some other instance's task may not have received."""
         database = self._database
-        if etags := [counts_of(self._delivered(id)).get(database.id, 0) for id in self._elsewhere]:
+        if etags := [counts_of(self._published_vector(id)).get(database.id, 0) for id in self._task_ids_elsewhere]:
             database.tombstones.hold(OWNER, min(etags))
         else:
             database.tombstones.release(OWNER)
 
     async def _publish(self) -> None:
-        present = self._database.change_vector, self._database.last_etag  # in this order: rule R7 of replication
+        """For each link that has reached its noted etag, publish the noted vector and note the present one."""
+        # The vector is read first, so that the etag covers every write that it counts (rule R7 of replication).
+        present = self._database.change_vector, self._database.last_etag
         links = [link for link in self._replication.outgoing if not link.destination.is_within_cluster]
         self._noted = {link: self._noted.get(link, present) for link in links}
         for link in links:
-            (vector, etag), id = self._noted[link], link.destination.task_id
+            vector, etag = self._noted[link]
+            id = link.destination.task_id
             # A delayed link reaches no complete position while writes go on.
-            if (link.accepted if link.destination.delay_ms else link.complete) >= etag:
+            reached_etag = link.accepted if link.destination.delay_ms else link.complete
+            if reached_etag >= etag:
                 self._noted[link] = present
-                if vector != self._delivered(id):
+                if vector != self._published_vector(id):
                     key = TaskKey(self._database.name, self._group, id)
                     await publish_status(self._state, key, {"delivered": vector})
 
-    def _delivered(self, task_id: int) -> str:
+    def _published_vector(self, task_id: int) -> str:
         return str(read_status(self._state, self._database.name, task_id).get("delivered", ""))

@@ -53,9 +53,9 @@ def responsible_node(record: Mapping[str, Any], task_id: int) -> str:
         return mentor
     if mentor in members:
         return topology.task_runner(mentor, task_id)
-    free = sorted(id for id, tag in mentors.items() if tag not in members)
-    turn, place = divmod(free.index(task_id), len(members))
-    return topology.task_runner(members[place], turn)
+    ids_without_mentor = sorted(id for id, tag in mentors.items() if tag not in members)
+    round_number, member_index = divmod(ids_without_mentor.index(task_id), len(members))
+    return topology.task_runner(members[member_index], round_number)
 
 
 class ClusterHost(Host):
@@ -75,9 +75,9 @@ class ClusterHost(Host):
             return responsible_node(record, task.id) == self._state.node_tag
         if not runs_tasks(record):
             return False
-        unfit = self.clock_watch.outvoted_nodes() if task.needs_clock else ()
+        nodes_with_wrong_clock = self.clock_watch.outvoted_nodes() if task.needs_clock else ()
         members = self._state.records.topology(self._database.name).members
-        return next((tag for tag in members if tag not in unfit), "") == self._state.node_tag
+        return next((tag for tag in members if tag not in nodes_with_wrong_clock), "") == self._state.node_tag
 
     def has_majority(self) -> bool:
         """Return whether this node reaches a majority. A single node always does, even while its disk is full."""
@@ -93,9 +93,11 @@ class ClusterHost(Host):
         A guard is a compare-exchange value, which would otherwise keep the document's id taken. One that has changed
         since the expired version is kept.
         """
-        name, values = self._database.name, self._state.compare_exchange
+        name, compare_exchange = self._database.name, self._state.compare_exchange
         transactions_id = self._state.records.topology(name).transactions_id
-        guards = {GUARD_PREFIX + each.id: guard_index(each.change_vector, transactions_id) for each in documents}
+        guards = {
+            GUARD_PREFIX + document.id: guard_index(document.change_vector, transactions_id) for document in documents
+        }
         # A change vector also counts transactions that other instances made for other documents.
-        own = [key for key, index in guards.items() if index and self._database.value_of(key) is not None]
-        await asyncio.gather(*(values.delete(name, key, guards[key]) for key in own))
+        own_keys = [key for key, index in guards.items() if index and self._database.value_of(key) is not None]
+        await asyncio.gather(*(compare_exchange.delete(name, key, guards[key]) for key in own_keys))

@@ -22,8 +22,8 @@ class TaskKey(NamedTuple):
 
 def read_status(state: ClusterState, database: str, task_id: int) -> Mapping[str, Any]:
     """Return the status of a task. It is empty if no node has published one."""
-    found: Mapping[str, Any] = state.tables[STATUSES].get(database.lower(), {}).get(str(task_id), {})
-    return found
+    status: Mapping[str, Any] = state.tables[STATUSES].get(database.lower(), {}).get(str(task_id), {})
+    return status
 
 
 async def publish_status(state: ClusterState, key: TaskKey, status: Mapping[str, Any]) -> bool:

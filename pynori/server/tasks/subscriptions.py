@@ -38,8 +38,8 @@ class ClusterSubscriptions(Store):
         return [entry for key, entry in sorted(self._state.tables[TABLE].items()) if key.startswith(prefix)]
 
     def get(self, name: str) -> Entry | None:
-        found: Entry | None = self._state.tables[TABLE].get(key_of(self._database, name))
-        return found
+        entry: Entry | None = self._state.tables[TABLE].get(key_of(self._database, name))
+        return entry
 
     async def change(self, command: str, fields: dict[str, Any], request: str = "") -> Any:
         state = self._state
@@ -52,8 +52,9 @@ class ClusterSubscriptions(Store):
         if has_consumers and not await state.supports(Feature.SUBSCRIPTION_CONSUMERS):
             state.require_upgraded("the consumers of subscriptions", Feature.SUBSCRIPTION_CONSUMERS)
             raise NodesNotReachable("the first subscription with consumers needs every node, to check its version")
-        named = {**fields, "database": self._database, "group": self._group}
-        return (await state.propose_once(request, f"subscription.{command}", named))[1]
+        command_fields = {**fields, "database": self._database, "group": self._group}
+        _, result = await state.propose_once(request, f"subscription.{command}", command_fields)
+        return result
 
     def responsible(self, entry: Entry) -> str:
         """Return the tag of the member that serves a subscription, or "" if none can.
@@ -65,22 +66,25 @@ class ClusterSubscriptions(Store):
         if not runs_tasks(record):
             return ""
         topology = self._state.records.topology(self._database)
-        members, everyone = sorted(topology.members), sorted(topology.instances)
+        members, instances = sorted(topology.members), sorted(topology.instances)
         mentor = str(entry["MentorNode"])
-        if entry["PinToMentorNode"] and mentor in everyone and not topology.is_retired(mentor):
+        if entry["PinToMentorNode"] and mentor in instances and not topology.is_retired(mentor):
             return mentor
         if mentor in members:
             return topology.task_runner(mentor, entry["Slot"])
         if not members:
             return ""
         # From the last node backwards, because the tasks of the record begin with the first.
-        turn, place = divmod(entry["Slot"], len(everyone))
-        home = everyone[-1 - place]
-        return topology.task_runner(home if home in members else members[turn % len(members)], turn)
+        round_number, index_from_end = divmod(entry["Slot"], len(instances))
+        preferred = instances[-1 - index_from_end]
+        return topology.task_runner(
+            preferred if preferred in members else members[round_number % len(members)], round_number
+        )
 
     def check_mentor(self, tag: str) -> None:
         shard_map = self._state.sharded.maps.get(self._database.lower())
-        if tag not in (shard_map.nodes() if shard_map else self._state.records.instances(self._database)):
+        nodes = shard_map.nodes() if shard_map else self._state.records.instances(self._database)
+        if tag not in nodes:
             name = plain_name(self._database)
             raise InvalidArgument(f"'MentorNode' must be a node of database '{name}', got '{tag[:40]}'")
 

@@ -44,8 +44,8 @@ _DESTINATIONS: Final = {
     "Glacier": ("AwsAccessKey", "AwsSecretKey", "AwsSessionToken", "AwsRegionName", "RemoteFolderName", "VaultName"),
     "GoogleCloud": ("BucketName", "RemoteFolderName", "GoogleCredentialsJson"),
 }
-_PLACE: Final = ("FolderPath", "CustomServerUrl", "BucketName", "RemoteFolderName")
-_MODES: Final = ("None", "UseDatabaseKey", "UseProvidedKey")
+_LOCATION_FIELDS: Final = ("FolderPath", "CustomServerUrl", "BucketName", "RemoteFolderName")
+_ENCRYPTION_MODES: Final = ("None", "UseDatabaseKey", "UseProvidedKey")
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,7 @@ class Configuration:
 
     backup_type: str
     destinations: Mapping[str, Mapping[str, Any]] = field(repr=False)  # their settings, by kind
-    encryption: str  # one of _MODES; "": encrypted if the database is
+    encryption: str  # one of _ENCRYPTION_MODES; "": encrypted if the database is
     key: Key | None
     has_indexes: bool  # Whether a full backup includes the files of the indexes.
     notes: tuple[str, ...]  # a sentence for each setting that has no effect
@@ -62,7 +62,7 @@ class Configuration:
 
     def place(self, kind: str) -> str:
         """Return a string that identifies a destination's location, so that a change of it can be noticed."""
-        return " ".join(filter(None, (str(self.destinations[kind].get(name) or "") for name in _PLACE)))
+        return " ".join(filter(None, (str(self.destinations[kind].get(name) or "") for name in _LOCATION_FIELDS)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +80,7 @@ class Plan:
 
 def configuration_of(given: Mapping[str, Any], *, needs_destination: bool = True) -> Configuration:
     """Check the configuration of a one-time backup, or of a task that is about to run, and return it parsed."""
-    given = _completed(given)
+    given = _with_defaults(given)
     destinations = {kind: given[f"{kind}Settings"] for kind in destination_kinds(given)}
     for kind, settings in destinations.items():
         if kind not in (LOCAL, S3):
@@ -115,7 +115,7 @@ def plan_of(task: Mapping[str, Any]) -> Plan:
 
 def checked(given: dict[str, Any]) -> dict[str, Any]:
     """Validate a task and return it as it is stored. A disabled one may name any destination, or none."""
-    task = dict.fromkeys(("MentorNode", "FullBackupFrequency", "IncrementalBackupFrequency")) | _completed(given)
+    task = dict.fromkeys(("MentorNode", "FullBackupFrequency", "IncrementalBackupFrequency")) | _with_defaults(given)
     _schedule(task)
     if not task.get("Disabled"):
         configuration_of(task)
@@ -124,7 +124,8 @@ def checked(given: dict[str, Any]) -> dict[str, Any]:
         age_ms = duration_ms(AGE, policy.get(AGE))
         policy |= {"Disabled": bool(policy.get("Disabled")), AGE: timespan_text(age_ms)}
     kinds = ", ".join(destination_kinds(task))
-    name = task.get("Name") or f"{task['BackupType']} {f'to {kinds}' if kinds else 'w/o destinations'}"
+    name_suffix = f"to {kinds}" if kinds else "w/o destinations"
+    name = task.get("Name") or f"{task['BackupType']} {name_suffix}"
     is_pinned = bool(task.get("PinToMentorNode"))
     return task | {"Name": name, "RetentionPolicy": policy or None, "PinToMentorNode": is_pinned}
 
@@ -155,7 +156,8 @@ def destination_kinds(given: Mapping[str, Any]) -> list[str]:
 
 def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
     """Return the JSON fields that clients read of a backup task, in addition to those that all tasks have."""
-    encryption, kinds = task.get("BackupEncryptionSettings"), destination_kinds(task)
+    encryption = task.get("BackupEncryptionSettings")
+    kinds = destination_kinds(task)
     mode = encryption.get("EncryptionMode") if isinstance(encryption, Mapping) else None
     shown_fields = ("RetentionPolicy", *_FREQUENCIES, "TimeZone")
     return {
@@ -169,7 +171,7 @@ def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _completed(given: Mapping[str, Any]) -> dict[str, Any]:
+def _with_defaults(given: Mapping[str, Any]) -> dict[str, Any]:
     """Return a configuration with the types of its settings checked, and their missing fields filled in."""
     completed = {**given, "BackupType": _word(given, "BackupType", ("Backup", "Snapshot")) or "Backup"}
     for kind, fields in _DESTINATIONS.items():
@@ -195,8 +197,9 @@ def _notes(given: Mapping[str, Any], snapshot: Mapping[str, Any]) -> Iterator[st
 
 
 def _encryption(given: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Validate `BackupEncryptionSettings`, and return them as they are stored, or None if they say nothing."""
     key = Key(given["Key"], "'Key' of 'BackupEncryptionSettings'").text() if given.get("Key") else None
-    mode = _word(given, "EncryptionMode", _MODES) or ("UseProvidedKey" if key else "")
+    mode = _word(given, "EncryptionMode", _ENCRYPTION_MODES) or ("UseProvidedKey" if key else "")
     if bool(key) != (mode == "UseProvidedKey"):
         raise InvalidArgument("'BackupEncryptionSettings' must have a 'Key' in the mode UseProvidedKey, and only then")
     return {"EncryptionMode": mode, "Key": key} if mode else None
@@ -218,6 +221,7 @@ def _retention(policy: Mapping[str, Any]) -> Retention:
 
 
 def time_in(given: Mapping[str, Any], name: str) -> datetime | None:
+    """Return the timestamp in a field as UTC, or None if the field is missing or invalid."""
     try:
         return datetime.fromisoformat(str(given.get(name))).replace(tzinfo=UTC)
     except ValueError:
@@ -225,6 +229,7 @@ def time_in(given: Mapping[str, Any], name: str) -> datetime | None:
 
 
 def _object(given: Mapping[str, Any], name: str) -> dict[str, Any]:
+    """Return a copy of the JSON object in a field, which is empty if the field is missing or null."""
     if not isinstance(given.get(name), dict | None):
         raise InvalidArgument(f"'{name}' must be an object, got {type(given[name]).__name__}")
     return typed(given.get(name) or {}, Disabled=SWITCH)
@@ -250,6 +255,7 @@ class Places:
         self._settings = settings
 
     def destination(self, configuration: Configuration, kind: str) -> Destination:
+        """Return the folder or bucket of one kind of destination. Raises InvalidArgument if it is not allowed."""
         allowed, given = self._settings.backup_destinations, configuration.destinations[kind]
         name = kind if kind == LOCAL else "AmazonS3"
         if name not in allowed.split(";"):
@@ -271,10 +277,10 @@ class Places:
             raise InvalidArgument(
                 f"the folder must be an absolute path unless Backup.LocalRootPath is set, got {text[:200]!r}"
             )
-        path = _real(given if root is None else root / given)
-        if root is not None and not path.is_relative_to(_real(root)):
+        path = _real_path(given if root is None else root / given)
+        if root is not None and not path.is_relative_to(_real_path(root)):
             raise InvalidArgument(f"the folder {text[:200]!r} is outside Backup.LocalRootPath")
-        if not self._settings.run_in_memory and path.is_relative_to(_real(self._settings.data_dir)):
+        if not self._settings.run_in_memory and path.is_relative_to(_real_path(self._settings.data_dir)):
             raise InvalidArgument(f"the folder {text[:200]!r} is in the data directory and would be lost with it")
         return path
 
@@ -284,8 +290,8 @@ class Places:
         if root is None or list(configuration.destinations) != [LOCAL]:
             return False
         text = configuration.destinations[LOCAL]["FolderPath"]
-        return ".." not in Path(text.strip()).parts and self.folder(text).is_relative_to(_real(root) / database)
+        return ".." not in Path(text.strip()).parts and self.folder(text).is_relative_to(_real_path(root) / database)
 
 
-def _real(path: Path) -> Path:
+def _real_path(path: Path) -> Path:
     return Path(os.path.realpath(path))

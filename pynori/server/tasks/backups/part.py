@@ -31,24 +31,25 @@ class DatabaseBackups(Part):
         self._state = state
 
     def follow(self, record: Record) -> None:
+        """Hold the tombstones after the oldest etag that any destination of an enabled task has backed up."""
         group = leading_group(self._state, record["DatabaseName"])
         etags = []
         for task in backup_tasks(record):
             if not task.is_disabled:
-                known = agreed_status(self._state, group, task.id).destinations
+                statuses = agreed_status(self._state, group, task.id).destinations
                 kinds = destination_kinds(task.stored)
-                etags += [self._etag_in(known[kind].last) if kind in known else 0 for kind in kinds]
+                etags += [self._etag_in(statuses[kind].last) if kind in statuses else 0 for kind in kinds]
         if etags:
             self._database.tombstones.hold(OWNER, min(etags))
         else:
             self._database.tombstones.release(OWNER)
 
-    def _etag_in(self, made: Made | None) -> int:
+    def _etag_in(self, backup: Made | None) -> int:
         """Return the etag of this instance up to which a backup is complete, even if another instance made it."""
-        if made is None:
+        if backup is None:
             return 0
         own_id = self._database.id
-        return made.last_etag if made.instance == own_id else counts_of(made.change_vector).get(own_id, 0)
+        return backup.last_etag if backup.instance == own_id else counts_of(backup.change_vector).get(own_id, 0)
 
     async def close(self) -> None:
         await self.runs.cancel()

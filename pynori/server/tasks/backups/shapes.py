@@ -20,7 +20,8 @@ def status(task_id: int, known: Status) -> dict[str, Any] | None:
     """Return a task's status as RavenDB's PeriodicBackupStatus, or None if there is nothing to report."""
     if not known.destinations and known.delayed_until is None:
         return None
-    newest, failures = _newest(known), (each.failed_at for each in known.destinations.values())
+    newest = _newest(known)
+    failure_times = (destination.failed_at for destination in known.destinations.values())
     status_json = {
         "TaskId": task_id,
         "NodeTag": known.node or None,
@@ -31,7 +32,7 @@ def status(task_id: int, known: Status) -> dict[str, Any] | None:
         "LocalBackup": _destination(known.destinations.get(LOCAL)),
         "UploadToS3": _destination(known.destinations.get(S3)),
         **{f"UploadTo{kind}": {"Skipped": True} for kind in ("Glacier", "Azure", "GoogleCloud", "Ftp")},
-        "Error": {"Exception": known.error, "At": _time(max(filter(None, failures)))} if known.error else None,
+        "Error": {"Exception": known.error, "At": _time(max(filter(None, failure_times)))} if known.error else None,
         "LastOperationId": known.operation_id,
     }
     if (last := newest.last) is None:
@@ -52,15 +53,15 @@ def task(known: Status, due: Due | None, now: datetime) -> dict[str, Any]:
     """The fields of an OngoingTaskBackup that change while it works."""
     upcoming = None
     if due is not None:
-        at = max(due.at, now)
-        wait = timespan_text((at - now) // timedelta(milliseconds=1))
-        upcoming = {"DateTime": wire_time(at), "TimeSpan": wait, "IsFull": due.is_full}
+        next_at = max(due.at, now)
+        wait = timespan_text((next_at - now) // timedelta(milliseconds=1))
+        upcoming = {"DateTime": wire_time(next_at), "TimeSpan": wait, "IsFull": due.is_full}
     return {
         **_times(_newest(known)),
         "LastExecutingNodeTag": known.node or None,
         "OnGoingBackup": progress(known.progress) if known.progress else None,
         "NextBackup": upcoming,
-        "DestinationStatus": {kind: _destination(each) for kind, each in known.destinations.items()},
+        "DestinationStatus": {kind: _destination(destination) for kind, destination in known.destinations.items()},
     }
 
 
@@ -101,14 +102,15 @@ def result(made: Mapping[str, Made], notes: Sequence[str]) -> dict[str, Any]:
     return result_json
 
 
-def _destination(given: DestinationStatus | None) -> dict[str, Any]:
-    known = given or DestinationStatus()
-    full, incremental, last = known.full, known.incremental, known.last
+def _destination(status_or_none: DestinationStatus | None) -> dict[str, Any]:
+    """Return the JSON of one destination. None stands for one that is not used, which clients see as skipped."""
+    destination = status_or_none or DestinationStatus()
+    full, incremental, last = destination.full, destination.incremental, destination.last
     return {
-        **_times(known),
-        "Skipped": given is None,
-        "Exception": known.error or None,
-        "CurrentAt": _time(known.current_at),
+        **_times(destination),
+        "Skipped": status_or_none is None,
+        "Exception": destination.error or None,
+        "CurrentAt": _time(destination.current_at),
         "FullBackupDurationInMs": full and full.duration_ms,
         "IncrementalBackupDurationInMs": incremental and incremental.duration_ms,
         "BackupDirectory": last and last.directory,
@@ -118,18 +120,22 @@ def _destination(given: DestinationStatus | None) -> dict[str, Any]:
     }
 
 
-def _newest(known: Status) -> DestinationStatus:
+def _newest(task_status: Status) -> DestinationStatus:
     """Return the status of the destination that has the most recent backup."""
-    return max(known.destinations.values(), key=lambda each: _began(each.last) or "", default=DestinationStatus())
+    return max(
+        task_status.destinations.values(),
+        key=lambda destination: _began(destination.last) or "",
+        default=DestinationStatus(),
+    )
 
 
-def _times(known: DestinationStatus) -> dict[str, str | None]:
-    return {"LastFullBackup": _began(known.full), "LastIncrementalBackup": _began(known.incremental)}
+def _times(destination: DestinationStatus) -> dict[str, str | None]:
+    return {"LastFullBackup": _began(destination.full), "LastIncrementalBackup": _began(destination.incremental)}
 
 
-def _began(made: Made | None) -> str | None:
-    return None if made is None else wire_time(made.began_at)
+def _began(backup: Made | None) -> str | None:
+    return None if backup is None else wire_time(backup.began_at)
 
 
-def _time(moment: datetime | None) -> str | None:
-    return None if moment is None else wire_time(moment)
+def _time(timestamp: datetime | None) -> str | None:
+    return None if timestamp is None else wire_time(timestamp)

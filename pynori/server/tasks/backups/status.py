@@ -71,7 +71,7 @@ class Progress(msgspec.Struct, frozen=True):
     operation_id: int
     began_at: datetime
     advanced_at: datetime  # when it last wrote something
-    told_at: datetime
+    told_at: datetime  # when this progress was reported
     is_full: bool
     items: int
     size_bytes: int
@@ -89,31 +89,38 @@ class Status(msgspec.Struct, omit_defaults=True):
 
     @property
     def error(self) -> str:
-        return "; ".join(dict.fromkeys(each.error for each in self.destinations.values() if each.error))
+        return "; ".join(
+            dict.fromkeys(destination.error for destination in self.destinations.values() if destination.error)
+        )
 
     def due(self, plan: Plan, now: datetime) -> dict[str, Due]:
         """The next backup of each destination."""
-        latest = now + timedelta(milliseconds=limits.BACKUP_CLOCK_SKEW_MS_MAX)
+        latest_plausible = now + timedelta(milliseconds=limits.BACKUP_CLOCK_SKEW_MS_MAX)
 
         def since(time: datetime | None) -> datetime:
             """Return the time from which the schedule counts, given the time of the last backup, if any."""
             # A time from a clock that was far ahead must not stop all backups until then.
             times = (time or plan.created_at, self.skipped_at)
-            return max((each for each in times if each and each <= latest), default=LONG_AGO)
+            return max(
+                (candidate for candidate in times if candidate and candidate <= latest_plausible), default=LONG_AGO
+            )
 
-        found = {}
+        due_by_kind = {}
         for kind in plan.configuration.destinations:
-            known = self.destinations.get(kind, DestinationStatus())
-            last_full = since(known.full.began_at if known.full else None)
-            at, is_full = plan.schedule.due(last_full, since(known.current_at), now)
-            has_moved = known.place not in ("", plan.configuration.place(kind))
-            if has_moved and since(known.current_at) != self.skipped_at:
-                at = min(at, now)  # until then, the status would tell of backups that the new place does not have
-            if known.failures and known.failed_at and known.failed_at <= latest:
-                pause_ms = min(limits.BACKUP_RETRY_MS_MIN * known.failures**2, limits.BACKUP_RETRY_MS_MAX)
-                at = max(at, known.failed_at + timedelta(milliseconds=pause_ms))
-            found[kind] = Due(max(at, self.delayed_until or at), is_full or known.full is None)
-        return found
+            destination = self.destinations.get(kind, DestinationStatus())
+            last_full = since(destination.full.began_at if destination.full else None)
+            due_at, is_full = plan.schedule.due(last_full, since(destination.current_at), now)
+            has_moved = destination.place not in ("", plan.configuration.place(kind))
+            if has_moved and since(destination.current_at) != self.skipped_at:
+                due_at = min(
+                    due_at, now
+                )  # until then, the status would tell of backups that the new place does not have
+            # After failures, the pause before the next attempt grows with the square of their number.
+            if destination.failures and destination.failed_at and destination.failed_at <= latest_plausible:
+                pause_ms = min(limits.BACKUP_RETRY_MS_MIN * destination.failures**2, limits.BACKUP_RETRY_MS_MAX)
+                due_at = max(due_at, destination.failed_at + timedelta(milliseconds=pause_ms))
+            due_by_kind[kind] = Due(max(due_at, self.delayed_until or due_at), is_full or destination.full is None)
+        return due_by_kind
 
 
 def leading_group(state: ClusterState, name: str) -> str:
@@ -128,6 +135,7 @@ def status_key(state: ClusterState, name: str, task_id: int) -> TaskKey:
 
 
 def agreed_status(state: ClusterState, database: str, task_id: int) -> Status:
+    """Return the status that the cluster has committed, without this node's unpublished changes."""
     return msgspec.convert(read_status(state, database, task_id), Status)
 
 
@@ -168,6 +176,6 @@ class Statuses:
             status = self._unpublished[key]
             if not await publish_status(self._state, key, status):
                 return False
-            if self._unpublished[key] is status:
+            if self._unpublished[key] is status:  # A status that has changed meanwhile stays queued.
                 del self._unpublished[key]
         return True

@@ -83,7 +83,7 @@ class ShardedHoldings(Holdings):
         return sum(self._read_all("conflict_count"))
 
     def conflicted(self, after: str) -> list[str]:
-        ids = (id for own_ids in self._read_all("conflicted", after) for id in own_ids)
+        ids = (id for shard_ids in self._read_all("conflicted", after) for id in shard_ids)
         return sorted(ids, key=key_of)[: limits.CONFLICTS_STEP]
 
     def attachment(self, id: str, name: str) -> Content | None:
@@ -103,16 +103,21 @@ class ShardedHoldings(Holdings):
         return msgspec.json.encode(dict(self._read_all("mark"))).decode(), 0
 
     def knows(self, mark: Mark) -> bool:
+        """Return whether a mark was taken on the instances that serve the shards now."""
         return _etags_of(mark).keys() == _etags_of(self.mark()).keys()
 
     def pages(self, prefix: str, until: Mark | None) -> Iterator[Page]:
+        """Yield the documents with a prefix, shard by shard. With `until`, only those written up to that mark.
+
+        An etag holds only on one instance, so this raises Unavailable if another instance than the mark's responds.
+        """
         for shard in self._map.all_shards():
             instance_id, _ = self._read(shard, "mark")
             etag_max = None if until is None else _etags_of(until).get(instance_id)
             after = ""
             while after is not None:
-                read_id, (page, after) = self._read(shard, "page", prefix, after, etag_max)
-                if until is not None and (etag_max is None or read_id != instance_id):
+                responding_id, (page, after) = self._read(shard, "page", prefix, after, etag_max)
+                if until is not None and (etag_max is None or responding_id != instance_id):
                     raise Unavailable(f"{shard.title} has failed over during a load")
                 yield [(id, json) for id, json in page]
 
@@ -129,9 +134,11 @@ class ShardedHoldings(Holdings):
             raise Unavailable("the shards of the database, or their nodes, have changed")
 
     def _read(self, shard: Shard, name: str, *arguments: Any) -> Any:
+        """Call a method of `Holdings` on a shard, and return the id of the responding instance and the result."""
         return self._wait_for(self._shards.call(shard, READ, name, *arguments))
 
     def _read_all(self, name: str, *arguments: Any) -> list[Any]:
+        """Call a method of `Holdings` on every shard, and return the results."""
         results = self._wait_for(self._shards.call_each(self._map.all_shards(), READ, name, *arguments))
         return [result for _, result in results]
 

@@ -95,7 +95,8 @@ class CdcSink(Pipeline):
     def __init__(self, site: Site, task: Definition, string: Definition) -> None:
         super().__init__(site, task, "", string)
         self.title = f"the CDC sink '{self.task_name}'"
-        self._string, self._host = string, ClusterHost(site.database, site.state, site.clock)
+        self._string = string
+        self._host = ClusterHost(site.database, site.state, site.clock)
         self._slot_key = slot_key(site.database_id, self.first_id)
         self._state_name: str = task.get(STATE_NAME) or self.task_name
         self._activity = Activity()
@@ -104,11 +105,13 @@ class CdcSink(Pipeline):
         self._measuring: asyncio.Future[None] | None = None
         self._measured_ms = -float("inf")
         self._alterations: list[Alteration] = []  # replaced as a whole, since other threads read it
-        self._orphan_count = self._orphans_etag = 0
+        self._orphan_count = 0
+        self._orphans_etag = 0  # the last etag of the orphans' collection when they were counted
 
     async def run(self) -> None:
         """Run the capture. If too many documents fail, stay idle until the pipeline is replaced."""
-        progress, self.is_working = self.stored(), False
+        progress = self.stored()
+        self.is_working = False
         # The stored failures are dropped if a user has asked to discard them since they were saved.
         kept_failures = progress.failures if progress.discards == self.discards else []
         failures = {failure.document_id: _failed_row(failure) for failure in kept_failures}
@@ -116,17 +119,23 @@ class CdcSink(Pipeline):
         entry = registered_slots(self.site.state).get(self._slot_key)
         self._alterations = alterations_of(entry)
         plan = Plan(
-            self._state_name, parse_sink(self.task), address, self._names(), self.generation,
-            is_reset=entry is not None and entry["Generation"] != self.generation, has_run=bool(progress.position),
+            self._state_name,
+            parse_sink(self.task),
+            address,
+            self._source_names(),
+            self.generation,
+            is_reset=entry is not None and entry["Generation"] != self.generation,
+            has_run=bool(progress.position),
             discards=self.discards,
-        )  # fmt: skip
+        )
         self._holdings = holdings_of(self.site.database)
         writer = Writer(self._holdings, self.site.clock, self, failures)
         if len(kept_failures) != len(progress.failures):
             await self.report(failures, 0, progress.position.get("LastLsn", ""))
         capture = Capture(plan, writer)
         capture.activity.slot = self._activity.slot
-        self._activity, self._is_running = capture.activity, True
+        self._activity = capture.activity
+        self._is_running = True
         try:
             with suppress(TooManyFailures):
                 await capture.run()
@@ -147,21 +156,25 @@ class CdcSink(Pipeline):
         return self._alterations
 
     async def register_slot(self, alterations: Sequence[Alteration] = (), gone_oids: Collection[int] = ()) -> None:
-        state, names = self.site.state, self._names()
-        before = registered_slots(state).get(self._slot_key)
-        kept = [alteration for alteration in alterations_of(before) if alteration.oid not in gone_oids]
+        """Record the slot in the cluster's state, with new alterations and without those of `gone_oids`."""
+        state = self.site.state
+        names = self._source_names()
+        registered = registered_slots(state).get(self._slot_key)
+        remaining = [alteration for alteration in alterations_of(registered) if alteration.oid not in gone_oids]
         entry = {
             "Database": plain_name(self.site.database.name), "Slot": names.slot, "Publication": names.publication,
-            "Generation": self.generation if before is None else before["Generation"],
+            "Generation": self.generation if registered is None else registered["Generation"],
             "ConnectionString": self._string["ConnectionString"], "FactoryName": self._string.get("FactoryName"),
         }  # fmt: skip
-        entry = with_alterations(entry, [*kept, *alterations])
-        if entry != before:
+        entry = with_alterations(entry, [*remaining, *alterations])
+        if entry != registered:
             await state.driver.propose("cdc_slot.put", {"key": self._slot_key, "entry": entry})
         self._alterations = alterations_of(entry)
 
     async def report(self, failures: dict[str, FailedRow], row_count: int, lsn: str) -> None:
-        before, now = self.stored(), wire_time(self.site.clock.now())
+        """Store the failed documents and the position, after `row_count` more rows have been applied."""
+        before = self.stored()
+        now = wire_time(self.site.clock.now())
         # A document that still fails with the same error keeps the time of its first failure.
         failed_at = {(failure.document_id, failure.error): failure.at for failure in before.failures}
         stored_failures = [
@@ -171,17 +184,25 @@ class CdcSink(Pipeline):
             )
             for id, failure in failures.items()
         ]  # fmt: skip
-        loaded, succeeded_at = before.loaded + row_count, now if row_count else before.succeeded_at
-        position, self.is_working = {"LastLsn": lsn}, self.is_working or row_count > 0
+        loaded = before.loaded + row_count
+        succeeded_at = now if row_count else before.succeeded_at
+        position = {"LastLsn": lsn}
+        if row_count > 0:
+            self.is_working = True
         await self.save(
             Progress(self.generation, self.retries, self.discards, position, stored_failures, loaded, succeeded_at)
         )
 
     async def shared_collections(self) -> frozenset[str]:
+        """Return the collections, in lower case, that other CDC sinks of the database fill."""
         others = (task for task in self._tasks() if status_id(task) != self.first_id)
         return frozenset(lower(table.collection_name) for task in others for table in parse_sink(task).tables)
 
     async def replicated_etag(self) -> int | None:
+        """Return the etag up to which all other Members have this instance's writes, or None if it is alone.
+
+        In a sharded database, this waits until they have all writes.
+        """
         if isinstance(self._holdings, ShardedHoldings):
             await self._holdings.settle()
             return sys.maxsize if self._holdings.can_lose_parts else None
@@ -192,8 +213,8 @@ class CdcSink(Pipeline):
         if len(topology.instances) == 1:
             return None
         accepted = self.site.replicated()
-        others = (accepted.get(tag, 0) for tag in topology.members if tag != state.node_tag)
-        return min(others, default=self.site.database.last_etag)
+        member_etags = (accepted.get(tag, 0) for tag in topology.members if tag != state.node_tag)
+        return min(member_etags, default=self.site.database.last_etag)
 
     # ---- for a verification
 
@@ -236,7 +257,9 @@ class CdcSink(Pipeline):
 
     def details(self) -> dict[str, Any]:
         """Return the fields of RavenDB's OngoingTaskCdcSink that describe the task's activity."""
-        progress, now, heard_at = self.stored(), self.site.clock.now(), self._activity.heard_at
+        progress = self.stored()
+        now = self.site.clock.now()
+        heard_at = self._activity.heard_at
         batch_at = progress.succeeded_at and datetime.fromisoformat(progress.succeeded_at)
         return {
             "LastCheckpoint": progress.position.get("LastLsn"),
@@ -262,7 +285,8 @@ class CdcSink(Pipeline):
         }
 
     def problems(self) -> list[Problem]:
-        problems, slot = super().problems(), self._activity.slot
+        problems = super().problems()
+        slot = self._activity.slot
         if slot is not None and slot.held_bytes > limits.CDC_HELD_WAL_BYTES_WARN:
             text = f"{self.title} makes PostgreSQL keep {slot.held_bytes // limits.MIB} MB of WAL"
             advice = "Let the task catch up or remove it, before the source's disk is full."
@@ -284,9 +308,11 @@ class CdcSink(Pipeline):
         A task that does not stream is the one that makes PostgreSQL keep the most WAL.
         """
         await self._count_orphans()
-        now_ms, is_streaming = self.site.clock.monotonic_ms(), self._is_running and self._activity.phase == "streaming"
-        is_due = now_ms - self._measured_ms >= limits.CDC_CHECK_PERIOD_MS / 2 and not is_streaming
-        is_due = is_due and (self._measuring is None or self._measuring.done())
+        now_ms = self.site.clock.monotonic_ms()
+        is_streaming = self._is_running and self._activity.phase == "streaming"
+        is_measuring = self._measuring is not None and not self._measuring.done()
+        is_outdated = now_ms - self._measured_ms >= limits.CDC_CHECK_PERIOD_MS / 2
+        is_due = is_outdated and not is_streaming and not is_measuring
         if is_due and self._slot_key in registered_slots(self.site.state) and self._host.is_responsible(self):
             self._measured_ms = now_ms
             # A running task undoes its harmful alterations itself. But those of a task that is disabled or stopped can
@@ -294,7 +320,7 @@ class CdcSink(Pipeline):
             alterations = (
                 None if self._is_running else alterations_of(registered_slots(self.site.state)[self._slot_key])
             )
-            self._measuring = asyncio.ensure_future(asyncio.to_thread(self._measure, alterations))
+            self._measuring = asyncio.ensure_future(asyncio.to_thread(self._measure_slot, alterations))
             await asyncio.wait([self._measuring], timeout=1)
 
     def end(self, is_removed: bool) -> None:
@@ -309,7 +335,9 @@ class CdcSink(Pipeline):
         if self._is_running and self._activity.phase == "streaming":
             return self._activity.lag_seconds
         # Without a stream, the lag is the time since the source was last heard from, or else since the last batch.
-        last_contact = self._activity.heard_at or ((at := self.stored().succeeded_at) and datetime.fromisoformat(at))
+        last_contact = self._activity.heard_at
+        if not last_contact and (succeeded_at := self.stored().succeeded_at):
+            last_contact = datetime.fromisoformat(succeeded_at)
         return (self.site.clock.now() - last_contact).total_seconds() if last_contact else 0.0
 
     def _has_task(self) -> bool:
@@ -317,10 +345,14 @@ class CdcSink(Pipeline):
         return any(status_id(task) == self.first_id for task in self._tasks())
 
     def _tasks(self) -> Sequence[Definition]:
+        """Return the definitions of all CDC sinks that the database has now."""
         records, name = self.site.state.records, self.site.database.name
-        return records.shared(name).get("CdcSinks") or () if records.has(name) else ()
+        if not records.has(name):
+            return ()
+        return records.shared(name).get("CdcSinks") or ()
 
-    def _names(self) -> Names:
+    def _source_names(self) -> Names:
+        """Return the names of this sink's replication slot and publication."""
         return names_of(self.task, self.site.database_id, self.first_id)
 
     async def _count_orphans(self) -> None:
@@ -336,12 +368,12 @@ class CdcSink(Pipeline):
                 self._orphan_count = await asyncio.to_thread(lambda: sum(counts))
                 self._orphans_etag = etag
 
-    def _measure(self, alterations: Sequence[Alteration] | None) -> None:
+    def _measure_slot(self, alterations: Sequence[Alteration] | None) -> None:
         """Read the slot. With alterations, also undo those that keep the application from writing."""
         with suppress(PynoriError), closing(Session(source_address(self._string, self.site.folders))) as session:
-            self._activity.slot = read_slot(session, self._names().slot)
+            self._activity.slot = read_slot(session, self._source_names().slot)
             if alterations is not None:
-                undo_harmful(session, self._names().publication, alterations)
+                undo_harmful(session, self._source_names().publication, alterations)
 
 
 def _failed_row(failure: Failure) -> FailedRow:

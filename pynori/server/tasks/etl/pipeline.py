@@ -72,7 +72,7 @@ def stored_progress(state: ClusterState, database: str, task: Mapping[str, Any],
     """Return the progress that the cluster has of a pipeline. Every node knows it, also one without the database."""
     generation = (task.get(GENERATIONS) or {}).get(name, 0)
     progress = msgspec.convert(read_status(state, database, status_id(task)).get(name, {}), Progress)
-    if progress.generation != generation:
+    if progress.generation != generation:  # A reset has voided the stored progress.
         return Progress(generation, task.get(RETRIES) or 0, task.get(DISCARDS) or 0)
     return progress
 
@@ -81,7 +81,8 @@ def failures_to_retry(task: Mapping[str, Any], progress: Progress) -> list[Failu
     """Return the failures that the retries since a progress ask for. A retry that names no document asks for all."""
     retries: int = task.get(RETRIES) or 0
     ids_by_number = task.get(RETRIED_IDS) or {}
-    if not 0 <= retries - progress.retries <= len(ids_by_number):
+    pending_count = retries - progress.retries
+    if not 0 <= pending_count <= len(ids_by_number):  # Not every pending retry can have an id.
         return progress.failures
     ids = [ids_by_number.get(str(number)) for number in range(progress.retries + 1, retries + 1)]
     if None in ids:
@@ -125,7 +126,9 @@ class Pipeline(Task):
     retry_ms_max = limits.ETL_RETRY_MS_MAX
 
     def __init__(self, site: Site, task: Mapping[str, Any], name: str, uses: object = None) -> None:
-        self.site, self.task, self.name = site, task, name
+        self.site = site
+        self.task = task
+        self.name = name
         common = TaskDefinition(task)
         self.id = common.id
         self.task_name = common.name
@@ -157,8 +160,10 @@ class Pipeline(Task):
         """Store a progress in the cluster, beside those of the other pipelines of the task. Raises: Unavailable."""
         site = self.site
         async with site.saving:
-            names = self.task.get(GENERATIONS)
-            status = {name: stored for name, stored in self._status().items() if not names or name in names}
+            current_names = self.task.get(GENERATIONS)
+            status = {
+                name: stored for name, stored in self._status().items() if not current_names or name in current_names
+            }
             key = TaskKey(site.database.name, site.group_id, self.first_id)
             if not await publish_status(site.state, key, status | {self.name: msgspec.to_builtins(progress)}):
                 raise Unavailable("the cluster cannot store the position of the task")
@@ -204,7 +209,8 @@ class Pipeline(Task):
 
     def problems(self) -> list[Problem]:
         """Return what `/health` shows. Only the node that runs the pipeline asks."""
-        progress, key = self.stored(), f"etl-documents/{self.first_id}/{self.name}"
+        progress = self.stored()
+        key = f"etl-documents/{self.first_id}/{self.name}"
         advice = (
             "The task's page in the Studio lists them, as does `pynori etl failures`. "
             "Fix the cause, and retry them there or with `pynori etl retry`."

@@ -55,7 +55,7 @@ class BatchReader:
         self._next_batch: asyncio.Task[Batch] | None = None
         self._milestone: _Milestone | None = None
         self._has_caught_up = False
-        self._batch_items = target.batch_items[0]
+        self._batch_items = target.batch_items[0]  # It begins at the target's minimum, and grows up to its maximum.
 
     def read_ahead(self) -> asyncio.Task[Batch]:
         """Return the task that reads the next batch, and start it if there is none."""
@@ -124,7 +124,7 @@ class BatchReader:
         entries, failed = self._script.run(snapshot, changes)
         if changes:
             self._adjust_batch_items(len(changes))
-        last_etag = snapshot.counts()[2]
+        _, _, last_etag = snapshot.counts()
         return Batch(entries, failed, (start, self.position), is_last=end_etag >= last_etag), end_etag
 
     def _advance(self, etag: int) -> None:

@@ -196,7 +196,7 @@ class ScriptPipeline(Pipeline):
 
         The backlog is None while there may be more to pass over. This runs in a worker thread.
         """
-        last_etag = snapshot.counts()[2]
+        _, _, last_etag = snapshot.counts()
         start_etag = max(held_etag, stored.etag)
         sent_etag = self._source.done_until(snapshot, stored._replace(etag=start_etag), now_ticks())
         if start_etag < sent_etag < last_etag:

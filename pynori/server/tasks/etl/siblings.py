@@ -3,6 +3,11 @@
 A script's position in the stream of changes is not enough for that. A document that changes again gets a later etag, so
 the position can pass its earlier change although the document has not been sent. Each script therefore announces a
 *caught-up etag*: whenever it has written all changes of a snapshot, it announces the last etag of that snapshot.
+
+The order matters where a deletion cascades in the target. Suppose that one script writes customers and another writes
+orders, and that a user moves an order to another customer and then deletes the first one. If the deletion arrived
+before the order's change, the target's foreign key would delete the order's row too. So the target holds such a
+deletion back while a script has something `Unsent` that came before it.
 """
 
 from __future__ import annotations
@@ -26,10 +31,10 @@ POLL_INTERVAL_MS: Final = 5
 class _ScriptState(NamedTuple):
     """The data for a script's `Unsent`. Its `early_ids` are computed later, from `caught_up_etag`."""
 
-    tables: frozenset[str]
-    caught_up_etag: float
-    failed_ids: tuple[str, ...]
-    held_ids: tuple[str, ...]
+    tables: frozenset[str]  # the tables that it loads to, in lower case
+    caught_up_etag: float  # infinite if the deletions need not wait for its backlog
+    failed_ids: tuple[str, ...]  # its failed documents
+    held_ids: tuple[str, ...]  # the documents whose deletion it is holding back
 
 
 class Siblings:
@@ -56,9 +61,9 @@ class Siblings:
         """Wait up to PATIENCE_MS for the other scripts to catch up with the deletions among the entries."""
         if not self._tables:
             return
-        etag = max((change.etag for change, _ in entries if isinstance(change, Departure)), default=0)
+        last_deletion_etag = max((change.etag for change, _ in entries if isinstance(change, Departure)), default=0)
         for _ in range(PATIENCE_MS // POLL_INTERVAL_MS):
-            if min(map(self._caught_up_etag, self._tables)) >= etag:
+            if min(map(self._caught_up_etag, self._tables)) >= last_deletion_etag:
                 return
             await asyncio.sleep(POLL_INTERVAL_MS / 1_000)
 
@@ -80,8 +85,9 @@ class Siblings:
         self._retry_etags = {id: self._retry_etags.get(id, last_etag) for id in retry_ids}
 
         own_etag = self._caught_up_etag(self._pipeline.name) if has_backlog else math.inf
-        own = _ScriptState(self._own_tables, own_etag, tuple(failure.document_id for failure in failures), ())
-        scripts = [own, *map(self._state_of, self._tables)]
+        failed_ids = tuple(failure.document_id for failure in failures)
+        own_state = _ScriptState(self._own_tables, own_etag, failed_ids, held_ids=())
+        scripts = [own_state, *map(self._state_of, self._tables)]
         return partial(_collect_unsent, scripts, entries, self._retry_etags, last_etag)
 
     def _state_of(self, name: str) -> _ScriptState:

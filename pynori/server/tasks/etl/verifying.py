@@ -127,7 +127,7 @@ class Verifying:
             # With the script's own identity, its transactions would wait for the lock that the task takes.
             identity = f"verify/{script.setting.identity}"
             setting = replace(script.setting, identity=identity, tls=self._part.site.state.tls)
-            others = self._others(script)
+            others = self._scripts_of_same_kind(script)
             neighbours = [_source_of(other) for other in others if _loads_together(script, other)]
             sides = Sides(setting, _Sending(self, script), neighbours, [*map(_source_of, others)], self._options)
             yield _COMPARISONS[script.target_class](sides)
@@ -137,7 +137,7 @@ class Verifying:
         for root in bind(session, parse_sink(sink.task).enabled_tables):
             yield CapturedComparison(sink.site.database, session, root, _Capturing(self, sink), self._options)
 
-    def _others(self, script: ScriptPipeline) -> list[ScriptPipeline]:
+    def _scripts_of_same_kind(self, script: ScriptPipeline) -> list[ScriptPipeline]:
         """Return the other scripts of the database that have the same kind of target."""
         return [other for other in self._scripts if other is not script and other.target_class is script.target_class]
 
@@ -153,8 +153,8 @@ def _loads_together(first: ScriptPipeline, second: ScriptPipeline) -> bool:
         transform = script.setting.transform
         return {name.lower() for name in transform.loaded() or transform.collections}
 
-    is_overlapping = not names(first) or not names(second) or not names(first).isdisjoint(names(second))
-    return first.destination == second.destination and is_overlapping
+    may_overlap = not names(first) or not names(second) or not names(first).isdisjoint(names(second))
+    return first.destination == second.destination and may_overlap
 
 
 class _Watching(Generic[Watched]):
