@@ -108,7 +108,7 @@ def _read_extensions(snapshot: DocumentSnapshot, kind: Kind, etag: int, count: i
 
 def _list_contents(references: Mapping[Content, Sequence[tuple[int, float]]]) -> list[tuple[list[int], int]]:
     """Return the contents with their buckets. A content is stored once, however many rows refer to it."""
-    own_bytes = Counter[int]()
+    unshared_bytes = Counter[int]()
     shared = []
     for content, weighted_buckets in references.items():
         buckets = sorted({bucket for bucket, _ in weighted_buckets})
@@ -116,8 +116,8 @@ def _list_contents(references: Mapping[Content, Sequence[tuple[int, float]]]) ->
             shared.append((buckets, content.size_bytes))
         else:
             weight = weighted_buckets[0][1] if len(weighted_buckets) == 1 else 1
-            own_bytes[buckets[0]] += round(weight * content.size_bytes)
-    return shared + [([bucket], size_bytes) for bucket, size_bytes in _condense(own_bytes)]
+            unshared_bytes[buckets[0]] += round(weight * content.size_bytes)
+    return shared + [([bucket], size_bytes) for bucket, size_bytes in _condense(unshared_bytes)]
 
 
 def _condense(sizes: Counter[int]) -> list[tuple[int, int]]:

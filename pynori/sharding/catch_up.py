@@ -57,7 +57,7 @@ class CatchUp:
         self._network = network
         self._loop = asyncio.get_running_loop()
         self._shard = shard
-        self._later_nodes = self._nodes_behind(shard)
+        self._later_nodes = self._members_after_this(shard)
         # The node's connection count when the last catch-up began. A catch-up is due if the count differs, or this is
         # None.
         self._connection_count: int | None = None
@@ -72,7 +72,7 @@ class CatchUp:
         earlier_nodes = set(self._earlier_nodes)
         was_first = self._is_first
         self._shard = shard
-        self._later_nodes = self._nodes_behind(shard)
+        self._later_nodes = self._members_after_this(shard)
         has_overtaken = not earlier_nodes.isdisjoint(self._later_nodes)
         self._was_away |= has_overtaken
         if has_overtaken or (self._is_first and not was_first):
@@ -84,6 +84,7 @@ class CatchUp:
 
     @property
     def _earlier_nodes(self) -> list[str]:
+        """The nodes of the Members that come before this instance."""
         return [node for node in self._shard.members if node not in (self._network.node_tag, *self._later_nodes)]
 
     @property
@@ -91,11 +92,13 @@ class CatchUp:
         """Whether this instance leaves requests to its siblings during a catch-up, instead of holding them back."""
         return self._defers_since is not None
 
-    def _nodes_behind(self, shard: Shard) -> Sequence[str]:
-        members, own_tag = shard.members, self._network.node_tag
+    def _members_after_this(self, shard: Shard) -> Sequence[str]:
+        members = shard.members
+        own_tag = self._network.node_tag
         return members[members.index(own_tag) + 1 :] if own_tag in members else ()
 
     def problems(self) -> list[Problem]:
+        """Report a deferral that has lasted for LASTING_S."""
         if self._defers_since is None or self._loop.time() - self._defers_since < LASTING_S or not self._ahead_at:
             return []
         text = f"this instance serves no requests, because it lacks writes of node {', '.join(sorted(self._ahead_at))}"
@@ -128,7 +131,8 @@ class CatchUp:
 
     def look(self) -> None:
         """Start a catch-up in the background, if one is due and none is running."""
-        self._was_away &= bool(self._later_nodes)
+        if not self._later_nodes:  # Nobody can have served in its place.
+            self._was_away = False
         is_due = self._later_nodes and self._connection_count != self._network.connection_count
         if is_due and self._task is None and self._shard.is_current:
             self._task = asyncio.create_task(self._run(self._was_away), name=f"catching up of {self._shard.name}")
@@ -170,7 +174,7 @@ class CatchUp:
         The exception is a sibling that has said within the last PATIENCE_S that it has some.
         """
         try:
-            is_behind = await self._ask_by_any_way(Instance.of(self._shard, node), was_away)
+            is_behind = await self._ask_directly_or_relayed(Instance.of(self._shard, node), was_away)
         except (TimeoutError, PynoriError) as error:
             if self._loop.time() - self._ahead_at.get(node, -math.inf) < PATIENCE_S:
                 await asyncio.sleep(PAUSE_S)
@@ -185,7 +189,7 @@ class CatchUp:
             self._ahead_at.pop(node, None)
         return is_behind
 
-    async def _ask_by_any_way(self, sibling: Instance, was_away: bool) -> bool:
+    async def _ask_directly_or_relayed(self, sibling: Instance, was_away: bool) -> bool:
         """Call a sibling directly. If that fails and this instance was away, call it through other nodes.
 
         An instance that has been serving does not try other nodes, because it has most of the writes even if its link

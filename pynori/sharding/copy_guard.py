@@ -48,9 +48,7 @@ class CopyGuard:
 
     @asynccontextmanager
     async def claim_room(self, size_bytes: int) -> AsyncIterator[bool]:
-        """Yield whether a batch of this size may be written. Until the block ends, other copies count its space as
-        used.
-        """
+        """Yield whether a batch of this size may be written. Other copies count its space as used during the block."""
         if not self._is_copy:
             yield True
             return

@@ -42,9 +42,10 @@ class Cut:
         self._members = members
         self._choose_index = choose_index
         self._ready: set[int] = set()  # the positions of the members that wait for the cut
-        self._are_ready = asyncio.Event()
-        self._is_still = [asyncio.Event() for _ in members]
-        self._is_chosen = asyncio.Event()
+        self._all_ready = asyncio.Event()
+        # For each member: set once it has stopped applying cluster-wide transactions.
+        self._has_stopped = [asyncio.Event() for _ in members]
+        self._index_chosen = asyncio.Event()
         self._index = 0
 
     async def open_streams(self, name: str, arguments_of: Callable[[Shard], Sequence[Any]]) -> list[Streamed]:
@@ -63,6 +64,7 @@ class Cut:
             raise
 
     async def _call(self, position: int, name: str, arguments: Sequence[Any]) -> Streamed:
+        """Make the call on the member at `position`. It may fail over only until that member has joined the cut."""
         shard = self._members[position]
 
         def send(instance: Instance) -> Awaitable[Streamed]:
@@ -81,18 +83,18 @@ class Cut:
         """
         self._ready.add(position)
         if len(self._ready) == len(self._members):
-            self._are_ready.set()
-        await self._are_ready.wait()
-        yield 0
+            self._all_ready.set()
+        await self._all_ready.wait()
+        yield 0  # Step 1: the shard finishes its batches.
         if position:
-            await self._is_still[position - 1].wait()
-        yield 0
-        self._is_still[position].set()
+            await self._has_stopped[position - 1].wait()
+        yield 0  # Step 2: it stops applying cluster-wide transactions.
+        self._has_stopped[position].set()
         if position == len(self._members) - 1:
             self._index = await self._choose_index()
-            self._is_chosen.set()
-        await self._is_chosen.wait()
-        yield self._index
+            self._index_chosen.set()
+        await self._index_chosen.wait()
+        yield self._index  # Step 3: it applies them up to this index, and takes its snapshot.
 
 
 async def close_streams(streams: Sequence[Streamed]) -> None:

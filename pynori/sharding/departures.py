@@ -41,15 +41,16 @@ class Departures:
 
         A departure whose id has no row here yet is left out, and the next call asks for it again.
         """
-        (source_id, adopted), pages = await self._shards.network.send(source, "departures", (buckets, self._adopted))
+        header, pages = await self._shards.network.send(source, "departures", (buckets, self._adopted))
+        source_id, adopted_etag = header  # It is the source's last etag, unless a departure is left out below.
         try:
             async for collection, departures in pages:
                 batch, missing_etags = await asyncio.to_thread(self._batch_of, collection, departures)
                 await self._database.submit_here(batch, is_accepted=True)
-                adopted = min([adopted, *(etag - 1 for etag in missing_etags)])
+                adopted_etag = min([adopted_etag, *(etag - 1 for etag in missing_etags)])
         finally:
             await close_items(pages)
-        self._adopted[source_id] = adopted
+        self._adopted[source_id] = adopted_etag
 
     @with_our_errors
     def _batch_of(self, collection: str, departures: Sequence[tuple[int, str]]) -> tuple[Batch, list[int]]:
@@ -75,11 +76,14 @@ def serve(database: Database, buckets: Buckets, adopted: Mapping[str, int]) -> S
     return Streamed((database.id, database.last_etag), pages)
 
 
-async def _pages(database: Database, buckets: Buckets, since: int) -> AsyncIterator[tuple[str, list[tuple[int, str]]]]:
-    for collection in await asyncio.to_thread(_collections_with_departures, database, since):
-        after = since
-        while departures := await asyncio.to_thread(_next_departures, database, collection, after):
-            after = departures[-1][0]
+async def _pages(
+    database: Database, buckets: Buckets, start_etag: int
+) -> AsyncIterator[tuple[str, list[tuple[int, str]]]]:
+    """Yield the departures after an etag whose ids are in `buckets`, a page of one collection at a time."""
+    for collection in await asyncio.to_thread(_collections_with_departures, database, start_etag):
+        after_etag = start_etag
+        while departures := await asyncio.to_thread(_next_departures, database, collection, after_etag):
+            after_etag = departures[-1][0]
             if page := [(etag, id) for etag, id, _ in departures if sharding.contains(buckets, id_bucket(id))]:
                 yield collection, page
 

@@ -73,10 +73,10 @@ class HeldPart:
         self.stored = stored
         self.lock = lock
         self.has_note = False  # True as soon as a note may have been stored.
-        self.since = asyncio.get_running_loop().time()
+        self.since = asyncio.get_running_loop().time()  # When this instance began to hold it.
         # When the part was last known not to be written. None if it was loaded from a note after a restart.
         self.unwritten_at: float | None = self.since
-        self.turn = asyncio.Lock()  # The part's turn: held by whoever stores, applies or drops it.
+        self.turn = asyncio.Lock()  # A mutex, held by whoever stores, applies or drops it.
         self.holds = ExitStack()  # Keeps the contents of its attachments from being deleted.
         self.failure = ""  # Why the last attempt to resolve it has failed.
 
@@ -123,6 +123,7 @@ class HeldParts(ABC):
             held.lock.timestamp_min = 0
 
     def _add(self, stored: StoredPart, lock: Lock) -> HeldPart:
+        """Begin to hold a part in memory: lock its documents, and keep the contents of its attachments."""
         self._locks.take(lock)
         held = HeldPart(stored, lock)
         self._held[held.id] = held
@@ -130,6 +131,7 @@ class HeldParts(ABC):
         return held
 
     def _remove(self, held: HeldPart) -> None:
+        """Stop holding a part, and release what `_add` has acquired."""
         del self._held[held.id]
         held.holds.close()
         self._locks.release(held.lock)
@@ -140,10 +142,12 @@ class HeldParts(ABC):
         """Return the batch that stores a part's note."""
         held.has_note = True
         stored = held.stored
-        return await gil.run(stored.part.is_large, lambda: self._note(Batch(), held.id, msgspec.msgpack.encode(stored)))
+        return await gil.run(
+            stored.part.is_large, lambda: self._add_note_command(Batch(), held.id, msgspec.msgpack.encode(stored))
+        )
 
     @with_our_errors
-    def _note(self, batch: Batch, id: bytes, body: bytes) -> Batch:
+    def _add_note_command(self, batch: Batch, id: bytes, body: bytes) -> Batch:
         """Add the command that writes a note, or erases it if there is no body."""
         note_command(self.notes_id, id, body).add(batch)
         return batch
@@ -154,7 +158,7 @@ class HeldParts(ABC):
 
         @with_our_errors
         def make_batch() -> Batch:
-            batch = self._note(part.batch(may_be_refused=False), held.id, b"")
+            batch = self._add_note_command(part.batch(may_be_refused=False), held.id, b"")
             add_receipt(batch, held.id, timestamp)
             return batch
 
@@ -167,7 +171,7 @@ class HeldParts(ABC):
 
         The locks are released without waiting for the erasure, because the writer executes any later write after it.
         """
-        erased = self._database.submit_here(self._note(Batch(), held.id, b"")) if held.has_note else None
+        erased = self._database.submit_here(self._add_note_command(Batch(), held.id, b"")) if held.has_note else None
         self._remove(held)
         if erased is not None:
             await erased
@@ -206,10 +210,11 @@ class HeldParts(ABC):
     async def resolve_old(self) -> None:
         """Find out what has become of the parts that are in doubt, and end them."""
         now = self._loop.time()
-        old = [held for held in self._held.values() if now - held.since > DOUBT_S and not held.turn.locked()]
-        await asyncio.gather(*map(self._try_to_resolve, old))
+        in_doubt = [held for held in self._held.values() if now - held.since > DOUBT_S and not held.turn.locked()]
+        await asyncio.gather(*map(self._try_to_resolve, in_doubt))
 
     async def _try_to_resolve(self, held: HeldPart) -> None:
+        """Resolve a part, or record why that is not possible now."""
         try:
             await self._resolve(held)
             held.failure = ""
@@ -234,8 +239,8 @@ def problems_of(stuck: list[HeldPart]) -> list[Problem]:
     if not stuck:
         return []
     nodes = ", ".join(sorted({held.stored.awaited_node for held in stuck}))
-    count = sum(len(held.lock.keys) for held in stuck)
-    text = f"{count} documents are locked by batches that wait for node {nodes}: {stuck[0].failure}"
+    document_count = sum(len(held.lock.keys) for held in stuck)
+    text = f"{document_count} documents are locked by batches that wait for node {nodes}: {stuck[0].failure}"
     return [Problem("shard-locks", text, "Start that node. If it is lost, remove it from the cluster.")]
 
 

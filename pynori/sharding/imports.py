@@ -46,8 +46,8 @@ class Imports:
 
         def ask() -> Awaitable[list[Any]]:
             shard_map = self._shards.map
-            asked = shard_map.all_shards() if id is None else [shard_map.shard_of(id)]
-            return self._shards.call_each(asked, "read rows", read, arguments, options)
+            asked_shards = shard_map.all_shards() if id is None else [shard_map.shard_of(id)]
+            return self._shards.call_each(asked_shards, "read rows", read, arguments, options)
 
         results = await self._shards.retrying(ask)
         return msgspec.convert([row for rows in results for row in rows], list[ForeignRow])
@@ -77,10 +77,11 @@ class Imports:
         by_shard: dict[int, tuple[Shard, list[bytes]]] = {}
         for item in items:
             shard = shard_map.shard_of(id_of_item(item))
-            by_shard.setdefault(shard.number, (shard, []))[1].append(item)
+            _, items_so_far = by_shard.setdefault(shard.number, (shard, []))
+            items_so_far.append(item)
         await together(
-            self._shards.call(shard, "store items", self._own, own_items, contents, writes=True)
-            for shard, own_items in by_shard.values()
+            self._shards.call(shard, "store items", self._own, shard_items, contents, writes=True)
+            for shard, shard_items in by_shard.values()
         )
 
     # ---- the calls of other shards

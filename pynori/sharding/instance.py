@@ -144,9 +144,7 @@ class ShardInstance:
 
     @property
     def fence(self) -> int | None:
-        """The raft index of the present fence, once no document of this instance can change any more. Otherwise
-        None.
-        """
+        """The raft index of the present fence once no document of this instance can change any more, or else None."""
         has_parts = self.intents or self.coordinator.own_part_count or self.copies
         is_quiet = self._is_fenced and not has_parts
         return self._fence if is_quiet and not self._succession.awaited else None
@@ -224,17 +222,17 @@ class ShardInstance:
             await asyncio.gather(*running, return_exceptions=True)
         self._readers.shutdown(wait=False)
 
-    def _uninterrupted(self, work: Coroutine[Any, Any, Result]) -> asyncio.Future[Result]:
+    def _run_uninterrupted(self, work: Coroutine[Any, Any, Result]) -> asyncio.Future[Result]:
         """Run `work` as a task that goes on to its end, even if the caller is cancelled."""
         if self._is_closed:
             work.close()
             raise DatabaseClosed(f"the database '{self._database.name}' is closed")
         task = self._loop.create_task(work)
         self._work.add(task)
-        task.add_done_callback(self._end_work)
+        task.add_done_callback(self._forget_task)
         return asyncio.shield(task)
 
-    def _end_work(self, task: asyncio.Task[Any]) -> None:
+    def _forget_task(self, task: asyncio.Task[Any]) -> None:
         self._work.discard(task)
         if not task.cancelled():
             task.exception()  # Mark the error as retrieved. The caller gets it, unless it was cancelled.
@@ -251,7 +249,7 @@ class ShardInstance:
         return not self._locks or self._locks.blocker_of(Lock(batch), is_accepted) is None
 
     def submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
-        return self._uninterrupted(self._write(batch, is_accepted, skips_validation))
+        return self._run_uninterrupted(self._write(batch, is_accepted, skips_validation))
 
     async def _write(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> list[CommandResult]:
         if not skips_validation:
@@ -278,12 +276,14 @@ class ShardInstance:
         return await self.coordinator.write(batch, split, is_accepted, self._lock_deadline())
 
     async def _write_here(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
+        """Write a batch of this shard's documents as soon as no part or copy locks them. Raises ShardMoved."""
         await self.copies.wait_until_free(batch, self._lock_deadline())
         await self.wait_for_locks(batch, is_accepted)
         self.admit()
         return await self._database.submit_here(batch, is_accepted)
 
     async def _write_elsewhere(self, batch: Batch, split: Split) -> list[CommandResult]:
+        """Forward a batch whose commands all belong to one other shard."""
         ((shard, positions),) = split.foreign.values()
         part = await gil.run(batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX, partial(Part.of, batch, positions))
         records = await self.shards.call(shard, "write", self._own, part, writes=True)
@@ -312,7 +312,8 @@ class ShardInstance:
 
     @property
     def holds(self) -> Holds:
-        return partial(_is_among, self._buckets)
+        """A function that tells whether this instance has the document with a given id."""
+        return partial(_is_in_bitmap, self._buckets)
 
     async def fetch(self, ids: Sequence[str], has_json: bool = True) -> list[Fetched]:
         return [document async for document in fetched_in_order(self.shards, ids, has_json)]
@@ -330,6 +331,7 @@ class ShardInstance:
     # ---- the calls of other shards, which PROTOCOL.md lists
 
     async def serve_write(self, sender: Sequence[str], sent_part: Any) -> list[bytes]:
+        """Write a batch that another shard has forwarded, and return the records of its results."""
         part = msgspec.convert(sent_part, Part)
         self._served_write_count += 1
         try:
@@ -342,8 +344,9 @@ class ShardInstance:
             self._served_write_count -= 1
 
     async def serve_prepare(self, sent_transaction: Any, sent_part: Any, wait_s: float) -> Sequence[str | int]:
-        """Lock and store a part as a participant. Return this instance's id and vector, and a timestamp if one is
-        wanted.
+        """Lock and store a part as a participant.
+
+        Return this instance's id and change vector, followed by a proposed timestamp if the coordinator wants one.
         """
         part = msgspec.convert(sent_part, Part)
         batch = await _batch_of(part)
@@ -358,19 +361,20 @@ class ShardInstance:
             self._refuse_if_leaving()
             await self.intents.prepare(stored, batch, lock)
 
-        await self._uninterrupted(prepare())
+        await self._run_uninterrupted(prepare())
         progress = Progress.of(self._database)
         return (*progress, self._database.next_timestamp()) if stored.transaction.wants_timestamp else progress
 
     async def serve_stand_by(self, sent_copy: Any) -> None:
+        """Keep a copy of a part as the standby of this shard (`standby.py`)."""
         copy = msgspec.convert(sent_copy, StoredPart)
         await self.copies.take(copy, await _batch_of(copy.part))
 
     def serve_apply(self, id: bytes, timestamp: int = 0) -> Awaitable[list[bytes] | None]:
-        return self._uninterrupted(self.intents.apply(id, timestamp))
+        return self._run_uninterrupted(self.intents.apply(id, timestamp))
 
     def serve_abort(self, id: bytes) -> Awaitable[None]:
-        return self._uninterrupted(self.copies.drop(id) if id in self.copies else self.intents.drop(id))
+        return self._run_uninterrupted(self.copies.drop(id) if id in self.copies else self.intents.drop(id))
 
     def serve_decision(self, id: bytes, coordinator_id: str) -> Outcome:
         """Tell a participant what has become of a transaction that this instance has coordinated."""
@@ -383,6 +387,7 @@ class ShardInstance:
         return Outcome.ABORTED if coordinator_id == self._database.id else Outcome.UNKNOWN
 
     def serve_part_state(self, id: bytes) -> PartState:
+        """Return what this instance knows about its shard's part of a transaction."""
         # Read the vector before the receipt. Otherwise it could count a part that was written after the receipt was
         # looked for.
         vector = self._database.change_vector
@@ -410,6 +415,7 @@ class ShardInstance:
 
     @with_our_errors
     def _read(self, ids: list[str], has_json: bool) -> list[Fetched]:
+        """Read the documents in order, and stop early once they exceed FETCH_SIZE_BYTES."""
         documents: list[Fetched] = []
         size_bytes = 0
         with closing(self._database.snapshot()) as snapshot:
@@ -463,10 +469,10 @@ async def _fetch_from(
     """
     shard_map = shards.map
     owners = {position: shard_map.shard_of(ids[position]) for position in range(first, len(ids))}
-    waiting = {owners[position].number for position in documents} - {owners[first].number}
+    shards_with_results = {owners[position].number for position in documents} - {owners[first].number}
     by_shard: dict[int, list[int]] = {}
     for position, owner in owners.items():
-        if position not in documents and owner.number not in waiting:
+        if position not in documents and owner.number not in shards_with_results:
             by_shard.setdefault(owner.number, []).append(position)
 
     async def fetch(positions: list[int]) -> None:
@@ -480,6 +486,7 @@ async def _batch_of(part: Part) -> Batch:
     return await gil.run(part.is_large, part.batch)
 
 
-def _is_among(buckets: bytes | None, id: str) -> bool:
+def _is_in_bitmap(buckets: bytes | None, id: str) -> bool:
+    """Return whether the bit for the bucket of an id is set in `buckets`."""
     bucket = id_bucket(id)
     return buckets is not None and bool(buckets[bucket >> 3] & 1 << (bucket & 7))

@@ -68,12 +68,12 @@ class Intents(HeldParts):
         The `sleep(0)` lets the task of the trial start, so that the trial is submitted before the note.
         """
         note = await self._note_batch(intent)
-        tried = asyncio.ensure_future(try_batch(self._database, trial))
+        trial_result = asyncio.ensure_future(try_batch(self._database, trial))
         await asyncio.sleep(0)
         try:
             await self._database.submit_here(note)
         finally:
-            await tried
+            await trial_result
 
     async def apply(self, id: bytes, timestamp: int) -> list[bytes] | None:
         """Write an intent whose batch is committed, and return the records of its results.

@@ -87,9 +87,11 @@ class Part(msgspec.Struct, array_like=True, frozen=True):
         return [key_of(id) for id in ids]
 
     def _payloads(self, kind: Kind) -> Iterator[bytes]:
-        return (
-            command[-1][_ORDER_SIZE:] for command in self.commands if command[0] == _EXTEND and command[-1][0] == kind
-        )
+        """Yield the payloads of the commands that change extensions of one kind."""
+        for command in self.commands:
+            body = command[-1]
+            if command[0] == _EXTEND and body[0] == kind:
+                yield body[_ORDER_SIZE:]
 
 
 class Split:
@@ -125,7 +127,8 @@ class Split:
         """Return the results in the order of the batch. `foreign` has the records of each shard's results."""
         results: dict[int, CommandResult] = dict(zip(self.own, own, strict=False))
         for number, records in foreign.items():
-            for position, record in zip(self.foreign[number][1], records, strict=True):
+            _, positions = self.foreign[number]
+            for position, record in zip(positions, records, strict=True):
                 # Only a deletion by prefix has several results. It has deleted something if any shard has.
                 if position not in results or not results[position].deleted:
                     results[position] = CommandResult(record)
@@ -137,10 +140,11 @@ def has_many_new_ids(batch: Batch) -> bool:
 
 
 def _bucket_for_new_ids(buckets: list[int], rand: Rand) -> int:
-    joined = next((bucket for bucket in buckets if bucket >= 0), None)
-    if joined is None or buckets.count(ANY_SHARD) > JOINING_IDS_MAX:
+    """Return the bucket for the documents whose ids have yet to be generated. See JOINING_IDS_MAX."""
+    first_bucket = next((bucket for bucket in buckets if bucket >= 0), None)
+    if first_bucket is None or buckets.count(ANY_SHARD) > JOINING_IDS_MAX:
         return random_bucket(rand)
-    return joined
+    return first_bucket
 
 
 def random_bucket(rand: Rand) -> int:

@@ -109,7 +109,7 @@ async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
         if silent := [node for node in source.members if not shards.network.is_reachable(node)]:
             raise NotReady(f"node {', '.join(silent)} is a member of {source.title}, and does not respond")
         report = await report_of(shards, source, source.members[0])
-        _check_fed(shard_map, source, report, NEARLY_CURRENT_ETAGS)
+        _check_feeds(shard_map, source, report, NEARLY_CURRENT_ETAGS)
         if report.is_throttled:
             raise NotReady("documents are being copied at the rate limit")
         failed_indexes.update(report.index_failures)
@@ -124,10 +124,10 @@ async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
 async def _check_indexes(shards: Shards, target: Shard, failed_before: Collection[str]) -> None:
     """Raise NotReady if an index has failed in a target, and not in the sources."""
     report = await report_of(shards, target, target.members[0])
-    for name, why in report.index_failures.items():
+    for name, reason in report.index_failures.items():
         if name not in failed_before:
             raise NotReady(
-                f"{target.title} cannot build the index '{name}': {why}. Change or delete the index, or cancel."
+                f"{target.title} cannot build the index '{name}': {reason}. Change or delete the index, or cancel."
             )
 
 
@@ -178,16 +178,19 @@ async def _wait_for_members(shards: Shards, target: Shard, wait_s: float) -> Non
 
 
 def _has_writes_of(receiver: Report, sender: Report) -> bool:
+    """Return whether one instance's change vector covers the last etag of another."""
     _, received = entries_of(receiver.vector).get(sender.instance_id, ("", 0))
     return received >= sender.last_etag
 
 
-def _check_fed(shard_map: ShardMap, source: Shard, report: Report, slack_etags: int) -> None:
+def _check_feeds(shard_map: ShardMap, source: Shard, report: Report, slack_etags: int) -> None:
     """Raise NotReady if a feed from this source is more than `slack_etags` behind. A failing feed gets no slack."""
     for target in targets_of(shard_map, source):
         name = feed_name(target, target.members[0])
         failure = report.feed_failures.get(name)
-        if report.fed.get(name, -1) < max(0, report.last_etag - (0 if failure else slack_etags)):
+        allowed_lag = 0 if failure else slack_etags
+        fed_etag = report.fed.get(name, -1)  # -1: the feed has not connected yet
+        if fed_etag < max(0, report.last_etag - allowed_lag):
             if failure:
                 raise NotReady(f"{target.title} gets no documents yet: {failure.removesuffix(' Try again.')}")
             raise NotReady("documents are being copied")
@@ -235,6 +238,7 @@ class Resharding:
         return None
 
     async def _command(self, name: str, **fields: Any) -> int:
+        """Propose a command for this resharding, and return its raft index."""
         index, _ = await self._propose(name, database=self._shards.database, id=self._id, **fields)
         return index
 
@@ -264,7 +268,7 @@ class Resharding:
         Return whether the caller should back off before the next step, which it does after a fence or a cancellation.
         """
         try:
-            _check_whole(shard_map)
+            _check_no_group_lost(shard_map)
             if any(source.state is State.FENCED for source in shard_map.sources):  # by an attempt that was cut short
                 await self._command("fence", is_fenced=False)
                 return False
@@ -295,6 +299,7 @@ class Resharding:
                 self._checked_nodes.add(node)
 
     async def _fence_and_switch(self) -> None:
+        """Fence the sources, and switch to the targets if they catch up in time. Otherwise lift the fence."""
         fence = await self._command("fence", is_fenced=True)
         try:
             async with asyncio.timeout(FENCE_S):
@@ -314,12 +319,16 @@ class Resharding:
                 await asyncio.sleep(FENCE_LOOK_S)
                 continue
             await together(_pass_departures(self._shards, shard_map, target) for target in shard_map.targets)
-            by_source = {source.number: own for source, own in zip(shard_map.sources, reports, strict=True)}
+            by_source = {
+                source.number: source_reports for source, source_reports in zip(shard_map.sources, reports, strict=True)
+            }
             vectors = [inherited_vector(shard_map, target, by_source) for target in shard_map.targets]
             pairs = zip(shard_map.targets, vectors, strict=True)
             await together(_pass_vector(self._shards, target, vector) for target, vector in pairs)
             members = {group.name: list(group.members) for group in (*shard_map.sources, *shard_map.targets)}
-            ids = {source.name: [own.instance_id for own in by_source[source.number]] for source in shard_map.sources}
+            ids = {
+                source.name: [report.instance_id for report in by_source[source.number]] for source in shard_map.sources
+            }
             return {"members": members, "instance_ids": ids}
         raise NotReady("the resharding has ended")
 
@@ -331,11 +340,11 @@ class Resharding:
             raise NotReady(f"{source.title} is finishing its writes")
         if not all(_has_writes_of(feeder, report) for report in others):
             raise NotReady(f"the members of {source.title} are exchanging their last writes")
-        _check_fed(shard_map, source, feeder, 0)
+        _check_feeds(shard_map, source, feeder, 0)
         return [feeder, *others]
 
 
-def _check_whole(shard_map: ShardMap) -> None:
+def _check_no_group_lost(shard_map: ShardMap) -> None:
     """Raise CannotFinish if a source or a target of the resharding no longer exists."""
     resharding = shard_map.resharding or {}
     if (len(shard_map.sources), len(shard_map.targets)) != (len(resharding["Sources"]), len(resharding["Targets"])):

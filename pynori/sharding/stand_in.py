@@ -32,7 +32,7 @@ class StandIn:
         self._next_step_s_max = next_step_s_max
         self._loop = asyncio.get_running_loop()
         self._deferring_until: dict[str, float] = {}  # by the node of an earlier Member
-        self._asked_at = -math.inf  # when it last got a request
+        self._last_request_at = -math.inf  # when it last got a request
         self._reachable_nodes: list[str] | None = None  # of the earlier Members, at that time
         self._gives_way_until = -math.inf
 
@@ -42,9 +42,9 @@ class StandIn:
         `reachable_nodes` has the earlier Members that can be reached now.
         """
         now = self._loop.time()
-        is_new = reachable_nodes != self._reachable_nodes or now - self._asked_at > IDLE_S
+        is_new = reachable_nodes != self._reachable_nodes or now - self._last_request_at > IDLE_S
         self._reachable_nodes = reachable_nodes
-        self._asked_at = now
+        self._last_request_at = now
         return is_new
 
     @property
@@ -65,7 +65,7 @@ class StandIn:
         for RETURN_S after it. The nodes that still send requests here then have to wait, and go to that Member.
         """
         now = self._loop.time()
-        gives_way = not defers and now - self._asked_at < SERVING_S
+        gives_way = not defers and now - self._last_request_at < SERVING_S
         self._deferring_until[node] = now + self._next_step_s_max if defers else -math.inf
         self._gives_way_until = now + self._next_step_s_max if gives_way else -math.inf
         try:

@@ -57,6 +57,7 @@ class Progress(NamedTuple):
 
 
 def _etag_in(vector: str, id: str) -> int:
+    """Return the etag that a change vector has for an instance, or 0."""
     _, etag = entries_of(vector).get(id, ("", 0))
     return etag
 
@@ -105,12 +106,14 @@ class Standbys:
             await self._check_primary(transaction, prepared)
 
     async def _check_primary(self, transaction: Transaction, prepared: PreparedPart) -> None:
+        """Raise ShardMoved if the primary of a part does not respond."""
         try:
             await decisions.ask_part_state(self._shards, transaction.id, Instance.of(prepared.shard, prepared.node))
         except Unavailable as error:
             raise ShardMoved(f"{prepared.shard.title} is unavailable (node {prepared.node}: {error})") from error
 
     def _pause(self, instance: Instance) -> None:
+        """Send a standby no copies for PAUSE_S."""
         if instance not in self._paused_until:
             text = f"node {instance.node} lags behind, so it gets no copies of running batches for {PAUSE_S:g} seconds"
             log.warn("sharding", text, db=instance.name)
@@ -190,9 +193,7 @@ class Copies(HeldParts):
         return not self._blocked.isdisjoint(self._held)
 
     async def _resolve(self, copy: HeldPart) -> None:
-        """Ask the primary about a copy that is in doubt, and then keep the copy, drop it, or go on without the
-        primary.
-        """
+        """Ask the primary about a copy in doubt, and then keep the copy, drop it, or go on without the primary."""
         primary = _primary_of(copy)
         instance = self._own._replace(node=primary.node)
         asked_at = self._loop.time()
@@ -255,12 +256,12 @@ class Copies(HeldParts):
         how many of the primary's writes the instances have. If more turn up later, they probably include the part.
         """
         primary = _primary_of(copy)
-        received = max((_etag_in(state.vector, primary.id) for state in states), default=0)
+        received_etag = max((_etag_in(state.vector, primary.id) for state in states), default=0)
         if any(state.outcome is Outcome.APPLIED for state in states):
             await self.drop(copy.id)
         elif copy.unwritten_at is not None and self._loop.time() - copy.unwritten_at < YOUNG_S:
-            await self._store(copy, missing_until=received)
-        elif received > primary.etag:
+            await self._store(copy, missing_until=received_etag)
+        elif received_etag > primary.etag:
             text = f"node {primary.node} has probably written its part of a batch for {copy.describe()}"
             log.warn("sharding", f"{text}, so the copy is dropped", db=self._database.name)
             await self.drop(copy.id)
@@ -290,15 +291,15 @@ class Copies(HeldParts):
         """Write the note of a copy that is in doubt, with what has become known about it."""
         async with copy.turn:
             primary = _primary_of(copy)
-            known = msgspec.structs.replace(
+            updated = msgspec.structs.replace(
                 copy.stored,
                 primary=msgspec.structs.replace(primary, etag=max(primary.etag, missing_until)),
                 is_committed=is_committed or copy.stored.is_committed,
             )
-            is_new = (known.primary, known.is_committed) != (primary, copy.stored.is_committed)
-            if copy.id not in self._held or (copy.has_note and not is_new):
+            has_changed = (updated.primary, updated.is_committed) != (primary, copy.stored.is_committed)
+            if copy.id not in self._held or (copy.has_note and not has_changed):
                 return
-            copy.stored = known
+            copy.stored = updated
             with suppress(PynoriError):  # if the disk is full, the copy is still of use in memory
                 await self._database.submit_here(await self._note_batch(copy))
 

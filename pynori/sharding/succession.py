@@ -38,36 +38,39 @@ class Succession:
         self._database = database
         self._shards = shards
         self._departures = departures
-        self._moving = ""  # the node of the first Member, while that is about to move away
-        self._moved = ""  # the node that was last waited for, while it is still in the group
+        self._moving_node = ""  # the node of the first Member, while that is about to move away
+        self._moved_node = ""  # the node that was last waited for, while it is still in the group
         self._has_one_copy = False
         self._waiting: asyncio.Task[None] | None = None
 
     @property
     def is_due(self) -> bool:
         """Whether this instance may serve: no first Member is about to move away, and none has writes outstanding."""
-        return not self.awaited and not (self._moving and self._is_waited_for(self._moving))
+        return not self.awaited and not (self._moving_node and self._is_waited_for(self._moving_node))
 
     def _is_waited_for(self, node: str) -> bool:
+        """Return whether it is worth waiting for a node: it can be reached, or the shard has one copy."""
         return self._has_one_copy or self._shards.network.is_reachable(node)
 
     def follow(self, shard: Shard) -> None:
         """Adopt the shard's present topology, and start to wait for the former first Member if it has been retired."""
-        previous, first = self._moving, shard.members[0]
+        previous = self._moving_node
+        first = shard.members[0]
         own_tag = self._shards.network.node_tag
         self._has_one_copy = shard.has_one_copy
-        self._moving = first if first in shard.topology.moves and first != own_tag else ""
+        self._moving_node = first if first in shard.topology.moves and first != own_tag else ""
         retired = [tag for tag in shard.topology.rehabs if shard.topology.is_retired(tag)]
-        if self._moved not in retired:
-            self._moved = ""
-        if shard.has_one_copy and not self._moved:  # this instance may have been opened after the move
+        if self._moved_node not in retired:
+            self._moved_node = ""
+        if shard.has_one_copy and not self._moved_node:  # this instance may have been opened after the move
             ignored = {own_tag, *shard.topology.leaving}
             previous = next((tag for tag in retired if tag not in ignored), "")
         if previous in retired and not self.awaited:
-            self.awaited = self._moved = previous
+            self.awaited = self._moved_node = previous
             self._waiting = asyncio.create_task(self._wait_for(shard, previous))
 
     async def _wait_for(self, shard: Shard, node: str) -> None:
+        """Wait for the last writes of the retired instance on `node`, copy its departures, and end the wait."""
         backoff = Backoff(LOOK_MS_MIN, LOOK_MS_MAX, factor=1.2)
         try:
             with suppress(TimeoutError, Unavailable):
@@ -98,9 +101,9 @@ class Succession:
             report = await report_of(self._shards, shard, node)
         except NotReady:  # An instance that is retired opens its files again, and cannot report meanwhile.
             return not self._is_waited_for(node)
-        _, received = entries_of(self._database.change_vector).get(report.instance_id, ("", 0))
-        _, written = entries_of(report.vector).get(report.instance_id, ("", 0))
-        return report.has_left and received >= written
+        _, received_etag = entries_of(self._database.change_vector).get(report.instance_id, ("", 0))
+        _, written_etag = entries_of(report.vector).get(report.instance_id, ("", 0))
+        return report.has_left and received_etag >= written_etag
 
     def close(self) -> None:
         if self._waiting is not None:

@@ -87,9 +87,11 @@ class Balancer:
             return False
         if shard_map.is_disabled or shard_map.lost or state.records.restoring_on(shard_map.record_name):
             return False
-        last = shard_map.settings["LastResharding"]
-        failed_at = last["EndedAt"] if last and last["Outcome"] != "Completed" else ""
-        if max(failed_at, shard_map.settings.get(CANCELLED_AT, "")) > wire_time(self._clock.now() - PAUSE):
+        last_resharding = shard_map.settings["LastResharding"]
+        failed_at = last_resharding["EndedAt"] if last_resharding and last_resharding["Outcome"] != "Completed" else ""
+        # These timestamps are strings that sort by time, and "" means never.
+        last_setback_at = max(failed_at, shard_map.settings.get(CANCELLED_AT, ""))
+        if last_setback_at > wire_time(self._clock.now() - PAUSE):
             return False
         return all(map(_is_at_rest, shard_map.groups))
 
@@ -146,6 +148,6 @@ class Balancer:
 
 
 def _is_at_rest(group: Shard) -> bool:
-    known = group.topology
-    is_changing = known.promotables or known.rehabs or known.moves
-    return group.state is sharding.State.SERVING and not is_changing and not known.paused
+    topology = group.topology
+    is_changing = topology.promotables or topology.rehabs or topology.moves
+    return group.state is sharding.State.SERVING and not is_changing and not topology.paused

@@ -119,6 +119,8 @@ def _as_sent(value: Any) -> Any:
 
 
 class _SentItems(AsyncIterator[Any]):
+    """A local stream whose items look as if they had come over the network."""
+
     def __init__(self, items: Items) -> None:
         self._items = items
 
@@ -130,6 +132,7 @@ class _SentItems(AsyncIterator[Any]):
 
 
 def _of_instance(method: Handler) -> Handler:
+    """Turn a method of `ShardInstance` into a handler, which gets the open database instead."""
     return lambda opened, *arguments: method(opened.shard.instance, *arguments)
 
 

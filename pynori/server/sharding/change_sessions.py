@@ -115,31 +115,34 @@ class _Session(AsyncIterator[Report]):
         self._feed = feed = opened.changes
         self._backlog = _Backlog()
         self._command_count = 0
-        self._ended = ""  # why the feed has ended this watcher
+        self._end_reason = ""  # why the feed has ended this watcher
         self._buckets = _buckets_of(opened)
-        self._milestone = counts_of(database.change_vector), database.last_etag  # the vector counts nothing later
-        self._seen = None if positions else self._milestone[0]  # the vector of the last milestone that it has passed
+        self._note_milestone()
+        # The vector of the last milestone that the session has passed.
+        self._passed_vector = None if positions else self._milestone_vector
         feed.join(self, is_client=False)
         for subject, name in topics:
             feed.watch(self, subject, name)
         self._positions = positions
         self._missed_until = feed.reported_etag  # later changes come from the feed
-        self._caught_up = min((position.seen.get(database.id, 0) for position in positions), default=self._missed_until)
+        self._caught_up_etag = min(
+            (position.seen.get(database.id, 0) for position in positions), default=self._missed_until
+        )
         if all(position.is_final for position in positions):
-            self._caught_up = max(self._caught_up, opened.shard.filled_etag)
-        self._obeying = asyncio.create_task(self._obey(commands), name=f"watcher of {opened.name}")
+            self._caught_up_etag = max(self._caught_up_etag, opened.shard.filled_etag)
+        self._commands_task = asyncio.create_task(self._follow_commands(commands), name=f"watcher of {opened.name}")
 
     def send(self, message: bytes) -> None:
         self._backlog.add(message, len(message))
 
     def end(self, reason: str) -> None:
-        self._ended = reason
+        self._end_reason = reason
         self._backlog.changed.set()
 
     def may_follow(self, operation: Operation) -> bool:
         return False
 
-    async def _obey(self, commands: Items) -> None:
+    async def _follow_commands(self, commands: Items) -> None:
         """Add and remove topics as the caller's commands arrive."""
         try:
             async for is_watched, subject, name in commands:
@@ -157,22 +160,28 @@ class _Session(AsyncIterator[Report]):
         a *milestone*, which is the vector and the last etag at some time, and uses that vector only once the feed has
         passed that etag.
         """
-        if self._caught_up < self._missed_until:
+        if self._caught_up_etag < self._missed_until:
             return None
-        database, reported_etag = self._database, self._feed.reported_etag
-        if reported_etag >= self._milestone[1]:
-            self._seen = self._milestone[0]
-            self._milestone = counts_of(database.change_vector), database.last_etag
-        if reported_etag >= self._milestone[1]:
-            self._seen = self._milestone[0]
-        if self._seen is None:
+        database = self._database
+        reported_etag = self._feed.reported_etag
+        if reported_etag >= self._milestone_etag:
+            self._passed_vector = self._milestone_vector
+            self._note_milestone()
+        if reported_etag >= self._milestone_etag:  # The feed is current, so it has passed the new milestone too.
+            self._passed_vector = self._milestone_vector
+        if self._passed_vector is None:
             return None
         is_final = self._feed.is_replaced and reported_etag >= database.last_etag
-        return Position(self._buckets, self._seen | {database.id: reported_etag}, is_final)
+        return Position(self._buckets, self._passed_vector | {database.id: reported_etag}, is_final)
+
+    def _note_milestone(self) -> None:
+        """Note the database's vector and last etag. The vector is read first, so that it counts nothing later."""
+        self._milestone_vector = counts_of(self._database.change_vector)
+        self._milestone_etag = self._database.last_etag
 
     async def __anext__(self) -> Report:
         backlog = self._backlog
-        if self._caught_up < self._missed_until:
+        if self._caught_up_etag < self._missed_until:
             await self._catch_up()
         elif self._feed.is_replaced:
             await asyncio.sleep(DRAIN_LOOK_S)
@@ -180,24 +189,26 @@ class _Session(AsyncIterator[Report]):
             with suppress(TimeoutError):
                 async with asyncio.timeout(REPORT_S):
                     await backlog.changed.wait()
-        if self._ended and not self._feed.is_replaced:
-            raise DatabaseClosed(self._ended)
+        if self._end_reason and not self._feed.is_replaced:
+            raise DatabaseClosed(self._end_reason)
         return Report(backlog.take(), self._command_count, self.position)
 
     async def _catch_up(self) -> None:
         """Reread the changes that the starting positions do not cover, until there is something to report."""
-        while self._caught_up < self._missed_until and not self._backlog.changed.is_set():
-            self._caught_up = self._feed.report_again(self, self._caught_up, self._missed_until, self._is_missed)
+        while self._caught_up_etag < self._missed_until and not self._backlog.changed.is_set():
+            self._caught_up_etag = self._feed.report_again(
+                self, self._caught_up_etag, self._missed_until, self._is_missed
+            )
             await asyncio.sleep(0)
 
     def _is_missed(self, change: StreamItem | Departure) -> bool:
         """Return whether the client has not heard of a change, according to the position for its bucket."""
         bucket = id_bucket(change.id)
-        seen = next((own.seen for own in self._positions if sharding.contains(own.buckets, bucket)), {})
+        seen = next((position.seen for position in self._positions if sharding.contains(position.buckets, bucket)), {})
         return change.etag > seen.get(self._database.id, 0) and not covers(seen, counts_of(change.change_vector))
 
     async def aclose(self) -> None:
-        self._obeying.cancel()
+        self._commands_task.cancel()
         self._feed.leave(self)
 
 

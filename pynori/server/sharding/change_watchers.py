@@ -33,7 +33,7 @@ LOOK_S: Final = 0.5  # between two looks at the map, while the client watches op
 _OPERATIONS: Final = ("operation", "operations")
 _TOPOLOGY: Final = ("topology-change", "")
 # Each shard reports these changes of an index's definition, and the client hears of them from the first.
-_OF_DEFINITIONS: Final = tuple(
+_DEFINITION_MESSAGE_ENDINGS: Final = tuple(
     b'"Type":"%b"}}' % kind
     for kind in (b"IndexAdded", b"IndexRemoved", b"PriorityChanged", b"LockModeChanged", b"SideBySideReplace")
 )
@@ -79,9 +79,9 @@ class JoinedChanges:
         self._topology_etag = state.shapes.sharded_topology_etag(shards.map)
         self._database_id = shards.map.id
         self._changed = asyncio.Event()
-        self._turn = asyncio.Lock()  # Held while a command is carried out, or sessions are opened.
+        self._command_lock = asyncio.Lock()  # Held while a command is carried out, or sessions are opened.
         self._tasks = Tasks()
-        self._tasks.start(f"watcher of {shards.database}", self._look())
+        self._tasks.start(f"watcher of {shards.database}", self._poll())
 
     async def close(self) -> None:
         await self._tasks.cancel()
@@ -96,11 +96,12 @@ class JoinedChanges:
             return
         if is_watched and len(self._topics) >= limits.CHANGES_TOPICS_MAX:
             raise LimitExceeded(f"the connection watches more than CHANGES_TOPICS_MAX ({limits.CHANGES_TOPICS_MAX})")
-        async with self._turn:
+        async with self._command_lock:
             if not self._links and self._loop.time() - self._connected_at > FIRST_WATCH_SECONDS_MAX:
                 self._positions = []
-            self._topics ^= {topic}
-            if topic[0] in _OPERATIONS:
+            self._topics ^= {topic}  # adds or removes it
+            subject, _ = topic
+            if subject in _OPERATIONS:
                 await self._follow_operations()
             elif topic != _TOPOLOGY:
                 await self._tell_shards((is_watched, *topic))
@@ -119,6 +120,7 @@ class JoinedChanges:
     # ---- documents and indexes
 
     def _map(self) -> ShardMap:
+        """Return the present shard map. Raises if the database that the client has connected to is gone or disabled."""
         shard_map = self._state.sharded.get(self._shards.database)
         if shard_map is None or shard_map.id != self._database_id:
             raise DatabaseClosed("the database is deleted, or is not sharded any more")
@@ -144,27 +146,31 @@ class JoinedChanges:
                 sharding.intersection(link.shard.buckets, shard.buckets) for link in open_links
             ):
                 await self._open(shard)
+        # Drop the closed sessions, unless none is open: no links at all would mean that nothing was ever watched.
         self._links = {id: link for id, link in self._links.items() if link.is_open} or self._links
 
     async def _open(self, shard: Shard) -> None:
+        """Open a session with a shard, starting from the positions that overlap its buckets."""
         link = _Link(shard)
         topics = [topic for topic in self._topics if topic[0] not in _OPERATIONS and topic != _TOPOLOGY]
-        positions = [own for own in self._positions if sharding.intersection(own.buckets, shard.buckets)]
+        positions = [earlier for earlier in self._positions if sharding.intersection(earlier.buckets, shard.buckets)]
         send = self._shards.network.send
         _, (position, reports) = await self._shards.reach(
             shard, lambda instance: send(instance, WATCH, (topics, positions), link.commands), writes=False
         )
-        self._note(msgspec.convert(position, Position | None))
+        self._record_position(msgspec.convert(position, Position | None))
         link.reports = reports
         self._links[shard.group_id] = link
         self._tasks.start(f"changes of {shard.name}", self._listen(link, reports))
 
-    def _note(self, position: Position | None) -> None:
+    def _record_position(self, position: Position | None) -> None:
         """Record a session's position, in place of the earlier positions for its buckets."""
         if position is None:
             return
-        rests = [(sharding.difference(own.buckets, position.buckets), own) for own in self._positions]
-        self._positions = [Position(buckets, own.seen, own.is_final) for buckets, own in rests if buckets]
+        remainders = [(sharding.difference(earlier.buckets, position.buckets), earlier) for earlier in self._positions]
+        self._positions = [
+            Position(buckets, earlier.seen, earlier.is_final) for buckets, earlier in remainders if buckets
+        ]
         self._positions.append(position)
 
     async def _listen(self, link: _Link, reports: Items) -> None:
@@ -185,22 +191,23 @@ class JoinedChanges:
             self._changed.set()
             await close_items(reports)
         await self._shards.network.next_change()
-        async with self._turn:
+        async with self._command_lock:
             await self._follow_shards()
         if ("aggressive-caching", "") in self._topics:
             self._client.send(CACHE_CHANGE)
 
     def _pass_on(self, link: _Link, report: Report) -> None:
         for message in report.messages:
-            if link.shard.is_first or not message.endswith(_OF_DEFINITIONS):
+            if link.shard.is_first or not message.endswith(_DEFINITION_MESSAGE_ENDINGS):
                 self._client.send(message)
-        self._note(report.position)
+        self._record_position(report.position)
         link.done_count = report.command_count
         self._changed.set()
 
     # ---- operations and the topology
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
+        """Periodically tell the client of a changed topology, and follow the operations of nodes that have come up."""
         try:
             while True:
                 await asyncio.sleep(LOOK_S)

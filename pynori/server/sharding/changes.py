@@ -84,7 +84,7 @@ class ShardChanges:
 
     async def create(self, given: Record, replication_factor: int) -> CreatedDatabase:
         """Create a database from a record with `Sharding`, as RavenDB takes it. Raises AlreadyExists."""
-        asked = given["Sharding"]
+        requested = given["Sharding"]
         record = await self._databases.checked({**given, "Sharding": None, "Topology": None})
         name = record["DatabaseName"]
         self._state.records.check_creation()
@@ -92,18 +92,18 @@ class ShardChanges:
         await self.require_upgrade()
         if self._state.records.has(name) or self._state.sharded.get(name):
             raise AlreadyExists(f"Database '{name}' already exists!")
-        numbers, wanted, is_dynamic = _asked_shards(asked)
-        factors = [Topology(shard).replication_factor for shard in asked["Shards"].values() if shard]
+        numbers, wanted, is_dynamic = _parse_shards(requested)
+        factors = [Topology(shard).replication_factor for shard in requested["Shards"].values() if shard]
         ids = (base64_id(self._rand), base64_id(self._rand))
-        complete = records.new_record({**record, "Topology": {"DynamicNodesDistribution": is_dynamic}}, [], ids)
-        check_shardable(complete, await self._corrections_for(complete))
-        groups = await self._empty_groups(complete, max(replication_factor, *factors, 1), wanted, ())
+        full_record = records.new_record({**record, "Topology": {"DynamicNodesDistribution": is_dynamic}}, [], ids)
+        check_shardable(full_record, await self._corrections_for(full_record))
+        groups = await self._empty_groups(full_record, max(replication_factor, *factors, 1), wanted, ())
         numbered = [{**group, "Number": number} for number, group in zip(numbers, groups, strict=True)]
-        index, _ = await self._state.sharded.propose("create", record=complete, groups=numbered)
-        await self._until_served(name)
+        index, _ = await self._state.sharded.propose("create", record=full_record, groups=numbered)
+        await self._wait_until_served(name)
         return CreatedDatabase(index, name, self._state.sharded.find(name).shown_topology)
 
-    async def _until_served(self, name: str) -> None:
+    async def _wait_until_served(self, name: str) -> None:
         """Wait for the instances of a new database. If one on this node cannot be opened, delete the database again."""
         shards = self._state.sharded.find(name).shards
         for shard in shards:
@@ -166,17 +166,17 @@ class ShardChanges:
         """Return the change that gives buckets to a shard. The shards that change keep their nodes."""
         shard_map = await self._map(name)
         receiver = shard_map.numbered(to_number)
-        losers = [
+        donors = [
             shard
             for shard in shard_map.all_shards()
             if shard != receiver and sharding.intersection(shard.buckets, buckets)
         ]
-        if not losers:
+        if not donors:
             raise OperationFailed(f"{receiver.title} already holds the buckets {sharding.describe(buckets)}")
-        wanted = [(sharding.difference(shard.buckets, buckets), _nodes_of(shard)) for shard in losers]
+        wanted = [(sharding.difference(shard.buckets, buckets), _nodes_of(shard)) for shard in donors]
         wanted.append((sharding.union([receiver.buckets, buckets]), _nodes_of(receiver)))
         reason = f"a move of the buckets {sharding.describe(buckets)} to shard {to_number}"
-        return Change(name, [*losers, receiver], wanted, reason)
+        return Change(name, [*donors, receiver], wanted, reason)
 
     async def plan(self, change: Change, nodes: Sequence[str] = ()) -> Plan:
         """Choose the nodes of the new shards without changing anything. Raises an error if the change is impossible.
@@ -195,14 +195,14 @@ class ShardChanges:
         staying = [] if shard_map is None else [shard for shard in shard_map.shards if shard.group_id not in replaced]
         factor = change.replication_factor or max(source.topology.replication_factor for source in change.sources)
         wanted = change.wanted
-        among: Collection[str] | None = None
+        allowed_nodes: Collection[str] | None = None
         if nodes:
-            among = self._validate_nodes(nodes, factor)
+            allowed_nodes = self._validate_nodes(nodes, factor)
             wanted = [(buckets, ()) for buckets, _ in wanted]
         elif records.is_encrypted(record):
-            among = await self._nodes_with_key(name, [*change.sources, *staying])
+            allowed_nodes = await self._nodes_with_key(name, [*change.sources, *staying])
         sizes = await estimate_sizes(self._network, change.sources, [buckets for buckets, _ in wanted])
-        members, room = await self._place(name, factor, wanted, staying, sizes, among)
+        members, room = await self._place(name, factor, wanted, staying, sizes, allowed_nodes)
         return Plan(change, members, sizes, room)
 
     async def begin(self, plan: Plan, bytes_per_second: int) -> int:
@@ -225,22 +225,22 @@ class ShardChanges:
     async def cancel(self, name: str) -> None:
         """End the resharding or the moves of shards that are under way, and delete what they have copied."""
         shard_map = await self._map(name)
-        at = wire_time(self._clock.now())
+        now = wire_time(self._clock.now())
         if shard_map.resharding is None and (copies := _unfinished_moves(shard_map)):
             await self._state.records.update(
-                shard_map.record_name, lambda record: record[sharding.SHARDED_DATABASE].update({CANCELLED_AT: at})
+                shard_map.record_name, lambda record: record[sharding.SHARDED_DATABASE].update({CANCELLED_AT: now})
             )
             for group, node in copies:
                 await self._databases.remove_instances(group, [node], Terms(keeps_files=False))
             return
         await self._state.sharded.propose(
-            "cancel", database=name, id=_under_way(shard_map)["Id"], at=at, why="Cancelled"
+            "cancel", database=name, id=_running_resharding(shard_map)["Id"], at=now, why="Cancelled"
         )
 
     async def set_rate(self, name: str, bytes_per_second: int) -> None:
         """Change the rate limit of the resharding that is under way. 0 means none."""
         shard_map = await self._map(name)
-        id = _under_way(shard_map)["Id"]
+        id = _running_resharding(shard_map)["Id"]
 
         def change(record: Record) -> None:
             resharding = record[sharding.SHARDED_DATABASE]["Resharding"]
@@ -263,8 +263,8 @@ class ShardChanges:
     async def _nodes_with_key(self, name: str, shards: Sequence[Shard]) -> set[str]:
         """Return the nodes for new shards of an encrypted database. Its key goes only where an operator has sent it."""
         key_survey = await self._databases.keys.survey(name)
-        keeping = {tag for tag in self._state.sharded.open_nodes(name) if key_survey.get(tag)}
-        return keeping | {tag for shard in shards for tag in shard.topology.instances}
+        key_holders = {tag for tag in self._state.sharded.open_nodes(name) if key_survey.get(tag)}
+        return key_holders | {tag for shard in shards for tag in shard.topology.instances}
 
     async def _map(self, name: str) -> ShardMap:
         await self._databases.catch_up(name)
@@ -276,9 +276,11 @@ class ShardChanges:
         if record is None:
             raise NamedDatabaseDoesNotExist(name)
         check_shardable(record, await self._corrections_for(record))
-        known = Topology.of_record(record)
+        group_topology = Topology.of_record(record)
         state = sharding.State.SERVING
-        return Shard(record["DatabaseName"], sharding.ORIGINAL, known.group_id, ALL_BUCKETS, state, known)
+        return Shard(
+            record["DatabaseName"], sharding.ORIGINAL, group_topology.group_id, ALL_BUCKETS, state, group_topology
+        )
 
     async def _corrections_for(self, record: Mapping[str, Any]) -> Corrections:
         return await self._state.definitions.corrections_for(record["Indexes"].values())
@@ -306,14 +308,14 @@ class ShardChanges:
         # Use all nodes if the open ones are too few for the replication factor.
         preferred = among or (open_nodes if len(open_nodes) >= factor else nodes)
         tags = {*preferred, *(tag for _, named in wanted for tag in named if tag in nodes)}
-        is_settled = all(named for _, named in wanted) and not any(sizes)
-        room = Room(dict.fromkeys(tags)) if is_settled else await survey(self._network, tags)
+        needs_no_survey = all(named for _, named in wanted) and not any(sizes)
+        room = Room(dict.fromkeys(tags)) if needs_no_survey else await survey(self._network, tags)
         factor = min(factor, len(tags))
-        others = [shard.topology.instances for shard in staying]
+        staying_nodes = [shard.topology.instances for shard in staying]
 
         def choose(position: int, roomy: Sequence[str], placed: Sequence[Sequence[str]]) -> list[str]:
             _, named = wanted[position]
-            return self._state.sharded.place(factor, [named], [*others, *placed], roomy, room.unfit)[0]
+            return self._state.sharded.place(factor, [named], [*staying_nodes, *placed], roomy, room.unfit)[0]
 
         shards = [
             NewShard(size_bytes, min(len(named), len(tags)) or factor, named)
@@ -334,7 +336,8 @@ class ShardChanges:
         """Return new groups as the cluster's commands take them. The nodes of an encrypted database get its key."""
         if records.is_encrypted(record):
             database_topology.check_stays(Topology.of_record(record))
-            name, keys = sharding.plain_name(record["DatabaseName"]), self._databases.keys
+            name = sharding.plain_name(record["DatabaseName"])
+            keys = self._databases.keys
             key_survey = await keys.survey(name)
             holders = [tag for tag, check in key_survey.items() if check][:1]
             await keys.supply(name, sorted({*holders, *(tag for members in placed for tag in members)}), key_survey)
@@ -359,7 +362,7 @@ def _unfinished_moves(shard_map: ShardMap) -> list[tuple[str, str]]:
     ]
 
 
-def _under_way(shard_map: ShardMap) -> Mapping[str, Any]:
+def _running_resharding(shard_map: ShardMap) -> Mapping[str, Any]:
     if shard_map.resharding is None:
         raise OperationFailed(f"database '{shard_map.name}' is not being resharded")
     return shard_map.resharding
@@ -390,21 +393,21 @@ def with_default_shards(record: Record, shard_count: int) -> Record:
 def with_shards(record: Record, shards: Sequence[Mapping[str, Any]]) -> Record:
     """Return a client's record with these shards, each with Number, Buckets and Members, in the place of its own."""
     ranges = sorted((start, shard["Number"]) for shard in shards for start, _ in shard["Buckets"])
-    asked = {
+    sharding_field = {
         "Shards": {str(shard["Number"]): {"Members": shard["Members"]} for shard in shards},
         "BucketRanges": [{"BucketRangeStart": start, "ShardNumber": number} for start, number in ranges],
     }
-    return {**record, "Sharding": asked}
+    return {**record, "Sharding": sharding_field}
 
 
-def _asked_shards(asked: Mapping[str, Any]) -> tuple[list[int], list[Wanted], bool]:
+def _parse_shards(requested: Mapping[str, Any]) -> tuple[list[int], list[Wanted], bool]:
     """Validate a client's `Sharding`, and return the shard numbers, their buckets and nodes, and a flag.
 
     The flag says whether any shard asks for dynamic distribution, in which the cluster replaces lost instances.
     """
-    if asked.get("Prefixed"):
+    if requested.get("Prefixed"):
         raise NotSupportedInSharding("sharding by prefix is not supported. Use '$' in ids to keep documents together.")
-    shards = asked["Shards"]
+    shards = requested["Shards"]
     is_table = isinstance(shards, dict) and all(isinstance(value, dict | None) for value in shards.values())
     if not is_table or not all(key.isascii() and key.isdecimal() and len(key) <= 6 for key in shards):
         raise InvalidArgument("'Shards' of 'Sharding' must be an object with a topology under the number of each shard")
@@ -412,20 +415,21 @@ def _asked_shards(asked: Mapping[str, Any]) -> tuple[list[int], list[Wanted], bo
     topologies = {int(key): Topology(value or {}) for key, value in shards.items()}
     if len(topologies) != len(shards):
         raise InvalidArgument("'Shards' of 'Sharding' must name each number once")
-    for given in topologies.values():
-        database_topology.check_shard_factor(given)
+    for shard_topology in topologies.values():
+        database_topology.check_shard_factor(shard_topology)
     numbers = sorted(topologies)
-    if asked.get("BucketRanges"):
-        parts = _asked_buckets(asked["BucketRanges"], numbers)
+    if requested.get("BucketRanges"):
+        parts = _parse_bucket_ranges(requested["BucketRanges"], numbers)
     else:
         parts = sharding.divide(ALL_BUCKETS, len(numbers))
     wanted = [
         (part, database_topology.named_members(topologies[number])) for number, part in zip(numbers, parts, strict=True)
     ]
-    return numbers, list(wanted), any(given.is_dynamic for given in topologies.values())
+    return numbers, list(wanted), any(shard_topology.is_dynamic for shard_topology in topologies.values())
 
 
-def _asked_buckets(ranges: Any, numbers: Sequence[int]) -> list[Buckets]:
+def _parse_bucket_ranges(ranges: Any, numbers: Sequence[int]) -> list[Buckets]:
+    """Validate a client's `BucketRanges`, and return the buckets of each shard in the order of `numbers`."""
     try:
         starts = [entry["BucketRangeStart"] for entry in ranges]
         owners = [entry["ShardNumber"] for entry in ranges]

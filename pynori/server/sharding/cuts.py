@@ -40,8 +40,8 @@ async def take_at_cut(
     if instance is None:
         raise ShardMoved(f"database '{opened.name}' is not sharded any more")
     await anext(orders)
-    for problem in instance.problems():
-        raise ShardUnavailable(f"{instance.shard.title} has an unfinished batch: {problem.text}")
+    if problems := instance.problems():
+        raise ShardUnavailable(f"{instance.shard.title} has an unfinished batch: {problems[0].text}")
     hold = _Hold(opened, instance, state, orders)
     holding = asyncio.ensure_future(hold.run(take))
     try:
@@ -84,7 +84,7 @@ class _Hold:
         running = asyncio.ensure_future(step)
         awaited: list[asyncio.Future[Any]] = [running, self.abandoned]
         await asyncio.wait(awaited, timeout=self._deadline - self._loop.time(), return_when=asyncio.FIRST_COMPLETED)
-        if running.cancel():
+        if running.cancel():  # This succeeds only if the step has not finished.
             raise OperationFailed(
                 f"{self._instance.shard.title} has waited in vain for the end of batches over several shards, so "
                 "there is no consistent snapshot. Try again."

@@ -35,7 +35,8 @@ async def check_loads(record: Mapping[str, Any], databases: Databases, node_tag:
     """Raise NotSupportedInSharding, which lists the indexes of an unsharded database that load across buckets."""
     if not any(map(_may_load, record["Indexes"].values())):
         return
-    name, members = record["DatabaseName"], Topology.of_record(record).members
+    name = record["DatabaseName"]
+    members = Topology.of_record(record).members
     if node_tag not in members:
         raise OperationFailed(
             f"the indexes of database '{name}' may load documents, which only its own nodes can check. "
@@ -49,12 +50,14 @@ async def check_loads(record: Mapping[str, Any], databases: Databases, node_tag:
     for index in filter(_loads_documents, opened.indexes.all()):
         if not await index.wait_non_stale(None, INDEX_WAIT_S if index.may_run else 0):
             reasons.append(f"the index '{index.name}' loads documents and is stale, so its loads cannot be checked")
-        elif found := await asyncio.to_thread(_find_load_across_buckets, index.latest, opened.database):
-            reasons.append(f"the index '{index.name}' loads '{found[1]}' for '{found[0]}', but {RULE}")
+        elif stray_load := await asyncio.to_thread(_find_load_across_buckets, index.latest, opened.database):
+            owner_id, loaded_id = stray_load
+            reasons.append(f"the index '{index.name}' loads '{loaded_id}' for '{owner_id}', but {RULE}")
     _refuse(record, reasons)
 
 
 def _may_load(definition: Mapping[str, Any]) -> bool:
+    """Return whether the source of an index mentions loading. This is a cheap first check."""
     texts = [*definition["Maps"], *(definition.get("AdditionalSources") or {}).values()]
     return any("load" in text.lower() for text in texts)
 

@@ -45,10 +45,12 @@ async def report(opened: OpenDatabase) -> Report:
     If the instance is fenced or is leaving its group, the writes in progress are finished first, so that the report
     includes them.
     """
-    database, instance = opened.database, opened.shard.instance
+    database = opened.database
+    instance = opened.shard.instance
     assert instance is not None
     await instance.copies.drop_applied()
-    fence, has_left = instance.fence, instance.has_left
+    fence = instance.fence
+    has_left = instance.has_left
     if fence is not None or (has_left and not opened.is_sealed):
         await opened.transactions.catch_up()
         await database.finish_writes()
@@ -93,15 +95,18 @@ async def _send_for_a_step(opened: OpenDatabase, node: str, vector: str) -> bool
 
     `vector` is the change vector of the instance on that node.
     """
-    database, replication = opened.database, opened.replication
+    database = opened.database
+    replication = opened.replication
     loop = asyncio.get_running_loop()
     deadline = loop.time() + STEP_S
     with suppress(DiskFull):  # it refuses all writes then
         await database.finish_writes()
     last_etag = database.last_etag
     await replication.send_up_to(node, min(1, last_etag), LINK_S_MAX)  # a new link has yet to learn its position
-    known = merge_vectors(vector, opened.transactions.applied_vector)  # each instance gets those from the cluster
-    if not await _has_other_versions(database, replication.accepted_etags().get(node, 0), known, deadline):
+    known_vector = merge_vectors(
+        vector, opened.transactions.applied_vector
+    )  # each instance gets those from the cluster
+    if not await _has_other_versions(database, replication.accepted_etags().get(node, 0), known_vector, deadline):
         return True
     return await replication.send_up_to(node, last_etag, deadline - loop.time())
 
@@ -144,7 +149,8 @@ async def index_output(opened: OpenDatabase) -> list[str]:
 
 async def adopt_vector(opened: OpenDatabase, vector: str) -> None:
     """Merge `vector` into the change vector of a target's instance, as if it had received all that it covers."""
-    database, instance = opened.database, opened.shard.instance
+    database = opened.database
+    instance = opened.shard.instance
     if instance is None or instance.shard.state is not State.FILLING:
         raise OperationFailed(f"'{opened.name}' is not being filled")
     opened.shard.filled_etag = database.last_etag
@@ -185,15 +191,16 @@ async def release_if_done(opened: OpenDatabase, shard_map: ShardMap, state: Clus
     is_in_use = opened.shard.request_count or opened.operations.running() or database.statistics().readers
     if is_in_use or not opened.shard.is_settled or database.queue_count():
         return
-    accepted = {link.destination: link.accepted for link in opened.replication.outgoing if link.confirmed_at}
-    wanted = feeds(shard_map, opened.name, state.node_tag, state.node_urls(state.url))
-    if shard_map.lost or any(accepted.get(destination, -1) < database.last_etag for destination in wanted):
+    accepted_etags = {link.destination: link.accepted for link in opened.replication.outgoing if link.confirmed_at}
+    destinations = feeds(shard_map, opened.name, state.node_tag, state.node_urls(state.url))
+    if shard_map.lost or any(accepted_etags.get(destination, -1) < database.last_etag for destination in destinations):
         return
-    last_etag, instance = database.last_etag, opened.shard.instance
+    last_etag = database.last_etag
+    instance = opened.shard.instance
     assert instance is not None
     for successor in successors(shard_map, instance.shard):
         await fetch_lost_expiries(database, instance.shards, instance.shard, successor)
-    if database.last_etag != last_etag:
+    if database.last_etag != last_etag:  # It has written extensions again, which the successors have yet to get.
         return
     fields = {"name": opened.name, "group": opened.group_id, "node": state.node_tag, "instance_id": database.id}
     await state.sharded.propose("release", **fields, covered=vector)

@@ -31,8 +31,8 @@ async def kept_shards(state: ClusterState, network: Network, name: str) -> list[
 
     Raises OperationFailed if some shard is missing.
     """
-    known = state.sharded.kept_shards(name)
-    shards = await together(_with_holders(state, network, name, shard) for shard in known)
+    recorded_shards = state.sharded.kept_shards(name)
+    shards = await together(_with_holders(state, network, name, shard) for shard in recorded_shards)
     missing = [sharding.group_name(name, shard["Number"]) for shard in shards if not shard["Members"]]
     if missing and len(missing) < len(shards):
         raise OperationFailed(

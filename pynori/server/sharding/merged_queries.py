@@ -121,13 +121,13 @@ class MergedQuery(PlannedQuery):
         reads = self._database.blocking_reads()
         if reads is None:  # its conversion was cancelled
             return super().begin(stages)
-        wide = stages._replace(
+        sharded_stages = stages._replace(
             open_documents=Database.wide_snapshot,
             execution=partial(_MergedExecution, self.shards, reads),
             answers={topic: partial(_ask, reads, topic) for topic in ANSWERS},
             series_elsewhere=partial(self._run_series, reads),
         )
-        return super().begin(wide)
+        return super().begin(sharded_stages)
 
     def _run_series(
         self, reads: BlockingReads, owner_id: str, key: str | int, id: str, bound: Mapping[str, Any]
@@ -220,14 +220,14 @@ class Merge:
                 _check_errors(sources)
                 if definition.is_map_reduce:
                     merged = await self._merge_groups(definition, sources, streams)
-                    return self._index(definition, sources, merged.store, merged.declared_fields), None
+                    return self._build_index(definition, sources, merged.store, merged.declared_fields), None
                 if subjects is None:
                     break
                 tallies.check_condition(self._plan.query)
                 answers = await self._in_thread(partial(self._merge_tallies, subjects, await collect(streams)))
                 if answers is None:
                     continue
-                return self._index(definition, sources, IndexStore.create(None), None), answers
+                return self._build_index(definition, sources, IndexStore.create(None), None), answers
         raise ShardMoved(f"the shards have different definitions of the index '{self._plan.index_name}'")
 
     def _merge_tallies(self, subjects: tallies.Subjects, batches: list[bytes]) -> Answers | None:
@@ -242,10 +242,10 @@ class Merge:
                     shares.append(row)
 
         answers = tallies.merge(subjects, read_tallies())
-        known = self._question.known
+        earlier_totals = self._question.known
         totals = add_up(shares)
-        self._question.known = known | totals
-        return answers if all(map(known.get, needed_names(totals))) else None
+        self._question.known = earlier_totals | totals
+        return answers if all(map(earlier_totals.get, needed_names(totals))) else None
 
     def _read_subjects(self) -> tallies.Subjects:
         """Return the facets or suggestions of the query. Their set-up documents go into the question. Blocks."""
@@ -299,13 +299,14 @@ class Merge:
             with suppress(PynoriError):  # a Member that is down must not fail the query
                 await self.shards.network.send(Instance.of(shard, node), ERRORS_CALL, (index_name, messages))
 
-    def _index(
+    def _build_index(
         self, definition: Definition, sources: list[Source], store: IndexStore, fields: frozenset[str] | None
     ) -> MergedIndex:
+        """Return the index on which the query runs: `store`, with the settings of this shard's index of that name."""
         index = Index(definition, self._opened.database, self._server.clock, "", store=store)
         index.declared_fields = fields
-        if (own := self._opened.indexes.get(definition.name)) is not None:
-            index.settings = own.settings
+        if (local_index := self._opened.indexes.get(definition.name)) is not None:
+            index.settings = local_index.settings
         return MergedIndex(index, sources)
 
 

@@ -13,6 +13,7 @@ from pynori.server.databases.open_database import OpenDatabase
 
 
 def families(maps: Sequence[ShardMap], instances: Sequence[OpenDatabase]) -> Iterator[Metric]:
+    """Yield the metric families of the sharded databases in `maps`, and of this node's open instances."""
     buckets = GaugeMetricFamily("pynori_sharding_buckets", "Buckets of a shard.", labels=["database", "state"])
     nodes = GaugeMetricFamily(
         "pynori_sharding_instances",

@@ -74,8 +74,8 @@ class ShardNetwork:
     def is_reachable(self, node: str) -> bool:
         if node == self._state.node_tag:
             return True
-        known = topology.nodes(self._state.topology).get(node)
-        return known is not None and self._state.is_connected(known["id"])
+        node_entry = topology.nodes(self._state.topology).get(node)
+        return node_entry is not None and self._state.is_connected(node_entry["id"])
 
     def send(
         self, instance: Instance, name: str, arguments: Sequence[Any], input: Items | None = None
@@ -126,6 +126,7 @@ class ShardNetwork:
         return not is_there()
 
     def _state_changed(self, changed: Changed) -> None:
+        """Wake the callers of `next_change` if a record has changed."""
         if self._state.sharded.maps and any(table == "records" for table, _ in changed):
             self._changed.set()
             self._changed = asyncio.Event()
@@ -139,9 +140,10 @@ class ShardNetwork:
                 self._begin_dial(node)
 
     def _begin_dial(self, node: str) -> None:
+        """Start to dial a node, unless that is already under way."""
         if node not in self._dialling:
             self._dialling[node] = dialling = asyncio.create_task(self._dial(node))
-            dialling.add_done_callback(partial(self._dialled, node))
+            dialling.add_done_callback(partial(self._end_dial, node))
 
     async def _dial_and_call(self, node: str, name: str, arguments: Sequence[Any], input: Items | None) -> Any:
         self._begin_dial(node)
@@ -156,7 +158,7 @@ class ShardNetwork:
         url = self._state.node_urls("").get(node)
         if not url or self._is_closed:
             raise NodesNotReachable("the server is stopping" if self._is_closed else "its address is not known")
-        peer = Peer(self._serve_peer, partial(self._forget, node))
+        peer = Peer(self._serve_peer, partial(self._forget_peer, node))
         hello = {"version": VERSION, "cluster": self._state.topology_id, "node": node}
         try:
             peer.channel = await connect(url, OPERATION, hello, peer.receive, peer.lose, only_nodes(self._state.tls))
@@ -167,12 +169,12 @@ class ShardNetwork:
         self._peers[node] = peer
         return peer
 
-    def _dialled(self, node: str, dialling: asyncio.Task[Peer]) -> None:
+    def _end_dial(self, node: str, dialling: asyncio.Task[Peer]) -> None:
         del self._dialling[node]
         if not dialling.cancelled():
             dialling.exception()  # Mark the error as retrieved. Callers that are still waiting get it too.
 
-    def _forget(self, node: str, peer: Peer) -> None:
+    def _forget_peer(self, node: str, peer: Peer) -> None:
         if self._peers.get(node) is peer:
             del self._peers[node]
 

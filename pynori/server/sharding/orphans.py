@@ -47,12 +47,13 @@ async def end_inherited(database: Database, lineage: Collection[str]) -> None:
 
 
 async def _end_all(database: Database, writers: Collection[str]) -> None:
+    """Delete the orphans of every kind, and set DONE_MARK. `writers` has the ids of this instance and its lineage."""
     for kind in KINDS:
         after: str | None = ""
         while after is not None:
             rows, after = await asyncio.to_thread(_next_orphans, database, kind, after, writers)
             for start in range(0, len(rows), ROWS_PER_BATCH):
-                await database.submit_accepted(_ending(database, kind, rows[start : start + ROWS_PER_BATCH]))
+                await database.submit_accepted(_deletion_batch(database, kind, rows[start : start + ROWS_PER_BATCH]))
     batch = database.batch()
     batch.set_position(DONE_MARK, 1)
     await database.submit_here(batch, is_accepted=True)
@@ -78,7 +79,7 @@ def _next_orphans(
     return rows, ids[-1] if ids else None
 
 
-def _ending(database: Database, kind: Kind, rows: list[StreamItem]) -> Batch:
+def _deletion_batch(database: Database, kind: Kind, rows: list[StreamItem]) -> Batch:
     """Return a batch that deletes these rows. The writer skips a row that has changed or has a document again."""
     batch = database.batch()
     batch.flags = Flag.RESOLVED

@@ -113,8 +113,10 @@ async def serve(server: Host, opened: OpenDatabase, question: Question, values: 
 
 
 async def _open(opened: OpenDatabase, query_plan: Plan, question: Question) -> OpenIndex:
-    indexes, needed = opened.indexes, query_plan.requirements
-    if not question.request.creates_index and needed is not None and indexes.covering(needed) is None:
+    """Open the index for a query, or its replacement if the question asks for the newest and there is one."""
+    indexes = opened.indexes
+    requirements = query_plan.requirements
+    if not question.request.creates_index and requirements is not None and indexes.covering(requirements) is None:
         raise IndexDoesNotExist("the query needs a new automatic index, and 'DisableAutoIndexCreation' forbids that")
     if question.wants_newest and query_plan.access is Access.INDEX:
         await indexes.reconcile()
@@ -143,7 +145,8 @@ def _rows(
     source: Source,
 ) -> Iterator[Any]:
     """Yield the results of an automatic grouping, the parts of a static one, or else tallies and shares. Blocks."""
-    database, query = opened.database, query_plan.query
+    database = opened.database
+    query = query_plan.query
     view = index.view()
     with view.snapshot, database.snapshot() as documents:
         if index.index.latest is not index.index or content_digest(index.index.definition) != source.digest:

@@ -60,12 +60,15 @@ async def serve(opened: OpenDatabase, kind: int, etag: int, buckets: Buckets) ->
 
 @with_our_errors
 def _next_deletions(database: Database, kind: Kind, etag: int, buckets: Buckets) -> tuple[list[bytes], int | None]:
+    """Do the work of `serve`. An expiration was lost if its document is alive. Blocks."""
     with closing(database.snapshot()) as snapshot:
         _, deletion_count, _ = snapshot.extension_counts(kind)
         rows = snapshot.extensions_since(kind, etag, ROWS_PER_STEP, False) if deletion_count else []
         expired = (row for row in rows if row.item_flags & EXPIRED and not row.body_size)
-        lost = (row for row in expired if sharding.contains(buckets, id_bucket(row.id)) and _is_alive(snapshot, row.id))
-        items = [_frame_item(snapshot, kind, row) for row in lost]
+        renewed = (
+            row for row in expired if sharding.contains(buckets, id_bucket(row.id)) and _is_alive(snapshot, row.id)
+        )
+        items = [_frame_item(snapshot, kind, row) for row in renewed]
     return items, rows[-1].etag if len(rows) == ROWS_PER_STEP else None
 
 
@@ -75,5 +78,6 @@ def _is_alive(snapshot: DocumentSnapshot, id: str) -> bool:
 
 
 def _frame_item(snapshot: DocumentSnapshot, kind: Kind, row: StreamItem) -> bytes:
+    """Return the deletion of an extension as a replication item."""
     _, ticks, _ = digest_row(snapshot, row.etag) or (0, 0, b"")
     return frame_item(kind, row.id, row.name, b"", row.change_vector, row.collection, ticks, EXPIRED)

@@ -76,6 +76,7 @@ class Room:
         return tag not in self.unfit and tag in self._with_room(size_bytes, {})
 
     def _try_to_place(self, shards: Sequence[NewShard], choose: Choose, is_tight: bool) -> list[list[str]] | None:
+        """Make one of the two attempts of `place`. Return None if a shard does not fit."""
         positions = list(range(len(shards)))
         if is_tight:
             positions.sort(key=lambda position: -shards[position].size_bytes)
@@ -84,7 +85,8 @@ class Room:
         for position in positions:
             shard = shards[position]
             roomy = self._with_room(shard.size_bytes, taken_bytes)
-            if len(roomy) < shard.copy_count or any(tag in taken_bytes and tag not in roomy for tag in shard.nodes):
+            has_full_named_node = any(tag in taken_bytes and tag not in roomy for tag in shard.nodes)
+            if len(roomy) < shard.copy_count or has_full_named_node:
                 return None
             candidates = roomy[: shard.copy_count] if is_tight and not shard.nodes else roomy
             placed[position] = choose(position, candidates, list(placed.values()))
@@ -94,10 +96,10 @@ class Room:
 
     def _with_room(self, size_bytes: int, taken_bytes: Mapping[str, int]) -> list[str]:
         """Return the nodes with room for an instance, the roomiest first, and then those that do not tell."""
-        known = {tag: spare for tag, spare in self.spare_bytes.items() if spare is not None}
-        left = {tag: spare - taken_bytes.get(tag, 0) for tag, spare in known.items()}
-        roomy = sorted((tag for tag in left if left[tag] >= size_bytes), key=lambda tag: -left[tag])
-        return roomy + [tag for tag in self.spare_bytes if tag not in known]
+        reported = {tag: spare for tag, spare in self.spare_bytes.items() if spare is not None}
+        free_bytes = {tag: spare - taken_bytes.get(tag, 0) for tag, spare in reported.items()}
+        roomy = sorted((tag for tag in free_bytes if free_bytes[tag] >= size_bytes), key=lambda tag: -free_bytes[tag])
+        return roomy + [tag for tag in self.spare_bytes if tag not in reported]
 
     def _describe_shortage(self, shards: Sequence[NewShard]) -> str:
         total_bytes = sum(shard.size_bytes * shard.copy_count for shard in shards)

@@ -87,7 +87,7 @@ class ShardingService(Service):
         self.quick_parts = QuickParts(clock)
         self._tasks = Tasks()
         self._has_shards = asyncio.Event()
-        self._driven: dict[int, asyncio.Task[None]] = {}  # by the id of the resharding
+        self._resharding_tasks: dict[int, asyncio.Task[None]] = {}  # by the id of the resharding
         self._ending_orphans: dict[str, asyncio.Task[None]] = {}  # by the name of the group
         self._releasing: dict[str, asyncio.Task[None]] = {}  # by the id of the group
         self._retired_at: dict[str, float] = {}  # by the id of the group
@@ -102,16 +102,19 @@ class ShardingService(Service):
     def local_instances(self, database: str) -> Iterator[OpenDatabase]:
         """Yield this node's open instances of a sharded database's groups, in any state."""
         shard_map = self._state.sharded.maps.get(database.lower())
-        for group in () if shard_map is None else shard_map.groups:
-            if (opened := self._databases.look_up(group.name.lower())[0]) is not None:
+        if shard_map is None:
+            return
+        for group in shard_map.groups:
+            opened, _ = self._databases.look_up(group.name.lower())
+            if opened is not None:
                 yield opened
 
     def operations_with(self, database: str, id: int) -> Operations | None:
         """Return the `Operations` on this node that know a sharded database's operation with this id, or None."""
         shard_map = self._state.sharded.maps.get(database.lower())
-        lists = [opened.operations for opened in self.local_instances(database)]
-        lists += [past for database_id, past in self._past_operations if shard_map and database_id == shard_map.id]
-        return next((operations for operations in lists if operations.owner(id) is not None), None)
+        candidates = [opened.operations for opened in self.local_instances(database)]
+        candidates += [past for database_id, past in self._past_operations if shard_map and database_id == shard_map.id]
+        return next((operations for operations in candidates if operations.owner(id) is not None), None)
 
     def announced(self) -> None:
         """Update the links of the local instances, now that this node knows its own address."""
@@ -124,10 +127,10 @@ class ShardingService(Service):
 
         Their links and tombstones depend on that record too.
         """
-        maps = self._state.sharded.maps
-        if maps:
-            self._has_shards.set()
-        keys = {key for table, key in changed if table == "records"} if maps else ()
+        if not self._state.sharded.maps:
+            return
+        self._has_shards.set()
+        keys = {key for table, key in changed if table == "records"}
         for database in set(map(sharding.plain_name, keys)):
             for opened in self.local_instances(database):
                 if opened.name.lower() not in keys:
@@ -173,11 +176,11 @@ class ShardingService(Service):
         """On the leader, keep a task running for each resharding. On any other node, cancel those tasks."""
         maps = self._state.sharded.all() if self._state.driver.is_leader else []
         wanted = {shard_map.resharding["Id"]: shard_map.name for shard_map in maps if shard_map.resharding}
-        for id in [id for id, task in self._driven.items() if id not in wanted or task.done()]:
-            self._driven.pop(id).cancel()
-        for id in wanted.keys() - self._driven.keys():
+        for id in [id for id, task in self._resharding_tasks.items() if id not in wanted or task.done()]:
+            self._resharding_tasks.pop(id).cancel()
+        for id in wanted.keys() - self._resharding_tasks.keys():
             resharding = Resharding(self.shards(wanted[id]), id, self._state.sharded.propose, self._now)
-            self._driven[id] = self._tasks.start(f"resharding of {wanted[id]}", resharding.run())
+            self._resharding_tasks[id] = self._tasks.start(f"resharding of {wanted[id]}", resharding.run())
 
     def _now(self) -> str:
         return wire_time(self._clock.now())

@@ -91,6 +91,7 @@ class _Session(AsyncIterator[tuple[int, Any]]):
         self._events.put_nowait((PROBE, None))
 
     async def _run(self, name: str, is_first: bool) -> None:
+        """Join the subscription and deliver its batches. The error that ends the session goes to the event queue."""
         subscriptions = self._subscriptions
         work_for(subscriptions.database.name)
         try:
@@ -122,6 +123,7 @@ class _Session(AsyncIterator[tuple[int, Any]]):
         worker.strategy = strategy
 
     async def _deliver(self, feed: Feed) -> None:
+        """Send the next batch and wait for its acknowledgement, or send EMPTY and wait for LOOK_AGAIN."""
         batch = await feed.next_batch(self._worker)
         if batch is None:
             self._events.put_nowait((EMPTY, None))

@@ -150,8 +150,8 @@ def _clean_up_source(
 ) -> dict[str, list[Alteration]]:
     """Drop an entry's slot and undo its alterations. Return, by key, the alterations that other entries inherit.
 
-    `live_keys` has the keys of those `others` whose tasks still exist. A later task may have been given the same slot or
-    publication, which is then kept. Blocks.
+    `live_keys` has the keys of those `others` whose tasks still exist. A later task may have been given the same slot
+    or publication, which is then kept. Blocks.
     """
     from pynori.cdc.slots import remove_slot
     from pynori.cdc.undo import undo_all

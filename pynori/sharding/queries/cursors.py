@@ -111,12 +111,12 @@ class Merge:
 
     def __init__(self, cursors: Sequence[Cursor]) -> None:
         self._cursors = cursors
-        self._turns: deque[Cursor] = deque()  # for each merged match, the cursor that has it
+        self._merged: deque[Cursor] = deque()  # for each merged match, the cursor that has it
 
     async def skip(self, count: int) -> None:
-        while count and await self._has_turns():
-            for _ in range(min(count, len(self._turns))):
-                cursor = self._turns.popleft()
+        while count and await self._has_match():
+            for _ in range(min(count, len(self._merged))):
+                cursor = self._merged.popleft()
                 cursor.position += 1
                 count -= 1
                 if cursor.outcomes:
@@ -127,47 +127,51 @@ class Merge:
 
         If the next match has failed in its shard, raise its error.
         """
-        if not await self._has_turns():
+        if not await self._has_match():
             return []
-        turns = self._turns
-        if not turns[0].outcomes:
-            needed = Counter(islice(turns, count))
-            lacking = [cursor for cursor in needed if not cursor.outcomes and cursor.failure is None]
-            await together(cursor.read(needed[cursor]) for cursor in lacking)
-        if not turns[0].outcomes and turns[0].failure is not None:
-            raise turns[0].failure
+        upcoming = self._merged
+        if not upcoming[0].outcomes:
+            needed_counts = Counter(islice(upcoming, count))
+            lacking = [cursor for cursor in needed_counts if not cursor.outcomes and cursor.failure is None]
+            await together(cursor.read(needed_counts[cursor]) for cursor in lacking)
+        if not upcoming[0].outcomes and upcoming[0].failure is not None:
+            raise upcoming[0].failure
         matches: list[Match] = []
-        for _ in range(min(count, len(turns))):
-            if not turns[0].outcomes:
+        for _ in range(min(count, len(upcoming))):
+            if not upcoming[0].outcomes:
                 break
-            cursor = turns.popleft()
+            cursor = upcoming.popleft()
             matches.append((cursor, cursor.position, cursor.outcomes.popleft()))
             cursor.position += 1
         return matches
 
-    async def _has_turns(self) -> bool:
+    async def _has_match(self) -> bool:
         """Return whether a match is left. If all merged matches are used up, fetch and merge more keys first.
 
         The `sleep(0)` lets other tasks run, since a call to a shard on this node need not suspend.
         """
-        if not self._turns:
+        if not self._merged:
             if exhausted := [cursor for cursor in self._cursors if cursor.has_more and not cursor.keys]:
                 await together(cursor.read(0) for cursor in exhausted)
                 await asyncio.sleep(0)
             self._merge_keys()
-        return bool(self._turns)
+        return bool(self._merged)
 
     def _merge_keys(self) -> None:
         """Merge the keys that come before all keys that the shards have yet to send."""
         cursors = self._cursors
         last_keys = [(cursor.keys[-1], number) for number, cursor in enumerate(cursors) if cursor.has_more]
+        # A shard's unsent keys follow its last sent one, so all up to the least of those can be merged now.
         bound = min(last_keys, default=None)
         merged: list[tuple[bytes, int]] = []
         for number, cursor in enumerate(cursors):
             count = len(cursor.keys)
             if bound is not None:
-                count = (bisect_right if number <= bound[1] else bisect_left)(cursor.keys, bound[0])
+                bound_key, bound_number = bound
+                # A key that equals the bound has to wait if it is a later cursor's.
+                bisect = bisect_right if number <= bound_number else bisect_left
+                count = bisect(cursor.keys, bound_key)
             merged += zip(cursor.keys[:count], repeat(number))
             del cursor.keys[:count]
         merged.sort()
-        self._turns += [cursors[number] for _, number in merged]
+        self._merged += [cursors[number] for _, number in merged]

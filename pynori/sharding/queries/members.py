@@ -45,9 +45,9 @@ async def included_documents(shards: Shards, parts: Sequence[Members]) -> AsyncI
         for result_id in part.result_ids:
             ids.pop(result_id, None)
     separator = b""
-    waiting_ids = iter(ids.values())
+    remaining_ids = iter(ids.values())
     async for fetched in fetched_in_order(shards, list(ids.values())):
-        if member := included_member(next(waiting_ids), partial(_read, fetched)):
+        if member := included_member(next(remaining_ids), partial(_read, fetched)):
             yield separator + member
             separator = b","
 
@@ -82,6 +82,7 @@ async def call_for_series(
 
 
 def _add_annotations(members: dict[str, Any], annotations: dict[str, Any]) -> None:
+    """Merge the annotations of one shard into the members of the response."""
     if (values := annotations.get("CompareExchangeValueIncludes")) is not None:
         members.setdefault("CompareExchangeValueIncludes", {}).update(values)
     if (highlights := annotations.get("Highlightings")) is not None:
@@ -101,12 +102,13 @@ def _longer_spans(left: dict[str, Any], right: dict[str, Any]) -> dict[str, Any]
     return {"DurationInMs": max(left["DurationInMs"], right["DurationInMs"]), "Timings": spans or None}
 
 
-def _extend_lists(lists: dict[str, list[str]], further: dict[str, list[str]]) -> None:
-    for key, items in further.items():
+def _extend_lists(lists: dict[str, list[str]], additions: dict[str, list[str]]) -> None:
+    for key, items in additions.items():
         lists.setdefault(key, []).extend(items)
 
 
 async def _read_extensions(shards: Shards, wanted: Sequence[WantedExtensions]) -> dict[str, Any]:
+    """Ask each shard for the wanted extensions that it holds, and merge the results."""
     shard_map = shards.map
     by_number = _by_holder(shard_map, wanted)
     calls = (shards.call(shard, EXTENSIONS_CALL, by_number[shard.number]) for shard in shard_map.all_shards())
@@ -126,13 +128,13 @@ def _by_holder(shard_map: ShardMap, parts: Sequence[WantedExtensions]) -> dict[i
     A change vector does not tell which shard has its revision, so those vectors go to all shards.
     """
     counters: dict[int, dict[str, tuple[str, ...]]] = {shard.number: {} for shard in shard_map.shards}
-    series: dict[int, dict[Any, None]] = {number: {} for number in counters}
+    series: dict[int, dict[Any, None]] = {number: {} for number in counters}  # The inner dicts are ordered sets.
     revision_ids: dict[int, dict[str, None]] = {number: {} for number in counters}
     revisions = [part.revisions for part in parts if part.revisions is not None]
     for part in parts:
         for id, names in (part.counters or {}).items():
-            known = counters[shard_map.shard_of(id).number]
-            known[id] = join_names(known.get(id, names), names)
+            shard_counters = counters[shard_map.shard_of(id).number]
+            shard_counters[id] = join_names(shard_counters.get(id, names), names)
         for wanted in part.series or ():
             series[shard_map.shard_of(wanted.id).number][wanted] = None
     check_included(sum(map(len, counters.values())))

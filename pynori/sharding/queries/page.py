@@ -77,10 +77,12 @@ class ShardedQuery:
         self._distinct = Distinct() if is_distinct else None
         self._is_paged_late = is_paged_late(query)
         self._filter_limit = None if query.filter_limit is None else values.count(query.filter_limit, "filter_limit")
+        # Whether the response's total counts the matches that pass the filter, instead of all matches.
         self._counts_passed = query.filter is not None and not has_index
+        # Whether a match with several results counts only once towards the size of the page.
         self._pages_by_match = has_index and 0 < plan.page.take < PAGE_SIZE_MAX
         self._result_count = 0  # How much of the page is filled.
-        self._has_gaps = False
+        self._has_gaps = False  # Whether a match has given no result, so that the page needs a further one.
 
     # ---- opening
 
@@ -104,21 +106,23 @@ class ShardedQuery:
 
     async def _open_parts(self, new_index: NewIndex, open_quickly: OpenQuickly | None) -> None:
         """Open the part of each shard, and open them all again for as long as one needs a total that it lacks."""
-        known: Shares = {}
-        added: set[tuple[int, str]] = set()  # the shares in `known`, by the number of their shard and their name
+        totals: Shares = {}
+        added_shares: set[tuple[int, str]] = (
+            set()
+        )  # the shares in `totals`, by the number of their shard and their name
         for _ in range(ROUNDS_MAX):
             await self.aclose()
             self.cursors = [Cursor(self.shards, shard) for shard in self._needed_shards()]
             if unopened := self._open_here(open_quickly):
-                arguments = (encode_request(self.request), known, self._wants_ids, new_index)
+                arguments = (encode_request(self.request), totals, self._wants_ids, new_index)
                 await together(cursor.open((*arguments, may_be_quick)) for cursor, may_be_quick in unopened)
-            needed = {
+            needed_shares = {
                 (cursor.shard.number, name) for cursor in self.cursors for name in needed_names(cursor.opening.shares)
             }
-            if needed <= added:
+            if needed_shares <= added_shares:
                 return
-            added |= needed
-            known = known | add_up(cursor.opening.shares for cursor in self.cursors)
+            added_shares |= needed_shares
+            totals = totals | add_up(cursor.opening.shares for cursor in self.cursors)
             open_quickly = None  # the fast path knows no totals
 
     def _open_here(self, open_quickly: OpenQuickly | None) -> list[tuple[Cursor, bool]]:
@@ -129,17 +133,17 @@ class ShardedQuery:
         if open_quickly is None:
             return [(cursor, False) for cursor in self.cursors]
         node_tag = self.shards.network.node_tag
-        here = []
+        local_cursors = []
         unopened = []
         for cursor in self.cursors:
             if self.shards.preferred_node(cursor.shard) == node_tag:
-                here.append(cursor)
+                local_cursors.append(cursor)
             else:
                 unopened.append((cursor, True))
-        openings = open_quickly([cursor.shard for cursor in here]) if here else None
+        openings = open_quickly([cursor.shard for cursor in local_cursors]) if local_cursors else None
         if openings is None:
-            return unopened + [(cursor, False) for cursor in here]
-        for cursor, opening in zip(here, openings, strict=True):
+            return unopened + [(cursor, False) for cursor in local_cursors]
+        for cursor, opening in zip(local_cursors, openings, strict=True):
             cursor.begin(opening)
         return unopened
 
@@ -186,9 +190,7 @@ class ShardedQuery:
     # ---- the page
 
     def ready_results(self) -> list[bytes] | None:
-        """Return the whole page at once if the shards have already sent a plain result for every match.
-        Otherwise None.
-        """
+        """Return the whole page if the shards have already sent a plain result for every match, or else None."""
         if self._is_paged_late or self.has_members:
             return None
         keys: list[bytes] = []
@@ -247,8 +249,8 @@ class ShardedQuery:
             return min(take - read_count, KEYS_BATCH)
         count = max(take - self._result_count, read_count - self._result_count) if take else KEYS_BATCH
         is_limited = self._filter_limit is not None and self.plan.query.filter is not None
-        left_count = (self._filter_limit or 0) - read_count if is_limited else sys.maxsize
-        return min(count, left_count, KEYS_BATCH)
+        filter_count_left = (self._filter_limit or 0) - read_count if is_limited else sys.maxsize
+        return min(count, filter_count_left, KEYS_BATCH)
 
     @property
     def _is_page_full(self) -> bool:

@@ -98,8 +98,10 @@ def configuration_of(given: Mapping[str, Any], *, needs_destination: bool = True
     snapshot = given["SnapshotSettings"] or {}
     has_indexes = given["BackupType"] == "Snapshot" and not snapshot.get("ExcludeIndexes")
     mode = encryption.get("EncryptionMode", "")
-    at = time_in(given, RESTORED_AT)
-    restored = Restored(at, str(given.get(RESTORED_FROM)), bool(given.get("Disabled"))) if at else None
+    restored_at = time_in(given, RESTORED_AT)
+    restored = (
+        Restored(restored_at, str(given.get(RESTORED_FROM)), bool(given.get("Disabled"))) if restored_at else None
+    )
     notes = tuple(_notes(given, snapshot))
     return Configuration(given["BackupType"], destinations, mode, key, has_indexes, notes, restored)
 
@@ -171,35 +173,38 @@ def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _with_defaults(given: Mapping[str, Any]) -> dict[str, Any]:
+def _with_defaults(configuration: Mapping[str, Any]) -> dict[str, Any]:
     """Return a configuration with the types of its settings checked, and their missing fields filled in."""
-    completed = {**given, "BackupType": _word(given, "BackupType", ("Backup", "Snapshot")) or "Backup"}
+    completed = {
+        **configuration,
+        "BackupType": _enum_name(configuration, "BackupType", ("Backup", "Snapshot")) or "Backup",
+    }
     for kind, fields in _DESTINATIONS.items():
-        settings = typed(_object(given, f"{kind}Settings"), FolderPath=TEXT, RemoteFolderName=TEXT)
-        whole = dict.fromkeys((SCRIPT, *fields)) | settings | {"Disabled": bool(settings.get("Disabled"))}
-        completed[f"{kind}Settings"] = whole if settings else None
-    snapshot = typed(_object(given, "SnapshotSettings"), ExcludeIndexes=SWITCH)
+        settings = typed(_object(configuration, f"{kind}Settings"), FolderPath=TEXT, RemoteFolderName=TEXT)
+        all_fields = dict.fromkeys((SCRIPT, *fields)) | settings | {"Disabled": bool(settings.get("Disabled"))}
+        completed[f"{kind}Settings"] = all_fields if settings else None
+    snapshot = typed(_object(configuration, "SnapshotSettings"), ExcludeIndexes=SWITCH)
     completed["SnapshotSettings"] = {"CompressionLevel": "Fastest", **snapshot} if snapshot else None
-    completed["BackupEncryptionSettings"] = _encryption(_object(given, "BackupEncryptionSettings"))
+    completed["BackupEncryptionSettings"] = _encryption(_object(configuration, "BackupEncryptionSettings"))
     return completed
 
 
-def _notes(given: Mapping[str, Any], snapshot: Mapping[str, Any]) -> Iterator[str]:
+def _notes(configuration: Mapping[str, Any], snapshot: Mapping[str, Any]) -> Iterator[str]:
     """Yield a sentence for each setting that has no effect.
 
     They are not refused, because clients fill in some by themselves, and none changes what a backup holds.
     """
-    for name, ours in (("CompressionLevel", "Fastest"), ("CompressionAlgorithm", "Zstd")):
-        if snapshot.get(name) not in (None, ours):
-            yield f"'{name}' of 'SnapshotSettings' has no effect: it is always {ours}"
-    if given.get("MaxReadOpsPerSecond"):
+    for name, fixed_value in (("CompressionLevel", "Fastest"), ("CompressionAlgorithm", "Zstd")):
+        if snapshot.get(name) not in (None, fixed_value):
+            yield f"'{name}' of 'SnapshotSettings' has no effect: it is always {fixed_value}"
+    if configuration.get("MaxReadOpsPerSecond"):
         yield "'MaxReadOpsPerSecond' has no effect"
 
 
-def _encryption(given: Mapping[str, Any]) -> dict[str, Any] | None:
+def _encryption(settings: Mapping[str, Any]) -> dict[str, Any] | None:
     """Validate `BackupEncryptionSettings`, and return them as they are stored, or None if they say nothing."""
-    key = Key(given["Key"], "'Key' of 'BackupEncryptionSettings'").text() if given.get("Key") else None
-    mode = _word(given, "EncryptionMode", _ENCRYPTION_MODES) or ("UseProvidedKey" if key else "")
+    key = Key(settings["Key"], "'Key' of 'BackupEncryptionSettings'").text() if settings.get("Key") else None
+    mode = _enum_name(settings, "EncryptionMode", _ENCRYPTION_MODES) or ("UseProvidedKey" if key else "")
     if bool(key) != (mode == "UseProvidedKey"):
         raise InvalidArgument("'BackupEncryptionSettings' must have a 'Key' in the mode UseProvidedKey, and only then")
     return {"EncryptionMode": mode, "Key": key} if mode else None
@@ -209,7 +214,8 @@ def _schedule(task: Mapping[str, Any]) -> Schedule:
     fields = (*_FREQUENCIES, "TimeZone")
     task = typed(task, **dict.fromkeys(fields, TEXT))
     full, incremental, zone = ((task.get(name) or "").strip() for name in fields)
-    return Schedule(full, incremental, zone, _word(task, DAYS, ("Both", "Either")) != "Both")
+    matches_either_day = _enum_name(task, DAYS, ("Both", "Either")) != "Both"
+    return Schedule(full, incremental, zone, matches_either_day)
 
 
 def _retention(policy: Mapping[str, Any]) -> Retention:
@@ -228,24 +234,24 @@ def time_in(given: Mapping[str, Any], name: str) -> datetime | None:
         return None
 
 
-def _object(given: Mapping[str, Any], name: str) -> dict[str, Any]:
+def _object(parent: Mapping[str, Any], name: str) -> dict[str, Any]:
     """Return a copy of the JSON object in a field, which is empty if the field is missing or null."""
-    if not isinstance(given.get(name), dict | None):
-        raise InvalidArgument(f"'{name}' must be an object, got {type(given[name]).__name__}")
-    return typed(given.get(name) or {}, Disabled=SWITCH)
+    if not isinstance(parent.get(name), dict | None):
+        raise InvalidArgument(f"'{name}' must be an object, got {type(parent[name]).__name__}")
+    return typed(parent.get(name) or {}, Disabled=SWITCH)
 
 
-def _word(given: Mapping[str, Any], name: str, words: tuple[str, ...]) -> str:
+def _enum_name(parent: Mapping[str, Any], name: str, choices: tuple[str, ...]) -> str:
     """Return the name of a field's value in one of RavenDB's enumerations, or "" if the field is missing.
 
     A client may give the value by its name or by its number.
     """
-    if given.get(name) is None:
+    if parent.get(name) is None:
         return ""
-    for number, word in enumerate(words):
-        if str(given[name]).lower() in (word.lower(), str(number)):
-            return word
-    raise InvalidArgument(f"'{name}' must be one of {', '.join(words)}, got {str(given[name])[:40]!r}")
+    for number, choice in enumerate(choices):
+        if str(parent[name]).lower() in (choice.lower(), str(number)):
+            return choice
+    raise InvalidArgument(f"'{name}' must be one of {', '.join(choices)}, got {str(parent[name])[:40]!r}")
 
 
 class Places:
@@ -256,28 +262,28 @@ class Places:
 
     def destination(self, configuration: Configuration, kind: str) -> Destination:
         """Return the folder or bucket of one kind of destination. Raises InvalidArgument if it is not allowed."""
-        allowed, given = self._settings.backup_destinations, configuration.destinations[kind]
+        allowed, destination_settings = self._settings.backup_destinations, configuration.destinations[kind]
         name = kind if kind == LOCAL else "AmazonS3"
         if name not in allowed.split(";"):
             raise InvalidArgument(f"backups to {name} are not allowed: Backup.AllowedDestinations is {allowed}")
         if kind == LOCAL:
-            return Folder(self.folder(given["FolderPath"]))
+            return Folder(self.folder(destination_settings["FolderPath"]))
         require_extra("cloud", "A bucket")
-        return Bucket(given)
+        return Bucket(destination_settings)
 
     def folder(self, text: str) -> Path:
         """Return the folder that a client names, with symbolic links resolved, if backups are allowed there.
 
         A relative path begins at Backup.LocalRootPath.
         """
-        root, given = self._settings.backup_root, Path(text.strip())
+        root, requested = self._settings.backup_root, Path(text.strip())
         if "\0" in text or "://" in text:
             raise InvalidArgument("'FolderPath' must be the path of a folder. For a bucket, use 'S3Settings'.")
-        if root is None and not given.is_absolute():
+        if root is None and not requested.is_absolute():
             raise InvalidArgument(
                 f"the folder must be an absolute path unless Backup.LocalRootPath is set, got {text[:200]!r}"
             )
-        path = _real_path(given if root is None else root / given)
+        path = _real_path(requested if root is None else root / requested)
         if root is not None and not path.is_relative_to(_real_path(root)):
             raise InvalidArgument(f"the folder {text[:200]!r} is outside Backup.LocalRootPath")
         if not self._settings.run_in_memory and path.is_relative_to(_real_path(self._settings.data_dir)):

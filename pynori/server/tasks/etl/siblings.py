@@ -42,7 +42,8 @@ class Siblings:
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._pipeline = pipeline
-        self._tables = {
+        # By the name of each other script, the tables that it loads to.
+        self._sibling_tables = {
             script["Name"]: frozenset(map(str.lower, Transform.of(script).loaded()))
             for script in pipeline.task["Transforms"]
             if not script["Disabled"] and script["Name"] != pipeline.name
@@ -59,11 +60,11 @@ class Siblings:
 
     async def wait_briefly(self, entries: Sequence[Entry]) -> None:
         """Wait up to PATIENCE_MS for the other scripts to catch up with the deletions among the entries."""
-        if not self._tables:
+        if not self._sibling_tables:
             return
         last_deletion_etag = max((change.etag for change, _ in entries if isinstance(change, Departure)), default=0)
         for _ in range(PATIENCE_MS // POLL_INTERVAL_MS):
-            if min(map(self._caught_up_etag, self._tables)) >= last_deletion_etag:
+            if min(map(self._caught_up_etag, self._sibling_tables)) >= last_deletion_etag:
                 return
             await asyncio.sleep(POLL_INTERVAL_MS / 1_000)
 
@@ -87,14 +88,14 @@ class Siblings:
         own_etag = self._caught_up_etag(self._pipeline.name) if has_backlog else math.inf
         failed_ids = tuple(failure.document_id for failure in failures)
         own_state = _ScriptState(self._own_tables, own_etag, failed_ids, held_ids=())
-        scripts = [own_state, *map(self._state_of, self._tables)]
+        scripts = [own_state, *map(self._state_of, self._sibling_tables)]
         return partial(_collect_unsent, scripts, entries, self._retry_etags, last_etag)
 
     def _state_of(self, name: str) -> _ScriptState:
         failures = self._pipeline.stored_of(name).failures
         failed_ids = tuple(failure.document_id for failure in failures if failure.error != HELD_DELETION)
         held_ids = tuple(failure.document_id for failure in failures if failure.error == HELD_DELETION)
-        return _ScriptState(self._tables[name], self._caught_up_etag(name), failed_ids, held_ids)
+        return _ScriptState(self._sibling_tables[name], self._caught_up_etag(name), failed_ids, held_ids)
 
     def _caught_up_etag(self, name: str) -> int:
         """Return a script's caught-up etag. It is 0 after a reset, since the script has everything to send again."""
