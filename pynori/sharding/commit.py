@@ -212,7 +212,7 @@ class Coordinator:
 
         instance, (instance_id, vector, *proposal) = await self._shards.reach(shard, send, writes=True)
         attempt.prepared.append(PreparedPart(shard, part, instance.node, Progress(instance_id, vector)))
-        attempt.proposals += proposal
+        attempt.proposals += proposal  # It is empty if the participant has version 0.3.0.
 
     async def _copy_parts(self, attempt: _Attempt, own_batch: Batch, timestamp: int) -> None:
         """Give a copy of each part to a standby of its shard."""

@@ -47,8 +47,8 @@ def check_sorter(given: Definition, runner: ProgramRunner) -> None:
     """Raise SorterCompilationError unless a sorter is valid JavaScript. Sorters in C# are refused."""
     name, code = given["Name"], given["Code"]
     if is_csharp(code):
-        declared = {found.group(1) for found in _CLASS.finditer(code)}
-        if short_of(name) not in declared:
+        class_names = {match.group(1) for match in _CLASS.finditer(code)}
+        if short_of(name) not in class_names:
             raise SorterCompilationError(f"Could not find type '{name}' in given assembly.")
         raise SorterCompilationError(
             f"the sorter '{name}' is written in C#, which this server does not run; a sorter is a JavaScript function "
@@ -67,14 +67,14 @@ def checked_solver(given: dict[str, Any], runner: ProgramRunner) -> dict[str, An
     """
     given = checked_conflict_rules(given)
     scripts = given.get("ResolveByCollection") or {}
-    kept = {}
-    for collection, each in scripts.items():
-        if not (each.get("Script") or "").strip():
+    valid_scripts = {}
+    for collection, resolver in scripts.items():
+        if not (resolver.get("Script") or "").strip():
             raise InvalidArgument(f"'ResolveByCollection' has no 'Script' for the collection '{collection[:60]}'")
-        runner.define(Program("resolve", (each["Script"],)))
-        kept[collection] = each
+        runner.define(Program("resolve", (resolver["Script"],)))
+        valid_scripts[collection] = resolver
     return {
-        "ResolveByCollection": kept,
+        "ResolveByCollection": valid_scripts,
         "ResolveToLatest": bool(given.get("ResolveToLatest")),
         "AuthoritativeNode": given.get("AuthoritativeNode") or None,
     }

@@ -52,10 +52,10 @@ async def compact(databases: OpenDatabases, name: str, operation: Operation) -> 
             raise
 
 
-async def _compact(databases: OpenDatabases, found: OpenDatabase, operation: Operation) -> dict[str, Any]:
+async def _compact(databases: OpenDatabases, opened: OpenDatabase, operation: Operation) -> dict[str, Any]:
     """Copy the database, swap the folders and reopen it. Return the result of the operation for the client."""
     loop = asyncio.get_running_loop()
-    directory = check_compactable(found)
+    directory = check_compactable(opened)
     target = directory.with_name(f".compacting-{directory.name}")
     before_bytes = size_bytes(directory)
     await loop.run_in_executor(None, shutil.rmtree, target, True)
@@ -65,35 +65,35 @@ async def _compact(databases: OpenDatabases, found: OpenDatabase, operation: Ope
         nonlocal switched
         operation.check_killed()
         switched = True
-        databases.withdraw(found)
+        databases.withdraw(opened)
 
-    watch: list[asyncio.Task[None]] = []
+    watchers: list[asyncio.Task[None]] = []
 
     def compacting(compaction: Compaction) -> None:
-        watch.append(loop.create_task(_cancel_when_killed(operation, compaction)))
+        watchers.append(loop.create_task(_cancel_when_killed(operation, compaction)))
 
     try:
-        after_copy = partial(_wait_for_operations, found, operation)
-        rows = await found.database.close_compacted(target, before_switch, compacting, after_copy)
+        after_copy = partial(_wait_for_operations, opened, operation)
+        row_count = await opened.database.close_compacted(target, before_switch, compacting, after_copy)
         await loop.run_in_executor(None, replace_files, directory, target)
     finally:
-        for task in watch:
+        for task in watchers:
             task.cancel()
         if switched:
-            await found.close()
-            await databases.open(found.name)
+            await opened.close()
+            await databases.open(opened.name)
         await loop.run_in_executor(None, shutil.rmtree, target, True)
     after_bytes = size_bytes(directory)
     return {
-        "Message": f"Compacted {rows} rows", "Processed": True,
+        "Message": f"Compacted {row_count} rows", "Processed": True,
         "SizeBeforeCompactionInMb": before_bytes >> 20, "SizeAfterCompactionInMb": after_bytes >> 20,
     }  # fmt: skip
 
 
-async def _wait_for_operations(found: OpenDatabase, compaction: Operation) -> None:
+async def _wait_for_operations(opened: OpenDatabase, compaction: Operation) -> None:
     """Give the operations of the database time to end, because the switch cancels them."""
     for _ in range(limits.COMPACTION_WAIT_MS // OPERATIONS_POLL_MS):
-        if not found.operations.is_busy() or compaction.killed.is_set():
+        if not opened.operations.is_busy() or compaction.killed.is_set():
             return
         await asyncio.sleep(OPERATIONS_POLL_MS / 1_000)
 

@@ -57,14 +57,15 @@ class CopyReports:
         A node that does not respond is missing from the result. Raises DatabaseDoesNotExist.
         """
         record = self._state.records.shared(name)
-        known = self._state.records.topology(name)
-        tags = sorted({*known.instances, self._state.leader_tag} - {""} - silent)
-        hello = {"database": name, "group": known.group_id, "index": known.stamp}
+        group_topology = self._state.records.topology(name)
+        tags = sorted({*group_topology.instances, self._state.leader_tag} - {""} - silent)
+        hello = {"database": name, "group": group_topology.group_id, "index": group_topology.stamp}
         responses = await asyncio.gather(*(self._ask(tag, hello) for tag in tags))
         reports = {tag: report for tag, report in zip(tags, responses, strict=True) if report is not None}
-        return Survey(record["DatabaseName"], known, bool(record["Disabled"]), reports)
+        return Survey(record["DatabaseName"], group_topology, bool(record["Disabled"]), reports)
 
     async def _ask(self, tag: str, question: dict[str, Any]) -> CopyReport | None:
+        """Return the report of one node, which may be this one, or None if it does not respond."""
         state = self._state
         if tag == state.node_tag:
             return await self._report(question["database"].lower(), question["group"])
@@ -109,22 +110,25 @@ class CopyReports:
 
     async def _report(self, key: str, group: str) -> CopyReport:
         """Return the report on this node's instance. The files of a disabled database are opened briefly for it."""
-        records, databases = self._state.records, self._databases
+        records = self._state.records
+        databases = self._databases
         last_vectors = self._last_vectors(key, group)
         if not records.has(key) or records.group_id(key) != group or not records.is_here(key):
             return CopyReport(is_opening=True, last_vectors=last_vectors)  # this node is behind the asker
         record = records.shared(key)
-        known = records.topology(key)
-        stamp = known.stamp
+        group_topology = records.topology(key)
+        stamp = group_topology.stamp
         opened, failure = databases.look_up(key)
         is_replaced = self._state.files.deleted_here(key) is not None  # the files are those of an earlier instance
-        vector, is_sealed, is_opening, is_recovering = None, False, False, False
+        vector = None
+        is_sealed = is_opening = is_recovering = False
         if opened is not None and opened.group_id == group and not is_replaced:
-            is_sealed, lineage = opened.has_final_vector, opened.replication.lineage
+            is_sealed = opened.has_final_vector
+            lineage = opened.replication.lineage
             is_recovering = lineage.is_recovering or lineage.is_set_back
             vector = None if opened.database.failure is not None else opened.database.change_vector
         elif record["Disabled"] and not databases.has_turn(key) and not databases.is_closing and not is_replaced:
-            is_sealed = known.is_retired(self._state.node_tag)
+            is_sealed = group_topology.is_retired(self._state.node_tag)
             async with databases.turn(key):
                 vector, is_recovering = await databases.files.read_standing(record["DatabaseName"])
         else:

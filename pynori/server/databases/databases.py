@@ -164,11 +164,11 @@ class Databases(OpenDatabases):
                 record = await self.keys.placed(record, replication_factor)
             await self.loading.make_room(name, open_files.needed_by(1 + len(record["Indexes"]), is_encrypted))
         async with self.turn(name):
-            raft_index, complete = await self._state.records.create(record, replication_factor)
-            await self._create_here(complete)
-        if not complete["Disabled"]:
+            raft_index, stored_record = await self._state.records.create(record, replication_factor)
+            await self._create_here(stored_record)
+        if not stored_record["Disabled"]:
             await self.made_elsewhere(name)
-        return CreatedDatabase(raft_index, complete["DatabaseName"], Topology.of_record(complete))
+        return CreatedDatabase(raft_index, stored_record["DatabaseName"], Topology.of_record(stored_record))
 
     async def checked(self, given: dict[str, Any]) -> dict[str, Any]:
         """Return a client's record of a new database as it is to be stored. Raises why it cannot be created."""
@@ -186,18 +186,18 @@ class Databases(OpenDatabases):
     async def _create_here(self, record: Record) -> None:
         """Make the files of a new database, or take over those that a soft deletion has kept, and serve it."""
         name = record["DatabaseName"]
-        is_kept = True
+        had_files = True
         try:
             earlier = await self.close(name)  # of this name, whose deletion this node has not followed yet
             await self._instances.finish_deletion(name, earlier)
-            is_kept = self.files.exist(name)
+            had_files = self.files.exist(name)
             if self._instances.is_wanted(name):
                 await self.serve(name, await self.files.open(name, may_make=True))
                 self._instances.note_creation(name)
         except BaseException as error:
             # A record must not stay without files. Files that were kept before stay, whatever is wrong with them.
             others = [tag for tag in instances(record) if tag != self._state.node_tag]
-            await self._state.records.delete(name, not is_kept, spared=others, keeps_permissions=True)
+            await self._state.records.delete(name, not had_files, spared=others, keeps_permissions=True)
             if isinstance(error, EngineError):
                 raise from_engine(error) from error
             raise
@@ -224,8 +224,8 @@ class Databases(OpenDatabases):
         """
         if nodes is not None:
             await self._state.driver.read_barrier()
-        wanted = []
-        spared = False
+        names_to_delete = []
+        is_any_protected = False
         for name in names:
             record = self._record_to_delete(name, nodes)
             if record is None and await self.catch_up(name):
@@ -233,15 +233,15 @@ class Databases(OpenDatabases):
             if record is None:
                 continue
             if record["LockMode"] == "PreventDeletesIgnore":
-                spared = True
+                is_any_protected = True
                 continue
-            wanted.append(record["DatabaseName"] if nodes else sharding.plain_name(record["DatabaseName"]))
-        raft_index = -1 if spared else self._state.raft_index
-        for name in wanted:
+            names_to_delete.append(record["DatabaseName"] if nodes else sharding.plain_name(record["DatabaseName"]))
+        raft_index = -1 if is_any_protected else self._state.raft_index
+        for name in names_to_delete:
             if nodes is None:
                 raft_index = max(raft_index, await self._delete(name, hard))
                 continue
-            if not await self._delete_with(name, nodes, hard, keeps_database):
+            if not await self._delete_if_all_nodes(name, nodes, hard, keeps_database):
                 for loss in await self.remove_instances(name, nodes, Terms(keeps_files=not hard, force=force)):
                     on_loss(loss)
             raft_index = self._state.raft_index
@@ -303,7 +303,7 @@ class Databases(OpenDatabases):
         await self._state.records.purge()
         return raft_index
 
-    async def _delete_with(self, name: str, nodes: list[str], hard: bool, keeps_database: bool) -> bool:
+    async def _delete_if_all_nodes(self, name: str, nodes: list[str], hard: bool, keeps_database: bool) -> bool:
         """Delete the whole database if `nodes` are all of its nodes, and return whether it is gone.
 
         Raises OperationFailed if that would remove the last copy of a shard, or of a database that is to be kept.
@@ -350,11 +350,12 @@ class Databases(OpenDatabases):
         if restore := self._restores.get(name.lower()):
             restore.killed.set()
         async with self.turn(name):
-            records, tag = self._state.records, self._state.node_tag
+            records = self._state.records
+            tag = self._state.node_tag
             was_here = records.has(name) and records.is_here(name)
             spared = [tag] if self.files.in_memory else []
-            raft_index, found = await records.delete(name, hard, None, spared, expected_index=expected_index)
-            if not found or not was_here:
+            raft_index, existed = await records.delete(name, hard, None, spared, expected_index=expected_index)
+            if not existed or not was_here:
                 return raft_index
             database = await self.close(name)
             self.forget_failure(name)
@@ -381,17 +382,17 @@ class Databases(OpenDatabases):
         if node is not None and node not in nodes:
             raise InvalidArgument(f"node '{node}' is not in the cluster, so it cannot hold the database")
 
-        def added(known: Topology) -> Topology:
-            there = known.instances
-            free = [tag for tag in nodes if tag not in there]
-            if not free:
+        def added(group_topology: Topology) -> Topology:
+            holders = group_topology.instances
+            free_nodes = [tag for tag in nodes if tag not in holders]
+            if not free_nodes:
                 raise InvalidArgument(f"Database '{name}' already exists on all the nodes of the cluster")
-            loads = map(state.records.topology, state.records.names())
-            chosen = node or database_topology.place(1, [], free, state.away(), loads)[0]
-            mentor = asked_mentor or next((tag for tag in mentors if tag in known.members), None)
+            all_topologies = map(state.records.topology, state.records.names())
+            chosen = node or database_topology.place(1, [], free_nodes, state.away(), all_topologies)[0]
+            mentor = asked_mentor or next((tag for tag in mentors if tag in group_topology.members), None)
             if source:
-                return database_topology.move(known, source, chosen, mentor)
-            return database_topology.add(known, chosen, mentor)
+                return database_topology.move(group_topology, source, chosen, mentor)
+            return database_topology.add(group_topology, chosen, mentor)
 
         before = state.records.instances(name)
         if state.records.is_encrypted(name):
@@ -434,7 +435,8 @@ class Databases(OpenDatabases):
     async def reopen(self, name: str) -> None:
         """Try again to open a database that has failed."""
         async with self.turn(name):
-            if self.look_up(name.lower())[1] is not None and self._instances.is_wanted(name):
+            _, failure = self.look_up(name.lower())
+            if failure is not None and self._instances.is_wanted(name):
                 await self._instances.open(name)
 
     async def uninterrupted(self, name: str, work: Coroutine[Any, Any, T]) -> T:
@@ -536,7 +538,7 @@ class Databases(OpenDatabases):
         def unmade() -> list[str]:
             return [tag for name in filter(self._state.records.has, names) for tag in self._state.files.unmade_on(name)]
 
-        await self._until_others_have(unmade, limits.DATABASE_MADE_WAIT_MS / 1_000)
+        await self._wait_for_other_nodes(unmade, limits.DATABASE_MADE_WAIT_MS / 1_000)
 
     async def pending_deletes(self, names: list[str], wait_s: float) -> list[str]:
         """Wait up to `wait_s` for other nodes to remove deleted databases. Return the tags of those that have not."""
@@ -547,10 +549,10 @@ class Databases(OpenDatabases):
         def pending() -> list[str]:
             return sorted({tag for key in groups for tag in self._state.files.deletions(key)} - {self._state.node_tag})
 
-        await self._until_others_have(pending, wait_s)
+        await self._wait_for_other_nodes(pending, wait_s)
         return pending()
 
-    async def _until_others_have(self, behind: Callable[[], list[str]], wait_s: float) -> None:
+    async def _wait_for_other_nodes(self, behind: Callable[[], list[str]], wait_s: float) -> None:
         """Wait until `behind` names no other node that can be reached."""
         state = self._state
         deadline = asyncio.get_running_loop().time() + wait_s
@@ -586,14 +588,15 @@ class Databases(OpenDatabases):
         tasks of a node with a wrong clock are taken over. This node's clock is kept from dating writes in the future.
         """
         clocks = self._state.gossip.clock_watch
-        before, self._outvoted = self._outvoted, clocks.outvoted_nodes()
+        before = self._outvoted
+        self._outvoted = clocks.outvoted_nodes()
         margin_ms = clocks.date_margin_ms()
-        for each in self.open_databases():
+        for opened in self.open_databases():
             if self._outvoted != before:
-                each.follow()
-            each.tasks.look()
+                opened.follow()
+            opened.tasks.look()
             with contextlib.suppress(PynoriError):
-                each.database.limit_time(margin_ms)
+                opened.database.limit_time(margin_ms)
 
     async def close_all(self) -> None:
         self.is_closing = True

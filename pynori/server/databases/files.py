@@ -79,7 +79,8 @@ class DatabaseFiles:
         path = self.path(name)
         group = self._state.records.group_id(name) if self._state.records.has(name) else ""
         was_forgotten = path is not None and await self.copies.was_forgotten(name, path, may_make)
-        if path is not None and (path.exists() or not (may_make or was_forgotten)):
+        may_create = may_make or was_forgotten
+        if path is not None and (path.exists() or not may_create):
             if self.has_unsent_writes(name):
                 (path / _UNSENT).unlink()
             return await self.copies.check(await self._open(name, path), self.index_path(name), may_make)
@@ -114,6 +115,7 @@ class DatabaseFiles:
         return replace(self._options, node_tag=self._state.node_tag, key=self.key_of(name), buckets=self._buckets(name))
 
     def _buckets(self, name: str) -> bytes | None:
+        """Return the bitmap of a shard's buckets, or None if the name is not that of a shard."""
         if sharding.SEPARATOR not in name or not self._state.records.has(name):
             return None
         return sharding.bitmap(sharding.Shard.of(self._state.records.shared(name)).buckets)
@@ -124,7 +126,11 @@ class DatabaseFiles:
         The record says whether the database is encrypted. The files are consulted only if there is no record.
         """
         records = self._state.records
-        if not (records.is_encrypted(name) if records.has(name) else any(map(is_encrypted, self.folders_named(name)))):
+        if records.has(name):
+            needs_key = records.is_encrypted(name)
+        else:
+            needs_key = any(map(is_encrypted, self.folders_named(name)))
+        if not needs_key:
             return None
         if self.ring is None or (key := self.ring.get(sharding.plain_name(name))) is None:
             raise no_key(sharding.plain_name(name), self._state.node_tag)
@@ -135,9 +141,9 @@ class DatabaseFiles:
         if self._directory is None:
             return []
         return [
-            each
-            for each in self._directory.iterdir()
-            if sharding.plain_name(each.name).lower() == sharding.plain_name(name).lower()
+            folder
+            for folder in self._directory.iterdir()
+            if sharding.plain_name(folder.name).lower() == sharding.plain_name(name).lower()
         ]
 
     async def forget_key(self, name: str) -> None:
@@ -150,8 +156,10 @@ class DatabaseFiles:
 
     async def has_more(self, name: str, covered: str) -> bool:
         """Whether a closed database has changes beyond a change vector. Files that cannot be read may have some."""
-        own = await self.read_vector(name)
-        return own is None or not change_vectors.covers(change_vectors.read(covered), change_vectors.read(own))
+        own_vector = await self.read_vector(name)
+        return own_vector is None or not change_vectors.covers(
+            change_vectors.read(covered), change_vectors.read(own_vector)
+        )
 
     async def read_vector(self, name: str) -> str | None:
         """Return the change vector of a closed database: "" without files, None if they cannot be read."""

@@ -6,11 +6,6 @@ creates its files, completely or not at all, and then takes itself off the note.
 record or an instance leaves the state, a note enters it, and each node removes its files and takes itself off the note.
 If the server stops in between, the next start reads the notes and finishes the work.
 
-A creation changes the state and the files. The record enters the state together with a note, which names the nodes that
-have files to make. Each node makes its files, completely or not at all, and takes itself off the note. A deletion goes
-the same way: the record or an instance leaves the state, a note enters it, the nodes remove the files and take
-themselves off the note. When the server ends in between, the next start reads the notes and finishes the work.
-
 So a folder that is missing without a note is a loss: the server reports it, and never makes an empty one in its place.
 A folder without a record and a note is one that a deletion has kept on request. A node removes the files of a deleted
 database before it makes those of a new one with the same name, so no database gets the folder of another.
@@ -48,8 +43,10 @@ class Instances:
         self._files = databases.files
         self._state = state
         self._tasks = Tasks()
-        self._unfollowed: set[str] = set()  # lower-case names for which `follow` has not come to its end
-        self._kept: set[str] = set()  # names of deleted instances whose files have writes that the others lack
+        self._unfinished_keys: set[str] = set()  # lower-case names for which `follow` has not come to its end
+        self._with_unsent_writes: set[str] = (
+            set()
+        )  # names of deleted instances whose files have writes that the others lack
         state.listen(self._state_changed)
 
     # ------------------------------------------------------------ what the cluster has decided
@@ -58,8 +55,8 @@ class Instances:
         """Tell open databases that their records have changed; open, close and remove databases in tasks."""
         # Most changes are of values and concern no record. They must not cost anything for each open database.
         if any(table == "cluster" for table, _ in changed):
-            for each in self._databases.open_databases():
-                each.follow()
+            for instance in self._databases.open_databases():
+                instance.follow()
         for table, key in sorted(changed):  # in a fixed order, so that a simulation can be repeated
             if table == "records":
                 opened, _ = self._databases.look_up(key)
@@ -75,19 +72,23 @@ class Instances:
             elif table == "transactions":
                 self._apply_transactions(key)
 
-    def _apply_transactions(self, place: str) -> None:
-        """Have a database apply a new cluster-wide transaction, whose key in the cluster's state is `place`.
+    def _apply_transactions(self, transaction_key: str) -> None:
+        """Have a database apply a new cluster-wide transaction, whose key in the cluster's state is `transaction_key`.
 
         On a single node with an unsharded database, the request that proposed the transaction does that itself.
         """
         if self._state.driver.is_alone and not self._state.sharded.maps:
             return
-        for each in self._databases.open_databases():
+        for opened in self._databases.open_databases():
             # In a cluster, even a database's only instance needs this: the request may have gone to one that has just
             # been removed.
-            is_left_to_request = self._state.driver.is_alone and each.shard.instance is None
-            if place.startswith(each.group_id + "/") and self._state.records.has(each.name) and not is_left_to_request:
-                each.transactions.catch_up_soon()
+            is_left_to_request = self._state.driver.is_alone and opened.shard.instance is None
+            if (
+                transaction_key.startswith(opened.group_id + "/")
+                and self._state.records.has(opened.name)
+                and not is_left_to_request
+            ):
+                opened.transactions.catch_up_soon()
 
     def is_wanted(self, name: str) -> bool:
         """Whether this node is to have an instance of a database and to serve it."""
@@ -120,8 +121,8 @@ class Instances:
 
     def file_count(self, name: str) -> int:
         """How many files a database opens: its own, and those of its indexes."""
-        environments = 1 + sum(map(len, self._state.definitions.index_tables(name)))
-        return open_files.needed_by(environments, self._state.records.is_encrypted(name))
+        environment_count = 1 + sum(map(len, self._state.definitions.index_tables(name)))
+        return open_files.needed_by(environment_count, self._state.records.is_encrypted(name))
 
     def _is_due(self, key: str) -> bool:
         """Whether a database has to be opened, closed or removed here."""
@@ -132,15 +133,15 @@ class Instances:
         opened, failure = self._databases.look_up(key)
         if opened is not None:
             is_another = not self.is_wanted(key) or opened.group_id != self._state.records.group_id(key)
-            return (
-                is_another or opened.is_retired != opened.is_sealed or opened.group_id in self._files.copies.set_back_to
-            )
+            is_seal_outdated = opened.is_retired != opened.is_sealed
+            needs_new_id = opened.group_id in self._files.copies.set_back_to
+            return is_another or is_seal_outdated or needs_new_id
         return self.is_wanted(key) and failure is None
 
     async def follow(self, key: str) -> None:
         """Open, close or remove the instance of one database, so that it matches the cluster's state."""
         # Without a leader the cluster takes no note; `look_at_notes` tries again.
-        self._unfollowed.add(key)
+        self._unfinished_keys.add(key)
         with contextlib.suppress(Unavailable, RequestTimeout):
             async with self._databases.turn(key):
                 if not self._databases.is_closing and self._is_due(key):
@@ -148,7 +149,7 @@ class Instances:
                     await self.finish_deletion(key, database)
                     if self.is_wanted(key) and self._databases.look_up(key)[1] is None:
                         await self.open(key)
-            self._unfollowed.discard(key)
+            self._unfinished_keys.discard(key)
 
     async def _mark(self, opened: OpenDatabase) -> None:
         """Mark the files of an instance as current, now that it replicates to somebody. See `old_copies.py`."""
@@ -162,11 +163,15 @@ class Instances:
 
         That shows when a receiver has more of the instance's writes than the instance itself.
         """
-        for each in self._databases.open_databases():
-            lineage = each.replication.lineage
-            if lineage.is_set_back and each.database.directory is not None and not self._databases.has_turn(each.name):
-                self._files.copies.set_back_to[each.group_id] = lineage.accepted
-                self._tasks.start(f"new id of {each.name}", self.follow(each.name.lower()))
+        for opened in self._databases.open_databases():
+            lineage = opened.replication.lineage
+            if (
+                lineage.is_set_back
+                and opened.database.directory is not None
+                and not self._databases.has_turn(opened.name)
+            ):
+                self._files.copies.set_back_to[opened.group_id] = lineage.accepted
+                self._tasks.start(f"new id of {opened.name}", self.follow(opened.name.lower()))
 
     # ------------------------------------------------------------ one instance; the turn is the caller's
 
@@ -176,7 +181,9 @@ class Instances:
             self._databases.leave_unloaded(name).lacks_files = True
             return
         is_new = self._state.files.is_unmade(name)
-        self._kept = {kept for kept in self._kept if kept.lower() != name.lower()}
+        self._with_unsent_writes = {
+            other_name for other_name in self._with_unsent_writes if other_name.lower() != name.lower()
+        }
         await self._databases.open(name, may_make=is_new)
         if is_new and self._databases.look_up(name.lower())[0] is not None:
             self.note_creation(name)
@@ -209,17 +216,17 @@ class Instances:
         """
         covered = self._state.files.covered(name)
         if covered is None or not await self._files.has_more(name, covered):
-            self._kept.discard(name)
+            self._with_unsent_writes.discard(name)
             await self._files.remove(name, database)
         elif await self._files.read_vector(name) is None:
             try:
-                kept = f"is kept as {await self._files.put_aside(name)}"
+                outcome = f"is kept as {await self._files.put_aside(name)}"
             except OSError as error:  # its folder may be a mount point
-                kept = f"stays in place, because it cannot be renamed: {error}"
-            log.warn("databases", f"the deleted instance of {name} cannot be read, and {kept}", db=name)
+                outcome = f"stays in place, because it cannot be renamed: {error}"
+            log.warn("databases", f"the deleted instance of {name} cannot be read, and {outcome}", db=name)
         else:
             # The next instance of the database on this node takes these files over.
-            self._kept.add(name)
+            self._with_unsent_writes.add(name)
             log.error(
                 "databases", f"the deleted instance of {name} has changes that others lack: its files stay", db=name
             )
@@ -228,8 +235,11 @@ class Instances:
 
     def problems(self) -> list[Problem]:
         """Name the deleted instances whose files have writes that their databases lack, until one is back or gone."""
-        records, tag = self._state.records, self._state.node_tag
-        self._kept = {name for name in self._kept if records.has(name) and self._files.exist(name)}
+        records = self._state.records
+        tag = self._state.node_tag
+        self._with_unsent_writes = {
+            name for name in self._with_unsent_writes if records.has(name) and self._files.exist(name)
+        }
         return [
             Problem(
                 "unsent-writes",
@@ -237,7 +247,7 @@ class Instances:
                 f"To get them back, run `{format_group_command('add-node', name, tag)}`. Otherwise delete its folder.",
                 database=name,
             )
-            for name in sorted(self._kept)
+            for name in sorted(self._with_unsent_writes)
             if not records.is_here(name)
         ]
 
@@ -256,7 +266,7 @@ class Instances:
             self._tasks.start(f"deletion of {name}", self.follow(name.lower()))
         await self._files.sweep()
         elsewhere = (name for name in self._state.records.names() if not self._state.records.is_here(name))
-        self._kept.update(filter(self._files.has_unsent_writes, elsewhere))
+        self._with_unsent_writes.update(filter(self._files.has_unsent_writes, elsewhere))
         gate = asyncio.Semaphore(limits.DATABASES_OPENING_MAX)
 
         async def open_one(name: str) -> None:
@@ -280,8 +290,8 @@ class Instances:
         """Retry the updates of notes that failed because the cluster had no leader."""
         if not self._state.leader_tag or self._databases.is_closing:
             return
-        self._unfollowed = set(filter(self._is_due, self._unfollowed))
-        for key in sorted({*self._state.files.noted_here(), *self._unfollowed}):
+        self._unfinished_keys = set(filter(self._is_due, self._unfinished_keys))
+        for key in sorted({*self._state.files.noted_here(), *self._unfinished_keys}):
             if self._databases.has_turn(key):
                 continue
             if self._is_due(key):

@@ -72,7 +72,9 @@ class DatabaseKeys:
 
     async def put(self, name: str, key: Key, overwrite: bool = False) -> None:
         """Keep a key, and open the database if it has waited for it. Raises: InvalidArgument, AlreadyExists."""
-        ring, records, databases = self.ring(), self._state.records, self._databases
+        ring = self.ring()
+        records = self._state.records
+        databases = self._databases
         async with databases.turn(check_name(name)):
             if records.has(name):
                 name = records.shared(name)["DatabaseName"]
@@ -85,7 +87,8 @@ class DatabaseKeys:
             if any(plain_name(opened.name).lower() == name.lower() for opened in databases.open_databases()):
                 raise WrongKey(f"database '{name}' is open with its key. To change it, back up and restore.")
             await self.keep(name, key)
-            if self._instances.is_wanted(name) and databases.look_up(name.lower())[1] and not databases.is_closing:
+            _, failure = databases.look_up(name.lower())
+            if self._instances.is_wanted(name) and failure and not databases.is_closing:
                 databases.forget_failure(name)
                 await self._instances.open(name)
 
@@ -100,9 +103,10 @@ class DatabaseKeys:
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Open the channel on which another node asks for a check value, delivers a key, or has it sent to others."""
-        return serve_question(partial(self._answer, hello), self._tasks, "a request for a key", error_field="error")
+        return serve_question(partial(self._respond, hello), self._tasks, "a request for a key", error_field="error")
 
-    async def _answer(self, hello: dict[str, Any]) -> dict[str, Any]:
+    async def _respond(self, hello: dict[str, Any]) -> dict[str, Any]:
+        """Store or pass on a key if the request says so, and return the check value of the key that is here then."""
         name = str(hello.get("database"))
         if "key" in hello:
             await self.put(name, Key(hello["key"]), hello.get("overwrite") is True)
@@ -117,7 +121,7 @@ class DatabaseKeys:
 
         Raises InvalidArgument or Unavailable if a node fails. The nodes before it then already have the key.
         """
-        self.ring()
+        self.ring()  # This raises if the node cannot hold encrypted databases.
         for tag in tags:
             if tag != self._state.node_tag and tag not in topology.nodes(self._state.topology):
                 raise InvalidArgument(f"there is no node '{tag[:20]}' in the cluster")
@@ -129,20 +133,22 @@ class DatabaseKeys:
 
         Nodes that already have the key are preferred. Raises the same errors as `supply`.
         """
-        name, asked, records = record["DatabaseName"], Topology.of_record(record), self._state.records
-        self.ring()
-        database_topology.check_stays(asked)
+        name = record["DatabaseName"]
+        requested = Topology.of_record(record)
+        records = self._state.records
+        self.ring()  # This raises if the node cannot hold encrypted databases.
+        database_topology.check_stays(requested)
         await self._state.found()
         survey = await self.survey(name)
         nodes = sorted(topology.nodes(self._state.topology), key=lambda tag: tag != self._state.node_tag)
         holders = [tag for tag in nodes if survey.get(tag)]
         preferred = holders if len(holders) >= max(replication_factor, 1) else survey
         members = database_topology.place(
-            replication_factor, database_topology.named_members(asked), nodes, set(nodes) - set(preferred),
-            [records.topology(each) for each in records.names()],
+            replication_factor, database_topology.named_members(requested), nodes, set(nodes) - set(preferred),
+            [records.topology(other_name) for other_name in records.names()],
         )  # fmt: skip
         await self.supply(name, members, survey)
-        return database_topology.in_record(record, database_topology.with_members(asked, members))
+        return database_topology.in_record(record, database_topology.with_members(requested, members))
 
     async def supply(self, name: str, tags: Sequence[str], survey: Survey) -> None:
         """Make sure that all the nodes `tags` have the key of a database.
@@ -153,8 +159,11 @@ class DatabaseKeys:
         """
         if silent := [tag for tag in tags if tag not in survey]:
             raise Unavailable(f"node {silent[0]} does not respond, so it cannot get the key of database '{name}'")
-        key, lacking = self.ring().get(name), [tag for tag in tags if not survey[tag]]
-        holders = {tag for tag in [*tags, *([self._state.node_tag] if lacking else [])] if survey[tag]}
+        key = self.ring().get(name)
+        lacking = [tag for tag in tags if not survey[tag]]
+        # This node's own key matters only if some node has to be sent one.
+        involved = [*tags, self._state.node_tag] if lacking else tags
+        holders = {tag for tag in involved if survey[tag]}
         if len({survey[tag] for tag in holders}) > 1:
             raise WrongKey(f"the nodes {', '.join(sorted(holders))} have different keys for database '{name}'")
         if lacking and key is not None:
@@ -166,38 +175,39 @@ class DatabaseKeys:
 
     async def survey(self, name: str) -> Survey:
         """Ask all nodes for the check value of a database's key. Raises InvalidArgument if one has no master key."""
-        found: Survey = {self._state.node_tag: check_value(self.ring().get(name))}
-        tags = [tag for tag in topology.nodes(self._state.topology) if tag not in found]
-        answers = await asyncio.gather(*(self._ask(tag, {"database": name}) for tag in tags), return_exceptions=True)
-        for tag, answer in zip(tags, answers, strict=True):
-            if isinstance(answer, str):
-                found[tag] = answer
-            elif isinstance(answer, InvalidArgument) or not isinstance(answer, PynoriError):
-                raise answer
-        return found
+        check_values: Survey = {self._state.node_tag: check_value(self.ring().get(name))}
+        tags = [tag for tag in topology.nodes(self._state.topology) if tag not in check_values]
+        responses = await asyncio.gather(*(self._ask(tag, {"database": name}) for tag in tags), return_exceptions=True)
+        for tag, response in zip(tags, responses, strict=True):
+            if isinstance(response, str):
+                check_values[tag] = response
+            elif isinstance(response, InvalidArgument) or not isinstance(response, PynoriError):
+                raise response
+        return check_values
 
     async def admit(self, url: str) -> None:
         """Check a node that is about to join. Raises InvalidArgument if it needs a master key and has none."""
         if self._any_is_encrypted():
-            _checked(await ask_node(url, OPERATION, {"database": ""}, self._state.tls), url)
+            _check_value_in(await ask_node(url, OPERATION, {"database": ""}, self._state.tls), url)
 
     async def _ask(self, tag: str, hello: dict[str, Any]) -> str:
         """Send a request to a node, which may be this one, and return the check value of the key that it has then."""
         if tag == self._state.node_tag:
             try:
-                answer = await self._answer(hello)
+                response = await self._respond(hello)
             except PynoriError as error:
-                answer = {"error": error.message}  # as another node would send it
-            return _checked(answer, tag)
+                response = {"error": error.message}  # as another node would send it
+            return _check_value_in(response, tag)
         assert self._state.tls is not None
         url = topology.nodes(self._state.topology)[tag]["url"]
-        return _checked(await ask_node(url, OPERATION, hello, only_nodes(self._state.tls)), tag)
+        return _check_value_in(await ask_node(url, OPERATION, hello, only_nodes(self._state.tls)), tag)
 
 
-def _checked(answer: dict[str, Any], node: str) -> str:
-    if "check" not in answer:
-        raise InvalidArgument(f"Node {node}: {answer.get('error')}")
-    return str(answer["check"])
+def _check_value_in(response: dict[str, Any], node: str) -> str:
+    """Return the check value in a node's response, or raise the error that the node has sent instead."""
+    if "check" not in response:
+        raise InvalidArgument(f"Node {node}: {response.get('error')}")
+    return str(response["check"])
 
 
 def _try_key(path: Path, key: Key) -> None:

@@ -101,7 +101,7 @@ class Loading:
     async def look(self) -> None:
         """Unload idle and surplus databases, and load those that have been waiting for file descriptors."""
         await asyncio.shield(self._start(self._unload_surplus(0)))
-        for key in [key for key, each in self._databases.unloaded.items() if each.lacks_files]:
+        for key in [key for key, unloaded in self._databases.unloaded.items() if unloaded.lacks_files]:
             if open_files.leave_free(limits.FILES_RESERVED_PERCENT, limits.FILES_PER_ENVIRONMENT):
                 with contextlib.suppress(Overloaded):  # the next look tries again
                     await self.load(key)
@@ -133,30 +133,30 @@ class Loading:
 
         `file_count` is the number of files needed by a database that is about to open, or 0 if there is none.
         """
-        rules, databases = self.rules, self._databases
+        rules = self.rules
+        databases = self._databases
         if rules is None:
             return
         in_use = self._note_users()
-        loaded = [each for each in databases.open_databases() if not self._instances.stays_loaded(each.name)]
-        staying = len(databases.open_databases()) - len(loaded)
-        for each in sorted(loaded, key=lambda each: each.used_ms):
-            unused_ms = self._clock.monotonic_ms() - each.used_ms
+        candidates = [opened for opened in databases.open_databases() if not self._instances.stays_loaded(opened.name)]
+        staying_count = len(databases.open_databases()) - len(candidates)
+        for opened in sorted(candidates, key=lambda opened: opened.used_ms):
+            unused_ms = self._clock.monotonic_ms() - opened.used_ms
             is_idle = unused_ms >= rules.idle_ms
             keeps_files = not file_count and unused_ms < _RECENT_USE_MS
-            are_few = len(databases.open_databases()) - staying + bool(file_count) <= rules.loaded_max
-            if (
-                not is_idle
-                and are_few
-                and (keeps_files or open_files.leave_free(limits.FILES_UNLOAD_PERCENT, file_count))
-            ):
-                return
-            if each.name.lower() in in_use or databases.has_turn(each.name):
+            is_within_count = len(databases.open_databases()) - staying_count + bool(file_count) <= rules.loaded_max
+            if not is_idle and is_within_count:
+                has_enough_files = keeps_files or open_files.leave_free(limits.FILES_UNLOAD_PERCENT, file_count)
+                if has_enough_files:
+                    return
+            if opened.name.lower() in in_use or databases.has_turn(opened.name):
                 continue
-            async with databases.turn(each.name):
-                if self._may_unload(each):
-                    await databases.unload(each)
+            async with databases.turn(opened.name):
+                if self._may_unload(opened):
+                    await databases.unload(opened)
 
     def _may_unload(self, opened: OpenDatabase) -> bool:
+        """Return whether a database can be unloaded now. One that is busy counts as just used."""
         key = opened.name.lower()
         if self._databases.is_closing or self._databases.look_up(key)[0] is not opened:
             return False

@@ -197,8 +197,8 @@ class OldCopies:
 
         suspicion = f"may have been started from an old copy, and {', '.join(comparison.missing)} does not respond"
         if len(counts_of(database.change_vector)) >= limits.INSTANCE_IDS_MAX:
-            kept = f"It keeps its id: its group has had {limits.INSTANCE_IDS_MAX} (INSTANCE_IDS_MAX)"
-            _warn(database, f"{suspicion}. {kept}")
+            consequence = f"It keeps its id: its group has had {limits.INSTANCE_IDS_MAX} (INSTANCE_IDS_MAX)"
+            _warn(database, f"{suspicion}. {consequence}")
             return ""
         return suspicion
 

@@ -92,12 +92,22 @@ TASK_TYPES = (
     BACKUP,
     *(
         TaskType(
-            each.name, each.list_name, "", "", (each.string_type,), each.title, True, each.describe, each.tasks,
-            each.validate, "ETL_TASKS_MAX", checked_when_disabled=False,
+            name=etl_kind.name,
+            list_name=etl_kind.list_name,
+            path="",
+            body_field="",
+            string_types=(etl_kind.string_type,),
+            title=etl_kind.title,
+            stays_loaded=True,
+            shape=etl_kind.describe,
+            definitions=etl_kind.tasks,
+            checked=etl_kind.validate,
+            count_limit="ETL_TASKS_MAX",
+            checked_when_disabled=False,
         )
-        for each in etl.KINDS
+        for etl_kind in etl.KINDS
     ),
-)  # fmt: skip
+)
 
 
 def task_type(name: str) -> TaskType:
@@ -105,8 +115,8 @@ def task_type(name: str) -> TaskType:
     for kind in TASK_TYPES:
         if kind.name == name:
             return kind
-    known = ", ".join(kind.name for kind in TASK_TYPES)
-    raise InvalidArgument(f"the type of an ongoing task must be one of {known}, got '{name[:40]}'")
+    type_names = ", ".join(kind.name for kind in TASK_TYPES)
+    raise InvalidArgument(f"the type of an ongoing task must be one of {type_names}, got '{name[:40]}'")
 
 
 def tasks_of(record: Record, kind: TaskType) -> Sequence[TaskDefinition]:
@@ -154,8 +164,8 @@ def named(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
     if given.get("PinToMentorNode") and not given.get("MentorNode"):
         raise InvalidArgument("'PinToMentorNode' needs a 'MentorNode'")
     given = kind.checked(given)
-    string = given.get("ConnectionStringName")
-    name = given.get("Name") or (f"{kind.title} to {string}" if string else kind.title)
+    connection_string_name = given.get("ConnectionStringName")
+    name = given.get("Name") or (f"{kind.title} to {connection_string_name}" if connection_string_name else kind.title)
     return {**given, "TaskId": given.get("TaskId") or 0, "Name": name, "Disabled": bool(given.get("Disabled"))}
 
 
@@ -188,8 +198,8 @@ def put_task(record: Record, kind: TaskType, task: Mapping[str, Any], first_id: 
     elif kind.count_limit and len(tasks_of(record, kind)) >= (count_max := getattr(limits, kind.count_limit)):
         raise LimitExceeded(f"{kind.count_limit}: the database has {count_max} {kind.title.lower()} tasks")
     else:
-        taken = {id for other in all_tasks(record) for id in (other.id, other.status_id)}
-        id = next(number for number in itertools.count(first_id) if number not in taken)
+        taken_ids = {id for other in all_tasks(record) for id in (other.id, other.status_id)}
+        id = next(number for number in itertools.count(first_id) if number not in taken_ids)
     others = [other.stored for other in tasks_of(record, kind) if other.id != id]
     record[kind.list_name] = [*others, {**task, "TaskId": id}]
     return int(id)
@@ -204,16 +214,18 @@ def checked_tasks(given: Mapping[str, Any]) -> dict[str, Any]:
     for kind in TASK_TYPES:
         tasks = typed(given, **{kind.list_name: OBJECTS}).get(kind.list_name) or []
         lists[kind.list_name] = [
-            _brought(kind, definition_json) for definition_json in tasks if not definition_json.get(backups.ORIGIN)
+            _validate_task_of_record(kind, definition_json)
+            for definition_json in tasks
+            if not definition_json.get(backups.ORIGIN)
         ]
-    taken = {task.id for task in all_tasks({**given, **lists})}
-    free = (number for number in itertools.count(1) if number not in taken)
+    taken_ids = {task.id for task in all_tasks({**given, **lists})}
+    free_ids = (number for number in itertools.count(1) if number not in taken_ids)
     for task in itertools.chain.from_iterable(lists.values()):
-        task["TaskId"] = task["TaskId"] or next(free)
+        task["TaskId"] = task["TaskId"] or next(free_ids)
     return lists
 
 
-def _brought(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
+def _validate_task_of_record(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
     """Validate a task that arrives inside a whole record. A disabled one may be invalid, if its type allows that."""
     try:
         return named(kind, definition.with_day_matching(given, None) if kind is BACKUP else given)

@@ -87,9 +87,10 @@ class OpenDatabase:
         self._state = state
         self.running_queries = RunningQueries()  # A query ends when the snapshots that it reads are closed.
         self.deleted_ranges = DeletedRanges(database, clock)
-        self._unfollowed: list[Problem] = []  # why parts could not follow the record as it is now
+        self._record_problems: list[Problem] = []  # why parts could not follow the record as it is now
         self._parts = parts = Parts(database, ClusterHost(database, state, clock))
-        self.tasks, self.revisions = parts.tasks, parts.revisions
+        self.tasks = parts.tasks
+        self.revisions = parts.revisions
         parts.add(FirstCopy(database, record, state.node_tag, clock))
         self.shard = parts.add(DatabaseShard(database, record, state, shard_host))
         self.shard.on_look = self._seal_in_memory
@@ -149,15 +150,15 @@ class OpenDatabase:
         self._seal_in_memory()
         client = record["Client"] if isinstance(record["Client"], dict) else None  # the first release stored any value
         self.database.id_separator = self._state.client_configuration.id_separator(client)
-        self._unfollowed = []
+        self._record_problems = []
         for part in self._parts:
             try:
                 part.follow(record)
             except Exception as error:
-                why = f"{type(part).__name__} cannot apply the database record: {why_failed(record, error)}"
-                self._unfollowed.append(Problem(f"record/{type(part).__name__}", why))
-                log.error("databases", f"database {self.name}: {why}", error=error, db=self.name)
-        if self._unfollowed:
+                reason = f"{type(part).__name__} cannot apply the database record: {why_failed(record, error)}"
+                self._record_problems.append(Problem(f"record/{type(part).__name__}", reason))
+                log.error("databases", f"database {self.name}: {reason}", error=error, db=self.name)
+        if self._record_problems:
             # Keep all tombstones, because it is unknown which readers still need them.
             self.database.tombstones.hold(UNFOLLOWED, 0)
         else:
@@ -169,10 +170,10 @@ class OpenDatabase:
 
     def follow_other_groups(self) -> None:
         """Apply a change of another shard's record to the parts that depend on it."""
-        if (
-            self._state.records.has(self.name)
-            and group_id(record := self._state.records.shared(self.name)) == self.group_id
-        ):
+        if not self._state.records.has(self.name):
+            return
+        record = self._state.records.shared(self.name)
+        if group_id(record) == self.group_id:
             self.shard.follow(record)
             self.replication.follow(record)
 
@@ -198,7 +199,7 @@ class OpenDatabase:
 
     def problems(self) -> list[Problem]:
         """What does not work in this database."""
-        problems = [*self._unfollowed, *(problem for part in self._parts for problem in part.problems())]
+        problems = [*self._record_problems, *(problem for part in self._parts for problem in part.problems())]
         return [problem.of(self.name) for problem in problems]
 
     def is_busy(self) -> bool:
@@ -218,6 +219,7 @@ class OpenDatabase:
         return unloaded
 
     def recall(self, unloaded: UnloadedDatabase) -> None:
+        """Give each part what it has remembered when the database was unloaded."""
         for part in self._parts:
             if type(part) in unloaded.remembered:
                 part.recall(unloaded.remembered[type(part)])

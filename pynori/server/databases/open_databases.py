@@ -92,17 +92,17 @@ class OpenDatabases:
         Raises DatabaseDoesNotExist, DatabaseDisabled, DatabaseNotLoaded or DatabaseLoadFailure, which all give a 503,
         or DatabaseNotRelevant if this node does not serve the database.
         """
-        found = self._open.get(name.lower())
-        if found is not None:
+        opened = self._open.get(name.lower())
+        if opened is not None:
             # A removed node has forgotten its databases a moment before it closes them.
             if self._state.was_removed and not self._state.records.has(name):
                 raise DatabaseDoesNotExist(name)
-            if found.is_retired:
+            if opened.is_retired:
                 raise DatabaseNotRelevant(f"Database '{name}' is being removed from node {self._state.node_tag}")
-            if found.disk_failure:
-                raise DatabaseLoadFailure(f"database '{name}' cannot be served here: {found.disk_failure}")
-            found.used_ms = self._clock.monotonic_ms()
-            return found
+            if opened.disk_failure:
+                raise DatabaseLoadFailure(f"database '{name}' cannot be served here: {opened.disk_failure}")
+            opened.used_ms = self._clock.monotonic_ms()
+            return opened
         failure = self._failures.get(name.lower())
         if failure is not None:
             raise DatabaseLoadFailure(str(failure)) from failure
@@ -143,11 +143,11 @@ class OpenDatabases:
 
     def problems(self) -> list[Problem]:
         """The databases that cannot be opened, and what does not work in the others."""
-        found = [Problem("database", why, database=name) for name, why in self.failures().items()]
-        found += [problem for each in self._open.values() for problem in each.problems()]
-        found += [problem for each in self.unloaded.values() for problem in each.problems]
-        waits = Problem("open-files", f"it waits for open files: {open_files.shortage()}")
-        return found + [waits.of(key) for key, each in self.unloaded.items() if each.lacks_files]
+        problems = [Problem("database", reason, database=name) for name, reason in self.failures().items()]
+        problems += [problem for opened in self._open.values() for problem in opened.problems()]
+        problems += [problem for unloaded in self.unloaded.values() for problem in unloaded.problems]
+        shortage = Problem("open-files", f"it waits for open files: {open_files.shortage()}")
+        return problems + [shortage.of(key) for key, unloaded in self.unloaded.items() if unloaded.lacks_files]
 
     # ------------------------------------------------------------ opening and closing, one at a time for each name
 
@@ -215,17 +215,17 @@ class OpenDatabases:
     async def close(self, name: str) -> Database | None:
         """Stop serving a database and close its files; returns it, or None when it was not open."""
         self.unloaded.pop(name.lower(), None)
-        found = self._open.pop(name.lower(), None)
-        if found is None:
+        opened = self._open.pop(name.lower(), None)
+        if opened is None:
             return None
         try:
-            await found.close()
+            await opened.close()
         except (EngineError, PynoriError) as error:
             # Damaged or missing files may fail their last checkpoint, which must not keep them from being replaced.
-            if not (found.files_lost or found.is_retired or self._state.files.deleted_here(name)):
+            if not (opened.files_lost or opened.is_retired or self._state.files.deleted_here(name)):
                 raise
-            log.warn("databases", f"closing database {found.name} failed: {error}", db=found.name)
-        return found.database
+            log.warn("databases", f"closing database {opened.name} failed: {error}", db=opened.name)
+        return opened.database
 
     async def unload(self, opened: OpenDatabase) -> None:
         """Close a database until the next request for it."""
@@ -257,9 +257,8 @@ class OpenDatabases:
     async def close_all(self) -> None:
         """Close every database; what was accepted before is written first."""
         names = list(self._open)
-        for name, outcome in zip(
-            names, await asyncio.gather(*(self.close(name) for name in names), return_exceptions=True), strict=True
-        ):
+        outcomes = await asyncio.gather(*(self.close(name) for name in names), return_exceptions=True)
+        for name, outcome in zip(names, outcomes, strict=True):
             if isinstance(outcome, BaseException):
                 log.error("databases", f"closing database {name} failed: {outcome}", error=outcome)
         self._index_threads.close()
@@ -268,40 +267,40 @@ class OpenDatabases:
 
     async def restart_failed(self) -> None:
         """Take down the databases that have stopped writing, and open them again."""
-        for each in self.open_databases():
-            failure = each.database.failure
+        for opened in self.open_databases():
+            failure = opened.database.failure
             if failure is not None:
-                async with self.turn(each.name):
-                    if self._open.get(each.name.lower()) is each:  # else it was deleted or disabled meanwhile
-                        await self._restart(each, failure)
+                async with self.turn(opened.name):
+                    if self._open.get(opened.name.lower()) is opened:  # else it was deleted or disabled meanwhile
+                        await self._restart(opened, failure)
 
     def stopped_by_full_disk(self) -> list[str]:
         """Return the lower-case names of the databases that have failed for lack of disk space."""
         return [key for key, error in self._failures.items() if lacks_space(error)]
 
-    async def _restart(self, each: OpenDatabase, failure: PynoriError) -> None:
+    async def _restart(self, opened: OpenDatabase, failure: PynoriError) -> None:
         """Close a database and open it again through recovery, which reads past the cache.
 
         After a failed sync only the disk knows what it holds. A second failure says that the disk is broken: then the
         database stays closed.
         """
-        key = each.name.lower()
+        key = opened.name.lower()
         self._failures[key] = failure
-        log.error("databases", f"database {each.name} is closed: {failure}", db=each.name)
+        log.error("databases", f"database {opened.name} is closed: {failure}", db=opened.name)
         try:
             await self.close(key)
         except (EngineError, PynoriError) as error:
-            log.error("databases", f"closing database {each.name} failed: {error}", db=each.name)
+            log.error("databases", f"closing database {opened.name} failed: {error}", db=opened.name)
         if lacks_space(failure):
             return  # the disk is not broken: its watch reopens the database
         restarts = self._restarts.get(key, 0)
         if restarts >= limits.DATABASE_REOPENS_MAX or self.files.in_memory:
-            log.error("databases", f"database {each.name} stays closed until it is enabled", db=each.name)
+            log.error("databases", f"database {opened.name} stays closed until it is enabled", db=opened.name)
             return
         self._restarts[key] = restarts + 1
         await self.open(key)
         if key in self._open:
-            log.warn("databases", f"database {each.name} was recovered and is available again", db=each.name)
+            log.warn("databases", f"database {opened.name} was recovered and is available again", db=opened.name)
 
 
 def _load_failure(record: Record, error: Exception) -> PynoriError:

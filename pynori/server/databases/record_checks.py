@@ -66,7 +66,7 @@ RECORD_TYPES = {
 
 def checked_record(given: Mapping[str, Any]) -> Record:
     """Validate the record of a new database, except for its tasks. A bad index raises CompilationError."""
-    record = _typed_record({field: each for field, each in given.items() if field not in (RESTORING_ON, RESTORED_AT)})
+    record = _typed_record({field: value for field, value in given.items() if field not in (RESTORING_ON, RESTORED_AT)})
     _refuse_missing_features(record)
     check_separator(record.get("Client") or {})
     if record.get("SchemaValidation") is not None:
@@ -84,8 +84,9 @@ def why_failed(stored: Record, error: Exception) -> str:
 
 
 def _typed_record(given: Mapping[str, Any]) -> Record:
+    """Return a record whose fields have been validated, each by itself. Raises InvalidArgument."""
     record = typed(given, **RECORD_TYPES)
-    for field, checked in (
+    for field, validate in (
         ("Topology", checked_topology),
         ("Settings", checked_settings),
         ("Client", checked_client),
@@ -94,22 +95,22 @@ def _typed_record(given: Mapping[str, Any]) -> Record:
         *REVISION_FIELDS.items(),
     ):
         if record.get(field):
-            record[field] = checked(record[field])
+            record[field] = validate(record[field])
     for rule in TIME_RULES:
         if record.get(rule.record_field) is not None:
             record[rule.record_field] = checked_configuration(rule, record[rule.record_field])
-    for string in (record.get("RavenConnectionStrings") or {}).values():
-        checked_connection_string(string)
+    for connection_string in (record.get("RavenConnectionStrings") or {}).values():
+        checked_connection_string(connection_string)
     for field in ("Sorters", "Analyzers"):
-        for name, each in (record.get(field) or {}).items():
-            if not typed(each, Name=TEXT, Code=TEXT).get("Code"):
+        for name, definition in (record.get(field) or {}).items():
+            if not typed(definition, Name=TEXT, Code=TEXT).get("Code"):
                 raise InvalidArgument(f"'{name[:60]}' in '{field}' must have a 'Code'")
     return record
 
 
 def _refuse_missing_features(record: Record) -> None:
     for field, feature in MISSING_TASKS.items():
-        if any(map(_is_on, record.get(field) or ())):
+        if any(map(_is_enabled, record.get(field) or ())):
             raise not_supported(field, feature)
     refuse_missing_settings(record.get("Settings") or {}, {})
 
@@ -122,7 +123,7 @@ def refuse_missing_settings(settings: Mapping[str, str | None], stored: Mapping[
             raise not_supported(name, feature)
 
 
-def _is_on(configuration: Mapping[str, Any] | None) -> bool:
+def _is_enabled(configuration: Mapping[str, Any] | None) -> bool:
     return configuration is not None and not typed(configuration, Disabled=SWITCH).get("Disabled")
 
 
@@ -152,12 +153,12 @@ def checked_client(given: Mapping[str, Any]) -> dict[str, Any]:
         given, Disabled=SWITCH, Etag=NUMBER, MaxNumberOfRequestsPerSession=NUMBER, LoadBalancerContextSeed=NUMBER,
         IdentityPartsSeparator=TEXT,
     )  # fmt: skip
-    for field, words in (
+    for field, choices in (
         ("ReadBalanceBehavior", ("None", "RoundRobin", "FastestNode")),
         ("LoadBalanceBehavior", ("None", "UseSessionContext")),
     ):
-        if client.get(field) not in (None, *words, *range(len(words))):
-            raise InvalidArgument(f"'{field}' must be one of {', '.join(words)}")
+        if client.get(field) not in (None, *choices, *range(len(choices))):
+            raise InvalidArgument(f"'{field}' must be one of {', '.join(choices)}")
     return client
 
 
@@ -176,8 +177,8 @@ def check_separator(client: Mapping[str, Any]) -> None:
 def checked_conflict_rules(given: Mapping[str, Any]) -> dict[str, Any]:
     """Validate the types in the rules that resolve conflicts, without compiling their scripts."""
     rules = typed(given, ResolveByCollection=NAMED_OBJECTS, ResolveToLatest=SWITCH, AuthoritativeNode=TEXT)
-    for each in (rules.get("ResolveByCollection") or {}).values():
-        typed(each, Script=TEXT)
+    for resolver in (rules.get("ResolveByCollection") or {}).values():
+        typed(resolver, Script=TEXT)
     return rules
 
 

@@ -63,38 +63,45 @@ def plan_spread(
     tags to zones. A new instance preferably goes to a zone that has none, and a move that only serves the balance never
     reduces the number of a database's zones.
     """
-    held = {name: set(each.instances) - set(each.moves) for name, each in topologies.items()}
-    load = Counter(tag for tags in held.values() for tag in tags)
+    holders = {name: set(group.instances) - set(group.moves) for name, group in topologies.items()}
+    load = Counter(tag for tags in holders.values() for tag in tags)
     moves: list[Move] = []
 
     def zone_count(tags: set[str]) -> int:
+        """Count the zones of some nodes. A node without a zone is a zone of its own."""
         return len({(zones or {}).get(tag) or (tag,) for tag in tags})
 
     def move(name: str, source: str, is_needed: bool) -> bool:
-        taken, staying = {*topologies[name].instances, *held[name]}, held[name] - {source}
-        free = [tag for tag in targets if tag not in taken]
+        """Plan one move if a node can take it. One that is not needed must improve the balance."""
+        taken = {*topologies[name].instances, *holders[name]}
+        staying = holders[name] - {source}
+        candidates = [tag for tag in targets if tag not in taken]
         if not is_needed:
-            lighter = (tag for tag in free if load[source] - load[tag] >= 2)
-            free = [tag for tag in lighter if zone_count(staying | {tag}) >= zone_count(held[name])]
-        if not free:
+            lighter = (tag for tag in candidates if load[source] - load[tag] >= 2)
+            candidates = [tag for tag in lighter if zone_count(staying | {tag}) >= zone_count(holders[name])]
+        if not candidates:
             return False
-        target = min(free, key=lambda tag: (-zone_count(staying | {tag}), load[tag]))
+        target = min(candidates, key=lambda tag: (-zone_count(staying | {tag}), load[tag]))
         moves.append(Move(name, source, target))
-        held[name] = staying | {target}
+        holders[name] = staying | {target}
         load.update({source: -1, target: 1})
         return True
 
-    for name, each in topologies.items():
-        while len(held[name]) < each.replication_factor and move(name, "", True):
+    for name, group in topologies.items():
+        while len(holders[name]) < group.replication_factor and move(name, source="", is_needed=True):
             pass
-        if emptied in held[name]:
-            move(name, emptied, True)
-    while any(
-        move(name, source, False)
-        for source in sorted(targets, key=load.__getitem__, reverse=True)
-        for name, each in topologies.items()
-        if source in held[name] and source in each.members
-    ):
+        if emptied in holders[name]:
+            move(name, emptied, is_needed=True)
+
+    def move_one_for_balance() -> bool:
+        """Plan one move away from the fullest node that can give up an instance, if there is one."""
+        for source in sorted(targets, key=load.__getitem__, reverse=True):
+            for name, group in topologies.items():
+                if source in holders[name] and source in group.members and move(name, source, is_needed=False):
+                    return True
+        return False
+
+    while move_one_for_balance():
         pass
     return moves
 
@@ -111,13 +118,14 @@ async def spread(state: ClusterState, databases: Databases, emptied: str, is_dry
         _node(state, emptied)
     if not is_dry_run:
         await _note_emptied(state, emptied)
-    unfit = {*state.away(), emptied, *topology.drained(state.topology)}
-    targets = [tag for tag in topology.nodes(state.topology) if tag not in unfit]
+    excluded = {*state.away(), emptied, *topology.drained(state.topology)}
+    targets = [tag for tag in topology.nodes(state.topology) if tag not in excluded]
     planned = plan_spread(_topologies(state), targets, emptied, zones_of(state))
-    blocked = _blocked(state, planned)
-    moves = [each for each in planned if each.database not in blocked]
-    for move in () if is_dry_run else moves:
-        await databases.add_instance(move.database, move.target, _mentor(state, move.database), move.source)
+    blocked = _blocked_copies(state, planned)
+    moves = [planned_move for planned_move in planned if planned_move.database not in blocked]
+    if not is_dry_run:
+        for move in moves:
+            await databases.add_instance(move.database, move.target, _mentor(state, move.database), move.source)
     return Plan(moves, blocked)
 
 
@@ -142,53 +150,57 @@ async def replace_node(
     Returns the tag of the new node: that of the old one, unless it has joined by itself through its seed nodes.
     """
     await state.driver.read_barrier()
-    url, old = url.rstrip("/"), topology.nodes(state.topology).get(tag)
-    if old is None and not any(each["tag"] == tag for each in topology.removed(state.topology)):
-        _node(state, tag)
-    is_up = old is not None and tag not in state.away()
-    if old is not None and is_up and old["url"] != url:
+    url = url.rstrip("/")
+    old_node = topology.nodes(state.topology).get(tag)
+    if old_node is None and not any(removed["tag"] == tag for removed in topology.removed(state.topology)):
+        _node(state, tag)  # This raises the error for an unknown node.
+    is_up = old_node is not None and tag not in state.away()
+    if old_node is not None and is_up and old_node["url"] != url:
         raise OperationFailed(f"node {tag} responds, so it is not lost. Stop it, or move its databases and remove it.")
     empty_shards: list[int] = []
     moving_shards: list[int] = []
     losses: list[str] = []
     shard_losses: list[str] = []
     if not is_up:
-        other = _tag_at(state, url)
-        if old is not None and other != tag and any(other in e.instances for e in _topologies(state).values()):
-            raise InvalidArgument(f"the node at {url} is node {other} of the cluster, and has databases")
+        tag_at_url = _tag_at(state, url)
+        is_other_node = old_node is not None and tag_at_url != tag
+        if is_other_node and any(tag_at_url in group.instances for group in _topologies(state).values()):
+            raise InvalidArgument(f"the node at {url} is node {tag_at_url} of the cluster, and has databases")
         # Nothing changes unless the new node responds, and has a master key if it needs one.
         response = await ask_node(url, SEED_OPERATION, {}, state.tls)
         is_seeking = response.get("is_seeking")
-        if (obstacle := response.get("obstacle")) and other in ("", tag):
+        if (obstacle := response.get("obstacle")) and tag_at_url in ("", tag):
             raise OperationFailed(f"the node at {url} cannot join: {obstacle}")
         await databases.keys.admit(url)
-        if old is not None:
-            empty_shards, shard_losses = _check_lost(state, tag, force, await shards_in_doubt(state, tag))
+        if old_node is not None:
+            empty_shards, shard_losses = _check_losses(state, tag, force, await shards_in_doubt(state, tag))
             moving_shards = keyvalue.moving(state.tables["cluster"], empty_shards)
             losses = list((await nodes.preview_removal(tag, force=force, is_lost=True)).values())
         if is_dry_run:
-            held = [name for name, known in _topologies(state).items() if tag in known.instances]
+            held = [name for name, group_topology in _topologies(state).items() if tag in group_topology.instances]
             return tag, Plan(
                 [Move(name, "", tag) for name in held], {}, empty_shards, losses + shard_losses, moving_shards
             )
-        if old is not None:
+        if old_node is not None:
             losses.clear()  # the removal may give up more than its preview
             await nodes.remove(tag, drain=False, force=force, is_lost=True, on_loss=losses.append)
-        for _ in range(limits.SEED_PATIENCE_MS // limits.MEMBERSHIP_POLL_MS if is_seeking else 0):
-            if not _tag_at(state, url):
-                await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
+        if is_seeking:  # The new node may join by itself, through its seed nodes.
+            for _ in range(limits.SEED_PATIENCE_MS // limits.MEMBERSHIP_POLL_MS):
+                if not _tag_at(state, url):
+                    await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
         state.refuse_after_removal()
         if not _tag_at(state, url):
-            await nodes.add(url, tag, is_watcher=old is not None and old["role"] == topology.WATCHER)
-    new = _tag_at(state, url)
+            await nodes.add(url, tag, is_watcher=old_node is not None and old_node["role"] == topology.WATCHER)
+    new_tag = _tag_at(state, url)
     moves = [
-        Move(name, "", new)
+        Move(name, "", new_tag)
         for name, each in _topologies(state).items()
-        if new not in each.instances and len(each.instances) < each.replication_factor
+        if new_tag not in each.instances and len(each.instances) < each.replication_factor
     ]
-    for move in () if is_dry_run else moves:
-        await databases.add_instance(move.database, new, _mentor(state, move.database))
-    return new, Plan(moves, _blocked(state, moves), empty_shards, losses + shard_losses, moving_shards)
+    if not is_dry_run:
+        for move in moves:
+            await databases.add_instance(move.database, new_tag, _mentor(state, move.database))
+    return new_tag, Plan(moves, _blocked_copies(state, moves), empty_shards, losses + shard_losses, moving_shards)
 
 
 async def shards_in_doubt(state: ClusterState, lost_tag: str = "") -> dict[str, set[int]]:
@@ -229,62 +241,66 @@ def _shards_on(state: ClusterState, node_id: int) -> dict[int, Any]:
     }
 
 
-def _check_lost(
+def _check_losses(
     state: ClusterState, tag: str, force: bool, in_doubt: Mapping[str, set[int]]
 ) -> tuple[list[int], list[str]]:
     """Return the shards that only this node has, and in words what its other shards may lose.
 
     Without `force`, raise OperationFailed if its removal loses data.
     """
-    alone = [name for name, known in _topologies(state).items() if known.complete_copies == [tag]]
-    node_id, away = _node(state, tag)["id"], state.away()
-    staying = {node["id"] for each, node in topology.nodes(state.topology).items() if each != tag}
+    sole_copies = [name for name, group in _topologies(state).items() if group.complete_copies == [tag]]
+    node_id = _node(state, tag)["id"]
+    away = state.away()
+    staying = {node["id"] for other, node in topology.nodes(state.topology).items() if other != tag}
     shards = _shards_on(state, node_id)
-    doubting = {_node(state, other)["id"]: doubted for other, doubted in in_doubt.items()}
+    doubted_by_node_id = {_node(state, other)["id"]: doubted for other, doubted in in_doubt.items()}
 
     def lacks_majority(shard: int) -> bool:
         replicas = shards[shard]["replicas"]
-        sound = [id for id in replicas if id in staying and shard not in doubting.get(id, ())]
+        sound = [id for id in replicas if id in staying and shard not in doubted_by_node_id.get(id, ())]
         return len(sound) <= len(replicas) // 2
 
-    stuck = sorted(filter(lacks_majority, shards))
-    losses = [f"has the only complete copy of {', '.join(alone)}"] if alone else []
-    losses += [f"is needed for the majority of {len(stuck)} shards"] if stuck else []
+    without_majority = sorted(filter(lacks_majority, shards))
+    losses = [f"has the only complete copy of {', '.join(sole_copies)}"] if sole_copies else []
+    losses += [f"is needed for the majority of {len(without_majority)} shards"] if without_majority else []
     if losses and not force:
-        others = ", ".join(each for each in away if each != tag)
+        others = ", ".join(other for other in away if other != tag)
         advice = f"Start node {others} if you can. " if others else ""
         if behind := ", ".join(other for other, doubted in in_doubt.items() if not doubted.isdisjoint(shards)):
             advice += f"Node {behind} has lost or old files of them, and needs node {tag} to catch up. "
             advice += "If it has just restarted, wait until it votes again. "
         raise OperationFailed(f"node {tag} {', and '.join(losses)}. {advice}To accept the loss, add --force.")
-    empty = sorted(shard for shard, each in shards.items() if staying.isdisjoint(each["replicas"]))
-    weakened = " ".join(str(shard) for shard in stuck if shard not in empty)
+    empty = sorted(shard for shard, entry in shards.items() if staying.isdisjoint(entry["replicas"]))
+    weakened = " ".join(str(shard) for shard in without_majority if shard not in empty)
     return empty, [f"the writes to shards {weakened} that no remaining replica has"] if weakened else []
 
 
 def _tag_at(state: ClusterState, url: str) -> str:
-    return next((tag for tag, each in topology.urls(state.topology).items() if each == url), "")
+    return next((tag for tag, node_url in topology.urls(state.topology).items() if node_url == url), "")
 
 
 def _mentor(state: ClusterState, name: str) -> str | None:
     """Return a reachable member to fill a new instance, or None to use the default if all members are reachable."""
-    members, away = state.records.topology(name).members, set(state.away())
+    members = state.records.topology(name).members
+    away = set(state.away())
     return next((tag for tag in members if tag not in away), None) if away.intersection(members) else None
 
 
-def _blocked(state: ClusterState, moves: list[Move]) -> dict[str, str]:
+def _blocked_copies(state: ClusterState, moves: list[Move]) -> dict[str, str]:
     """Return why copies cannot progress, by database, for those with one of these moves or an unfinished one."""
-    moved, away, found = {each.database for each in moves}, set(state.away()), {}
-    for name, each in _topologies(state).items():
-        if name not in moved and not each.promotables:
+    moved = {move.database for move in moves}
+    away = set(state.away())
+    reasons = {}
+    for name, group in _topologies(state).items():
+        if name not in moved and not group.promotables:
             continue
         if state.records.is_disabled(name):
-            found[name] = "it is disabled"
-        elif each.paused:
-            found[name] = "its replication is paused"
-        elif away.issuperset((*each.members, *each.rehabs)):
-            found[name] = "no node that has it responds"
-    return found
+            reasons[name] = "it is disabled"
+        elif group.paused:
+            reasons[name] = "its replication is paused"
+        elif away.issuperset((*group.members, *group.rehabs)):
+            reasons[name] = "no node that has it responds"
+    return reasons
 
 
 async def drain(state: ClusterState, databases: Databases, tag: str, is_drained: bool) -> list[str]:
@@ -295,23 +311,28 @@ async def drain(state: ClusterState, databases: Databases, tag: str, is_drained:
     _require_level(state, "draining")
     await state.driver.read_barrier()
     if is_drained and tag not in state.away():
-        served = [name for name, known in _topologies(state).items() if tag in known.members and known.members[1:]]
+        served = [
+            name
+            for name, group_topology in _topologies(state).items()
+            if tag in group_topology.members and group_topology.members[1:]
+        ]
         await for_databases(served, partial(databases.removal.wait_until_sent, tag=tag))
     state.refuse_after_removal()
     node = {name: value for name, value in _node(state, tag).items() if name != topology.DRAINED}
     await state.driver.propose(
         "cluster.node", {"tag": tag, "node": node | ({topology.DRAINED: True} if is_drained else {})}
     )
-    kept, away = [], set(state.away())
-    for name, each in _topologies(state).items():
+    kept_names = []
+    away = set(state.away())
+    for name, group in _topologies(state).items():
         if not is_drained:
-            if each.is_drained(tag):
+            if group.is_drained(tag):
                 await state.records.change_topology(name, partial(groups.undrain, tag=tag))
-        elif tag in each.members and not set(each.members) - away - {tag}:
-            kept.append(name)
-        elif tag in (*each.members, *each.rehabs) and not each.is_retired(tag):
+        elif tag in group.members and not set(group.members) - away - {tag}:
+            kept_names.append(name)
+        elif tag in (*group.members, *group.rehabs) and not group.is_retired(tag):
             await state.records.change_topology(name, partial(groups.drain, tag=tag))
-    return kept
+    return kept_names
 
 
 def _topologies(state: ClusterState) -> dict[str, Topology]:
@@ -322,8 +343,8 @@ def _topologies(state: ClusterState) -> dict[str, Topology]:
 
 def _node(state: ClusterState, tag: str) -> topology.Node:
     if (node := topology.nodes(state.topology).get(tag)) is None:
-        known = ", ".join(topology.nodes(state.topology))
-        raise InvalidArgument(f"there is no node '{tag[:40]}' in the cluster of the asked node, which has {known}")
+        tags = ", ".join(topology.nodes(state.topology))
+        raise InvalidArgument(f"there is no node '{tag[:40]}' in the cluster of the asked node, which has {tags}")
     return node
 
 

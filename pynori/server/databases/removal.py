@@ -82,21 +82,22 @@ class Removal:
 
         Raises OperationFailed, with the instance as it was, if a write or the last complete copy would be lost.
         """
-        records, loop = self._state.records, asyncio.get_running_loop()
-        group, cluster = records.group_id(name), self._state.topology_id
+        records = self._state.records
+        loop = asyncio.get_running_loop()
+        group = records.group_id(name)
+        cluster = self._state.topology_id
         deadline = loop.time() + (FORCED_HAND_OVER_MS if terms.force else limits.REPAIR_HAND_OVER_MS) / 1_000
         before: Topology | None = None  # the topology in which this call has retired the instance
-        sampled = None
+        first_vector = None
         backoff = Backoff(LOOK_MS_MIN, limits.REPLICATION_NEWS_MS)
         try:
             while records.has(name) and records.group_id(name) == group and tag in records.instances(name):
                 is_late = loop.time() > deadline
                 survey = await self.reports.survey(name, silent)
-                sampled = survey.vector(tag) if sampled is None else sampled
-                with contextlib.suppress(
-                    RaftConcurrency, DatabaseDoesNotExist
-                ):  # the next survey sees what has changed
-                    match self._next_step(survey, tag, terms, sampled, is_late):
+                first_vector = survey.vector(tag) if first_vector is None else first_vector
+                # After these errors, the next survey sees what has changed.
+                with contextlib.suppress(RaftConcurrency, DatabaseDoesNotExist):
+                    match self._next_step(survey, tag, terms, first_vector, is_late):
                         case Delete() as step:
                             await self._delete(survey, tag, terms, step)
                             return step.loss
@@ -114,7 +115,7 @@ class Removal:
                 await self._pause(backoff.next_ms())
         except OperationFailed:
             if before is not None:
-                await self._call_back(name, tag, before)
+                await self._undo_retirement(name, tag, before)
             raise
         if self._state.topology_id != cluster:
             raise OutcomeNotKnown("this node has left the cluster; it is not known whether the instance was removed")
@@ -122,15 +123,15 @@ class Removal:
         return ""
 
     def _next_step(
-        self, survey: Survey, tag: str, terms: Terms, sampled: str | None, is_late: bool
+        self, survey: Survey, tag: str, terms: Terms, first_vector: str | None, is_late: bool
     ) -> Wait | Retire | Delete:
-        """Return the next step of a hand-over. `sampled` is the instance's change vector as it was first reported.
+        """Return the next step of a hand-over. `first_vector` is the instance's change vector as it was first reported.
 
         Raises RaftConcurrency if the topology changed during the survey, since a refusal must not rest on an old one.
         """
         if self._state.records.topology(survey.name).stamp != survey.topology.stamp:
             raise RaftConcurrency(f"the topology of database '{survey.name}' has changed")
-        return next_step(survey, tag, terms, sampled, is_late)
+        return next_step(survey, tag, terms, first_vector, is_late)
 
     async def _pause(self, pause_ms: float) -> None:
         await asyncio.sleep(pause_ms / 1_000)
@@ -154,20 +155,20 @@ class Removal:
             if terms.keeps_files and not self._instances.is_wanted(name):
                 await self._databases.files.remove_indexes(name)  # a new database that takes the files rebuilds them
 
-    async def _call_back(self, name: str, tag: str, before: Topology) -> None:
+    async def _undo_retirement(self, name: str, tag: str, before: Topology) -> None:
         """Undo a retirement. If the cluster cannot be reached, the supervisor finishes the hand-over instead."""
         with contextlib.suppress(PynoriError):
-            await self._state.records.change_topology(name, lambda known: groups.stay(known, tag, before))
+            await self._state.records.change_topology(name, lambda current: groups.stay(current, tag, before))
 
     async def wait_until_sent(self, name: str, tag: str) -> None:
         """Wait until another member has what the instance on `tag` has now. Raises OperationFailed if none gets it."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + limits.REPAIR_HAND_OVER_MS / 1_000
         survey = await self.reports.survey(name)
-        sampled = survey.vector(tag)
-        while sampled is not None and not survey.is_disabled:
+        first_vector = survey.vector(tag)
+        while first_vector is not None and not survey.is_disabled:
             others = [other for other in survey.topology.members if other != tag and survey.is_sound(other)]
-            if not others or any(survey.has_all(other, sampled) for other in others):
+            if not others or any(survey.has_all(other, first_vector) for other in others):
                 return
             standstill = survey.standstill(tag, others)
             if standstill or loop.time() > deadline:

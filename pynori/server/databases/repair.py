@@ -17,13 +17,14 @@ async def repair(state: ClusterState, databases: Databases, name: str, force: bo
     no other member has a sound copy, or the hand-over or the new copy fails.
     """
     await state.driver.read_barrier()
-    tag, records = state.node_tag, state.records
+    tag = state.node_tag
+    records = state.records
     if not records.is_here(name):
         raise DatabaseNotRelevant(f"Database '{name}' is not on node {tag}")
     survey = await databases.removal.reports.survey(name)
     name = survey.name
-    sound = [other for other in survey.topology.members if other != tag and survey.is_sound(other)]
-    if not sound:
+    sound_members = [other for other in survey.topology.members if other != tag and survey.is_sound(other)]
+    if not sound_members:
         raise OperationFailed(
             f"no other member has a sound copy of {describe_group(name)} open. "
             "Start one, restore a backup, or run pynori salvage."
@@ -31,12 +32,12 @@ async def repair(state: ClusterState, databases: Databases, name: str, force: bo
     # The lock mode against deletion is not checked: it protects the data, which stays on the other members.
     loss = await databases.removal.remove(name, tag, Terms(keeps_factor=True, force=force))
     try:
-        await databases.add_instance(name, tag, None, mentors=sound)
+        await databases.add_instance(name, tag, None, mentors=sound_members)
     except PynoriError as error:
         if not (records.has(name) and records.is_here(name)):  # the supervisor or another repair may have been first
             advice = f"Run: {format_group_command('add-node', name, tag)}"
             raise OperationFailed(
                 f"the files are gone, but the copy has not begun: {error.message}. {advice}"
             ) from None
-    known = records.topology(name)
-    return known.mentor(tag) or sound[0], loss
+    group_topology = records.topology(name)
+    return group_topology.mentor(tag) or sound_members[0], loss

@@ -55,7 +55,8 @@ class Coordinator:
     async def _coordinate(self) -> None:
         while True:
             await asyncio.sleep(limits.SHARD_LOOK_MS / 1_000)
-            now_ms, nodes = self._clock.monotonic_ms(), self._table.nodes
+            now_ms = self._clock.monotonic_ms()
+            nodes = self._table.nodes
             failed = (id for id, node in nodes.items() if node["state"] in (FAILED, LOST))
             self._failed_since_ms = {id: self._failed_since_ms.get(id, now_ms) for id in failed}
             if self._state.driver.is_leader and nodes:
@@ -65,15 +66,15 @@ class Coordinator:
                     log.info("shards", f"the cluster did not accept a decision about shards: {error.message}")
 
     async def _round(self, term: int) -> None:
-        await self._tell_states(term)
+        await self._record_node_states(term)
         if self._table.layout is not None:
-            await self._plan(self._table.layout["factor"])
+            await self._update_plan(self._table.layout["factor"])
             await self._revive()
             if not self._state.decisions.are_suspended:
                 await self._move(term)
         self._remove_drained()
 
-    async def _tell_states(self, term: int) -> None:
+    async def _record_node_states(self, term: int) -> None:
         nodes = self._table.nodes
         states = [(id, state) for id, node in nodes.items() if (state := self._state_of(id, node)) != node["state"]]
         if states:
@@ -84,32 +85,41 @@ class Coordinator:
 
     def _state_of(self, node_id: int, node: Value) -> str:
         """Return the next state of a node. A node that goes down passes through every state, one per round at most."""
-        state, known = self._state, str(node["state"])
+        state = self._state
+        recorded = str(node["state"])
         sight = state.gossip.sight(node_id)
-        liveness = Liveness.FAILED if not node["address"] else Liveness.ALIVE if sight is None else sight.state
+        if not node["address"]:
+            liveness = Liveness.FAILED
+        else:
+            liveness = Liveness.ALIVE if sight is None else sight.state
         if liveness is Liveness.ALIVE:
             # Gossip alone is not enough, since a node that has just started takes all others to be alive.
-            return ALIVE if sight is None or state.is_connected(node_id) else known
-        if known == ALIVE or (known == SUSPECT and liveness is Liveness.FAILED):
-            return SUSPECT if known == ALIVE else FAILED
+            return ALIVE if sight is None or state.is_connected(node_id) else recorded
+        if recorded == ALIVE:
+            return SUSPECT
+        if recorded == SUSPECT and liveness is Liveness.FAILED:
+            return FAILED
         failed_ms = self._clock.monotonic_ms() - self._failed_since_ms.get(node_id, self._clock.monotonic_ms())
         is_late = failed_ms > self._settings.replace_after_seconds * 1_000
-        return LOST if is_late and not state.decisions.are_suspended else known
+        return LOST if is_late and not state.decisions.are_suspended else recorded
 
-    async def _plan(self, factor: int) -> None:
-        table, before = self._table, self._table.plan
+    async def _update_plan(self, factor: int) -> None:
+        """Propose a new placement of the shards, if the eligible nodes or their zones have changed."""
+        table = self._table
+        old_plan = table.plan
         zones = keyvalue.eligible(table.nodes, factor)
-        if before is None or not zones or zones == keyvalue.zones_of(before):
+        if old_plan is None or not zones or zones == keyvalue.zones_of(old_plan):
             return
-        replicas = [table.planned(shard) for shard in range(len(before["shards"]))]
+        replicas = [table.planned(shard) for shard in range(len(old_plan["shards"]))]
         placed = await asyncio.get_running_loop().run_in_executor(None, place, replicas, zones, factor)
         plan = keyvalue.plan_value(zones, placed)
-        await self._state.driver.propose("shards.put_plan", {"plan": plan, "etag": before["etag"]})
+        await self._state.driver.propose("shards.put_plan", {"plan": plan, "etag": old_plan["etag"]})
         log.info("shards", f"the shards are placed on {len(zones)} nodes; {len(table.misplaced())} have to move")
 
     async def _revive(self) -> None:
+        """Have each shard that has lost its majority for good founded again on one node."""
         table = self._table
-        if stranded := [each for each in table.misplaced() if is_stranded(table.started[each], table.nodes)]:
+        if stranded := [shard for shard in table.misplaced() if is_stranded(table.started[shard], table.nodes)]:
             fields: dict[str, object] = {"shards": stranded}
             if self._state.is_known_to_support(Feature.KEY_VALUE_HISTORIES):
                 # With the time as the term, fencing tokens keep rising.
@@ -120,8 +130,8 @@ class Coordinator:
 
     async def _move(self, term: int) -> None:
         """Propose the next steps of as many misplaced shards as the rate limit allows."""
-        each_round = self._settings.rebalance_shards_per_second * limits.SHARD_LOOK_MS / 1_000
-        self._allowance = min(self._allowance + each_round, max(1.0, each_round))
+        moves_per_round = self._settings.rebalance_shards_per_second * limits.SHARD_LOOK_MS / 1_000
+        self._allowance = min(self._allowance + moves_per_round, max(1.0, moves_per_round))
         if moves := choose_moves(self._table, int(self._allowance)):
             self._allowance = max(0.0, self._allowance - len(moves))
             await self._state.driver.propose("shards.move", {"moves": moves, "term": term})
@@ -155,21 +165,29 @@ def choose_moves(table: ShardTable, count: int) -> list[tuple[int, int, list[int
     misplaced = table.misplaced()
     holders = {node for shard in misplaced for node in table.started[shard]["holders"]}
     down = frozenset(filter(table.is_down, holders | table.nodes.keys()))
-    redirected, waiting, running = [], [], 0
+    redirected = []
+    waiting = []
+    running_count = 0  # the number of moves under way that can make progress
     for shard in misplaced:
-        entry, planned = table.started[shard], table.planned(shard)
-        replicas, goal = entry["replicas"], entry["goal"]
+        entry = table.started[shard]
+        planned = table.planned(shard)
+        replicas = entry["replicas"]
+        goal = entry["goal"]
         if 2 * len(down.intersection(replicas)) >= len(replicas) and goal is None:
             continue  # it has no quorum for a change
         if goal is None:
             if goal := next_goal(replicas, planned, down):
                 waiting.append((shard, entry["step"], goal))
         elif down.intersection(goal).difference(planned):
-            kept = [node for node in replicas if node not in down or node in planned]
-            other = next_goal(replicas, planned, down) or kept
-            if other and set(other) != set(goal):
-                redirected.append((shard, entry["step"], other))
+            remaining = [node for node in replicas if node not in down or node in planned]
+            new_goal = next_goal(replicas, planned, down) or remaining
+            if new_goal and set(new_goal) != set(goal):
+                redirected.append((shard, entry["step"], new_goal))
         else:
-            running += not down.intersection(goal).difference(replicas) and 2 * len(down & set(goal)) < len(goal)
+            waits_for_new_replica = bool(down.intersection(goal).difference(replicas))
+            has_quorum = 2 * len(down & set(goal)) < len(goal)
+            if has_quorum and not waits_for_new_replica:
+                running_count += 1
+    # The shards with a replica that is down come first.
     waiting.sort(key=lambda move: down.isdisjoint(table.started[move[0]]["replicas"]))
-    return redirected + waiting[: max(0, min(count, limits.SHARD_MOVES_RUNNING_MAX - running))]
+    return redirected + waiting[: max(0, min(count, limits.SHARD_MOVES_RUNNING_MAX - running_count))]

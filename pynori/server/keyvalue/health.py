@@ -29,32 +29,39 @@ def status_of(shard: ShardStatus) -> str:
     """
     if not shard.has_quorum or shard.failure:
         return "inactive"
-    return "idle" if not shard.is_open else "active" if shard.leader else "electing"
+    if not shard.is_open:
+        return "idle"
+    return "active" if shard.leader else "electing"
 
 
 def shards_health(around: Surroundings, hosting: Hosting | None, first: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of `/health` about shards. `first` stands in for shard 0 if this node has no replica of it."""
+    replicas = [] if hosting is None else hosting.host.status()
     shards: list[dict[str, Any]] = [
         {
-            "id": each.shard, "status": status_of(each), "is_leader": each.is_leader, "term": each.term,
-            "commit_index": each.commit, "applied_index": each.applied,
+            "id": replica.shard,
+            "status": status_of(replica),
+            "is_leader": replica.is_leader,
+            "term": replica.term,
+            "commit_index": replica.commit,
+            "applied_index": replica.applied,
         }
-        for each in ([] if hosting is None else hosting.host.status())
-    ]  # fmt: skip
+        for replica in replicas
+    ]
     if not shards or shards[0]["id"] != 0:
         shards.insert(0, first)
-    active = [each for each in shards if each["status"] != "inactive"]
-    leading = sum(each["is_leader"] for each in active)
+    active = [shard for shard in shards if shard["status"] != "inactive"]
+    leader_count = sum(shard["is_leader"] for shard in active)
     samples = [
-        {"shard_id": each["id"], "status": _SAMPLE_STATUS[each["status"]]}
-        | {name: each[name] for name in ("is_leader", "term", "commit_index")}
-        for each in shards[: limits.SHARD_SAMPLES_MAX]
+        {"shard_id": shard["id"], "status": _SAMPLE_STATUS[shard["status"]]}
+        | {name: shard[name] for name in ("is_leader", "term", "commit_index")}
+        for shard in shards[: limits.SHARD_SAMPLES_MAX]
     ]
     return {
         "total_shards": around.shard_count,
         "active_shards": len(active),
-        "leader_shards": leading,
-        "follower_shards": len(active) - leading,
+        "leader_shards": leader_count,
+        "follower_shards": len(active) - leader_count,
         "shards": shards,
         "shard_samples": samples,
     }
@@ -67,7 +74,7 @@ def placement(around: Surroundings) -> dict[str, Any]:
     leads = Counter(entry["leader"] for entry in table.started.values())
 
     def names(nodes: Sequence[int]) -> list[str]:
-        return [table.name(each) or "?" for each in nodes]
+        return [table.name(node_id) or "?" for node_id in nodes]
 
     return {
         "Epoch": table.epoch,
@@ -93,30 +100,30 @@ def placement(around: Surroundings) -> dict[str, Any]:
 
 
 def problems(around: Surroundings, hosting: Hosting | None) -> list[Problem]:
-    return [*(_of_replicas(hosting) if hosting else ()), *_of_placement(around)]
+    return [*(_replica_problems(hosting) if hosting else ()), *_placement_problems(around)]
 
 
-def _of_replicas(hosting: Hosting) -> Iterator[Problem]:
+def _replica_problems(hosting: Hosting) -> Iterator[Problem]:
     if failure := hosting.host.failure or hosting.disk.lsm.failure():
         text = f"the shards of this node in {hosting.folder or 'memory'} cannot be written: {failure}"
         yield Problem("shards-files", text, "Repair the disk, or free space on it.", severity=Severity.CRITICAL)
     shards = hosting.host.summary()
     forked = {shard for shard, why in shards.failures.items() if any(rule in why for rule in _RULES_OF_LOST_WRITES)}
     if forked:
-        text = f"the cluster has lost writes to {_named(sorted(forked))} that this node has"
+        text = f"the cluster has lost writes to {_name_shards(sorted(forked))} that this node has"
         advice = (
             "Other nodes have lost their files, or were rolled back to a copy. Check the keys that were written before "
             "the outage. Then move this node's folder Shards away, and restart it."
         )
         yield Problem("shards-lost-writes", text, advice, severity=Severity.CRITICAL)
     if halted := sorted(shards.failures.keys() - forked):
-        text = f"{_named(halted)} cannot be used on this node: {shards.failures[halted[0]]}"
+        text = f"{_name_shards(halted)} cannot be used on this node: {shards.failures[halted[0]]}"
         yield Problem("shards-damaged", text, REPAIR)
     if stopped := shards.without_quorum:
-        text = f"{_named(stopped)} cannot elect a leader, because this node reaches no majority of the replicas"
+        text = f"{_name_shards(stopped)} cannot elect a leader, because this node reaches no majority of the replicas"
         yield Problem("shards-quorum", text, "Start the nodes that are down, or repair the network.")
     if shards.lost:
-        text = f"most replicas of {_named(shards.lost)} have lost their files, so their keys are not served"
+        text = f"most replicas of {_name_shards(shards.lost)} have lost their files, so their keys are not served"
         advice = (
             "Stop the nodes that report this, and replace their new folders Shards with the old ones. Keep the other "
             "nodes running. If the old folders are lost, start any other nodes first, and then run `pynori cluster "
@@ -124,17 +131,18 @@ def _of_replicas(hosting: Hosting) -> Iterator[Problem]:
             "them run. Otherwise it starts empty."
         )
         yield Problem("shards-lost-files", text, advice, severity=Severity.CRITICAL)
-    if kept := hosting.host.last_replicas():
-        text = f"most other replicas of {_named(kept)} have lost their files, so the keys on this node are not served"
+    if last_replicas := hosting.host.last_replicas():
+        text = f"most other replicas of {_name_shards(last_replicas)} have lost their files, so the keys on this node are not served"
         advice = "Keep this node running and keep its folder Shards. See /health on the other nodes for what to do."
         yield Problem("shards-last-replica", text, advice, severity=Severity.CRITICAL)
     if doubted := sorted(set(shards.in_doubt).difference(shards.lost)):
-        text = f"this node's files may be an old copy, so it does not vote in {_named(doubted)} until it has caught up"
+        text = f"this node's files may be an old copy, so it does not vote in {_name_shards(doubted)} until it has caught up"
         yield Problem("shards-old-copy", text, "Start the other nodes. If one is lost: pynori cluster resume-voting")
 
 
-def _of_placement(around: Surroundings) -> Iterator[Problem]:
-    table, settings = around.table, around.settings
+def _placement_problems(around: Surroundings) -> Iterator[Problem]:
+    table = around.table
+    settings = around.settings
     if table.layout is None:
         return
     factor = table.layout["factor"]
@@ -147,18 +155,20 @@ def _of_placement(around: Surroundings) -> Iterator[Problem]:
         yield Problem("shards-replicas", text, "Add nodes.", severity=Severity.HINT)
     for id, node in table.nodes.items():
         if node["leaving"]:
-            held = sum(id in entry["holders"] for entry in table.started.values())
-            text = f"node {table.label(id)} is removed as soon as its last {held} shards have moved"
+            shard_count = sum(id in entry["holders"] for entry in table.started.values())
+            text = f"node {table.label(id)} is removed as soon as its last {shard_count} shards have moved"
             yield Problem(f"shards-leaving/{node['tag']}", text, severity=Severity.HINT)
     fixed = (("TotalShards", settings.total_shards, table.layout["shards"]),
              ("ReplicationFactor", settings.replication_factor, factor))  # fmt: skip
-    for name, given, actual in fixed:
-        if given != actual:
-            text = f"KeyValue.{name} is {given} on this node, but it was fixed at {actual} by the first use"
+    for name, configured, actual in fixed:
+        if configured != actual:
+            text = f"KeyValue.{name} is {configured} on this node, but it was fixed at {actual} by the first use"
             yield Problem(f"shards-setting/{name}", text, severity=Severity.HINT)
 
 
-def _named(shards: Sequence[int]) -> str:
+def _name_shards(shards: Sequence[int]) -> str:
+    """Return words such as "shards 1, 2, 3 and 5 more" for a message."""
     shown = ", ".join(map(str, sorted(shards)[: limits.SHARD_SAMPLES_MAX]))
     more = len(shards) - limits.SHARD_SAMPLES_MAX
-    return f"shard{'s' if len(shards) > 1 else ''} {shown}{f' and {more} more' if more > 0 else ''}"
+    noun = "shards" if len(shards) > 1 else "shard"
+    return f"{noun} {shown} and {more} more" if more > 0 else f"{noun} {shown}"

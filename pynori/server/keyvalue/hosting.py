@@ -77,7 +77,8 @@ class Hosting:
         disk: LsmDisk,
         revival_count: int,
     ) -> None:
-        state, settings = around.state, around.settings
+        state = around.state
+        settings = around.settings
         self.node_id = node_id
         self.shard_count = shard_count
         self.folder = folder
@@ -87,7 +88,7 @@ class Hosting:
         self._founders: list[tuple[int, ...]] = [()] * self.shard_count
         self._replicas: list[tuple[int, ...]] = [()] * self.shard_count
         self._moving_from: dict[int, tuple[int, ...]] = {}
-        self._read(() if self.is_outdated else around.table.started)
+        self._copy_replicas(() if self.is_outdated else around.table.started)
         self._peers: dict[int, str] = {}
         self._alive: dict[int, bool] = {}
         self._was_used = not self.is_outdated and around.table.layout is not None
@@ -116,7 +117,8 @@ class Hosting:
     @classmethod
     async def open(cls, around: Surroundings) -> Hosting:
         """Open the files of the shards, and start the host. Raises StorageFailed, EngineError or OSError."""
-        node_id, count = around.state.driver.node_id, around.shard_count
+        node_id = around.state.driver.node_id
+        count = around.shard_count
         folder = None if around.directory is None else folder_of(around.directory, node_id, count)
         has_replicas = held_by(around.state.tables["cluster"], node_id) > 0
         was_used = around.table.layout is not None
@@ -124,7 +126,8 @@ class Hosting:
         is_alone = around.state.driver.is_alone
         disk, age = await asyncio.to_thread(open_and_assess, folder, open_files, has_replicas, is_alone)
         try:
-            table, revival_count = around.table, around.table.revival_count
+            table = around.table
+            revival_count = table.revival_count
             if revived := table.revived():
                 await asyncio.to_thread(settle_revived_shards, disk, age, node_id, revived, table.revived_earlier)
             hosting = cls(around, node_id, count, folder, disk, revival_count)
@@ -168,7 +171,7 @@ class Hosting:
             return
         table = self._around.table
         self._was_used |= table.layout is not None
-        if self._read(table.started if is_general else shards) or is_general:
+        if self._copy_replicas(table.started if is_general else shards) or is_general:
             self.host.place(self._placement())
         if is_general:
             self.update_host_from_cluster_state()
@@ -183,9 +186,10 @@ class Hosting:
         else:
             then(Unavailable("this node is reopening its shards") if self.is_outdated else None)
 
-    def _read(self, shards: Collection[int]) -> bool:
+    def _copy_replicas(self, shards: Collection[int]) -> bool:
         """Copy the replicas of some shards from the table, and return whether the host's placement has changed."""
-        table, has_changed = self._around.table, False
+        table = self._around.table
+        has_changed = False
         for shard in shards:
             if shard in table.started and (wanted := table.wanted(shard)) != self._replicas[shard]:
                 self._founders[shard] = self._founders[shard] or tuple(table.started[shard]["founders"])
@@ -204,12 +208,14 @@ class Hosting:
 
     def update_host_from_cluster_state(self) -> None:
         """Tell the host where the other nodes are, which of them live, and whether this node's files are old."""
-        state, nodes = self._around.state, self._around.table.nodes
+        state = self._around.state
+        nodes = self._around.table.nodes
         others = {id: node for id, node in nodes.items() if id != self.node_id}
         if state.url:
             urls = topology.urls(state.topology)
-            reached = {id: state.driver.transport.url(id) or urls[node["tag"]] for id, node in others.items()}
-            if (peers := {id: url for id, url in reached.items() if others[id]["address"]}) != self._peers:
+            urls_by_id = {id: state.driver.transport.url(id) or urls[node["tag"]] for id, node in others.items()}
+            peers = {id: url for id, url in urls_by_id.items() if others[id]["address"]}
+            if peers != self._peers:
                 self._peers = peers
                 self.links.set_peers(peers)
         for id in others.keys() | self._alive.keys():
@@ -232,7 +238,9 @@ class Hosting:
         self.recovery.follow_cluster_state()
 
     def _identify(self) -> None:
-        state, table = self._around.state, self._around.table
+        """Tell the host which cluster it belongs to, and the histories of the shards."""
+        state = self._around.state
+        table = self._around.table
         cluster = f"{state.topology_id}@{table.reformed_at}" if table.reformed_at else state.topology_id
         self.host.identify(cluster, all_know_histories(state), table.histories)
 

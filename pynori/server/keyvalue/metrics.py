@@ -55,17 +55,24 @@ def families(around: Surroundings, hosting: Hosting | None) -> Iterator[Metric]:
     for role in ("leader", "follower", "idle"):
         replicas.add_metric([role], shards.roles[role])
     yield replicas
-    table, stopped = around.table, len(shards.without_quorum)
+    table = around.table
+    without_quorum_count = len(shards.without_quorum)
     down = {id for id in table.nodes if table.is_down(id)}
-    weakened = sum(not down.isdisjoint(entry["replicas"]) for entry in table.started.values()) if down else 0
-    for name, value, sentence in (
+    under_replicated_count = (
+        sum(not down.isdisjoint(entry["replicas"]) for entry in table.started.values()) if down else 0
+    )
+    for name, value, help_text in (
         ("kv_shards_started", len(table.started), "Shards of the cluster that have been used."),
-        ("kv_shards_without_quorum", stopped, "Replicas on this node that reach no majority."),
-        ("kv_shards_under_replicated", weakened, "Shards of the cluster with a replica on a failed node."),
+        ("kv_shards_without_quorum", without_quorum_count, "Replicas on this node that reach no majority."),
+        (
+            "kv_shards_under_replicated",
+            under_replicated_count,
+            "Shards of the cluster with a replica on a failed node.",
+        ),
         ("kv_shards_to_move", len(table.misplaced()), "Shards of the cluster that rebalancing has yet to move."),
         ("kv_cluster_view_epoch", table.epoch, "The epoch of the cluster view on this node."),
     ):
-        yield GaugeMetricFamily(name, sentence, value=value)
+        yield GaugeMetricFamily(name, help_text, value=value)
 
 
 def _plain(
@@ -84,7 +91,9 @@ def _compactions(hosting: Hosting | None) -> Metric:
         labels=["level", "result"],
     )
     bounds = [*(str(float(bound)) for bound in DURATION_BOUNDS_MS), "+Inf"]
-    for row in () if hosting is None else hosting.disk.lsm.durations():
+    if hosting is None:
+        return family
+    for row in hosting.disk.lsm.durations():
         buckets = list(zip(bounds, accumulate(row["counts"]), strict=True))
         family.add_metric([row["level"], row["result"]], buckets, row["sum_ms"])
     return family

@@ -51,6 +51,8 @@ def next_goal(replicas: Sequence[int], planned: Sequence[int], down: frozenset[i
 
 
 class _Placement:
+    """A placement while it is being computed: the replicas of each shard, and the shards of each node."""
+
     def __init__(self, before: Sequence[Sequence[int]], zones: Mapping[int, str]) -> None:
         self.shards = [[node for node in replicas if node in zones] for replicas in before]
         self._zones: dict[int, Hashable] = {node: zone or node for node, zone in zones.items()}
@@ -63,28 +65,29 @@ class _Placement:
     def thin_out(self, shard: int, wanted: int) -> None:
         """Drop the replicas that are too many for the shard, or for their zone."""
         replicas = self.shards[shard]
-        room = self._room(wanted, self._crowds(replicas))
+        quotas = self._zone_quotas(wanted, self._count_by_zone(replicas))
         for node in sorted(replicas, key=lambda node: len(self._held[node])):
-            if room[self._zones[node]] > 0:
-                room[self._zones[node]] -= 1
+            if quotas[self._zones[node]] > 0:
+                quotas[self._zones[node]] -= 1
             else:
                 self._drop(shard, node)
 
-    def _room(self, wanted: int, crowds: Counter[Hashable]) -> Counter[Hashable]:
+    def _zone_quotas(self, wanted: int, existing: Counter[Hashable]) -> Counter[Hashable]:
         """Return how many replicas each zone gets in an even spread that keeps as many existing ones as possible."""
         sizes = Counter(self._zones.values())
-        room: Counter[Hashable] = Counter()
+        quotas: Counter[Hashable] = Counter()
         for _ in range(wanted):
-            open_zones = (zone for zone in sizes if room[zone] < sizes[zone])
-            room[min(open_zones, key=lambda zone: (room[zone], room[zone] >= crowds[zone]))] += 1
-        return room
+            open_zones = (zone for zone in sizes if quotas[zone] < sizes[zone])
+            quotas[min(open_zones, key=lambda zone: (quotas[zone], quotas[zone] >= existing[zone]))] += 1
+        return quotas
 
     def fill(self, shard: int, wanted: int) -> None:
+        """Add the replicas that a shard lacks, preferring the emptiest zone and then the emptiest node."""
         replicas = self.shards[shard]
         while len(replicas) < wanted:
-            crowds = self._crowds(replicas)
+            zone_counts = self._count_by_zone(replicas)
             ranked = (
-                (crowds[zone], len(self._held[node]), _scattered(shard, position), node)
+                (zone_counts[zone], len(self._held[node]), _tie_breaker(shard, position), node)
                 for position, (node, zone) in enumerate(self._zones.items())
                 if node not in replicas
             )
@@ -93,10 +96,17 @@ class _Placement:
     def even_out(self) -> None:
         """Move replicas to nodes that hold at least two fewer, for as long as the zones allow."""
         stuck: set[tuple[int, int]] = set()  # pairs between which nothing could move
-        while self._move_one(stuck) or (stuck and self._move_one(stuck := set())):
-            pass
+        while True:
+            if self._move_one(stuck):
+                continue
+            if not stuck:
+                return
+            stuck = set()  # Later moves may have unblocked these pairs, so try them once more.
+            if not self._move_one(stuck):
+                return
 
     def _move_one(self, stuck: set[tuple[int, int]]) -> bool:
+        """Move one replica from a fuller node to an emptier one, and return whether that was possible."""
         by_load = sorted(self._held, key=lambda node: len(self._held[node]))
         for giver in reversed(by_load):
             for taker in by_load:
@@ -115,13 +125,13 @@ class _Placement:
 
         Those that this plan has only just assigned to the giver come first, since reassigning them copies no data.
         """
-        given, taken = self._zones[giver], self._zones[taker]
+        giver_zone, taker_zone = self._zones[giver], self._zones[taker]
         for shard in filterfalse(self._held[taker].__contains__, chain(self._new[giver], self._held[giver])):
             zones = [self._zones[node] for node in self.shards[shard]]
-            if given == taken or zones.count(taken) < zones.count(given):
+            if giver_zone == taker_zone or zones.count(taker_zone) < zones.count(giver_zone):
                 yield shard
 
-    def _crowds(self, replicas: Sequence[int]) -> Counter[Hashable]:
+    def _count_by_zone(self, replicas: Sequence[int]) -> Counter[Hashable]:
         """Return the number of these replicas in each zone."""
         return Counter(self._zones[node] for node in replicas)
 
@@ -138,28 +148,28 @@ class _Placement:
 
 def _choose_leaders(shards: list[list[int]], before: Sequence[Sequence[int]], zones: Mapping[int, str]) -> None:
     """Put the preferred leader of each shard first. It stays the same unless the balance needs another."""
-    kept = [bool(earlier) and earlier[0] in replicas for replicas, earlier in zip(shards, before, strict=True)]
-    led = dict.fromkeys(zones, 0)
-    for shard in sorted(range(len(shards)), key=lambda shard: not kept[shard]):
+    keeps_leader = [bool(earlier) and earlier[0] in replicas for replicas, earlier in zip(shards, before, strict=True)]
+    lead_counts = dict.fromkeys(zones, 0)
+    for shard in sorted(range(len(shards)), key=lambda shard: not keeps_leader[shard]):
         if shards[shard]:
-            leader = before[shard][0] if kept[shard] else min(shards[shard], key=led.__getitem__)
+            leader = before[shard][0] if keeps_leader[shard] else min(shards[shard], key=lead_counts.__getitem__)
             _put_first(shards[shard], leader)
-            led[leader] += 1
+            lead_counts[leader] += 1
     # Large gaps are closed first, so that no leader moves to a node that has to give one away.
     gap = len(shards)
     while gap >= 2:
-        if not _close_gaps(shards, led, gap):
+        if not _close_gaps(shards, lead_counts, gap):
             gap = min(gap - 1, gap * 3 // 4 + 1)
 
 
-def _close_gaps(shards: list[list[int]], led: dict[int, int], gap: int) -> bool:
+def _close_gaps(shards: list[list[int]], lead_counts: dict[int, int], gap: int) -> bool:
     """Move leads to replicas whose nodes lead at least `gap` fewer shards, and return whether any has moved."""
     has_moved = False
     for replicas in filter(None, shards):
-        other = min(replicas, key=led.__getitem__)
-        if led[replicas[0]] - led[other] >= gap:
-            led[replicas[0]] -= 1
-            led[other] += 1
+        other = min(replicas, key=lead_counts.__getitem__)
+        if lead_counts[replicas[0]] - lead_counts[other] >= gap:
+            lead_counts[replicas[0]] -= 1
+            lead_counts[other] += 1
             _put_first(replicas, other)
             has_moved = True
     return has_moved
@@ -170,7 +180,7 @@ def _put_first(replicas: list[int], node: int) -> None:
     replicas.insert(0, node)
 
 
-def _scattered(shard: int, position: int) -> int:
+def _tie_breaker(shard: int, position: int) -> int:
     """Return a hash that breaks ties between nodes differently for each shard.
 
     The load of a failed node is then spread over all the others.

@@ -47,7 +47,7 @@ class Reports:
         self._host.on_unfounded = self.want
         self._host.on_leaders = self._has_leaders.set
         self._tasks.start("first use of shards", self._start_shards())
-        self._tasks.start("reports of shard leaders", self._tell_leaders())
+        self._tasks.start("reports of shard leaders", self._report_leaders())
         self.changed((), True)
 
     async def stop(self) -> None:
@@ -56,7 +56,7 @@ class Reports:
     def changed(self, shards: Collection[int], is_general: bool) -> None:
         """React to a change of the `ShardTable`: check the leaders of these shards, and watch the new moves."""
         table = self._table
-        if any(self._host_leads_unknown(shard) for shard in shards):
+        if any(self._is_unlisted_replica(shard) for shard in shards):
             self._has_leaders.set()
         for shard in sorted(table.moving - self._watched):
             if self._observes(shard):
@@ -71,19 +71,21 @@ class Reports:
         self._has_unstarted.set()
 
     async def _start_shards(self) -> None:
-        table, settings = self._table, self._settings
+        table = self._table
+        settings = self._settings
         while True:
             await self._has_unstarted.wait()
             if table.layout is None:
                 await self._await_registrations()
             self._has_unstarted.clear()
-            shards, self._unstarted = sorted(self._unstarted - table.started.keys()), set()
+            shards = sorted(self._unstarted - table.started.keys())
+            self._unstarted = set()
             if not shards or self._node_id not in table.nodes:
                 continue
             layout = {"shards": settings.total_shards, "factor": settings.replication_factor}
-            first = {"layout": layout, "plan": self._views.plan()} if table.layout is None else {}
+            first_use_fields = {"layout": layout, "plan": self._views.plan()} if table.layout is None else {}
             try:
-                await self._state.driver.propose("shards.start", {"shards": shards, **first})
+                await self._state.driver.propose("shards.start", {"shards": shards, **first_use_fields})
             except PynoriError as error:
                 log.debug("shards", f"{len(shards)} shards cannot be started now: {error.message}")
 
@@ -96,12 +98,12 @@ class Reports:
 
     # ------------------------------------------------------------ leaders
 
-    def _host_leads_unknown(self, shard: int) -> bool:
+    def _is_unlisted_replica(self, shard: int) -> bool:
         """Return whether this node has a replica of a shard, and the cluster does not list it as the leader."""
         entry = self._table.started.get(shard)
         return entry is not None and entry["leader"] != self._node_id and self._node_id in entry["holders"]
 
-    def _is_untold(self, status: ShardStatus) -> bool:
+    def _is_unreported_leader(self, status: ShardStatus) -> bool:
         """Return whether this node leads a shard, and the cluster knows another leader or a far earlier term."""
         entry = self._table.started.get(status.shard)
         if entry is None or not status.is_leader:
@@ -109,12 +111,14 @@ class Reports:
         least_step = SHORT_GAP if entry["leader"] == self._node_id else 1
         return bool(status.term >= entry["term"] + least_step)
 
-    async def _tell_leaders(self) -> None:
+    async def _report_leaders(self) -> None:
         while True:
             await self._has_leaders.wait()
             await asyncio.sleep(limits.SHARD_REPORT_MS / 1_000)
             self._has_leaders.clear()
-            terms = [(status.shard, status.term) for status in self._host.status() if self._is_untold(status)]
+            terms = [
+                (status.shard, status.term) for status in self._host.status() if self._is_unreported_leader(status)
+            ]
             try:
                 if terms:
                     await self._state.driver.propose("shards.lead", {"id": self._node_id, "shards": terms})
@@ -127,7 +131,7 @@ class Reports:
     def _observes(self, shard: int) -> bool:
         """Return whether this node watches a shard's move. The first of its wanted voters that is up does."""
         table = self._table
-        return self._node_id == next((each for each in table.wanted(shard) if not table.is_down(each)), 0)
+        return self._node_id == next((node_id for node_id in table.wanted(shard) if not table.is_down(node_id)), 0)
 
     async def _watch_move(self, shard: int) -> None:
         """Poll a shard's members until they match its goal, and report that. The polling also wakes an idle shard."""

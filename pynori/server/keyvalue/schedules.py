@@ -52,12 +52,13 @@ class Schedules:
 
     async def put(self, given: dict[str, Any]) -> None:
         """Create or replace the schedule of this name. Raises: InvalidArgument."""
-        name, mentor = given.get("Name") or "Snapshot", given.get("MentorNode")
+        name = given.get("Name") or "Snapshot"
+        mentor = given.get("MentorNode")
         if not isinstance(name, str) or len(name) > limits.DATABASE_NAME_SIZE_MAX or not name.isprintable():
             raise InvalidArgument(f"'Name' must have 1 to {limits.DATABASE_NAME_SIZE_MAX} printable characters")
         if given.get("IncrementalBackupFrequency"):
             raise InvalidArgument("snapshots of shards are never incremental. Use 'FullBackupFrequency'.")
-        if mentor and self._node_called(mentor) is None:
+        if mentor and self._node_id_of(mentor) is None:
             raise InvalidArgument(f"'MentorNode' must be a node that runs the service, got {str(mentor)[:60]!r}")
         task = definition.checked(definition.with_day_matching({**given, "Name": name}, None))
         configuration = definition.configuration_of(task)
@@ -76,7 +77,8 @@ class Schedules:
         """All schedules with their statuses, without secrets."""
         shapes = []
         for name, schedule in self._all().items():
-            task, plan = schedule["task"], _plan(schedule)
+            task = schedule["task"]
+            plan = _plan(schedule)
             shown_fields = (
                 "FullBackupFrequency",
                 "TimeZone",
@@ -90,7 +92,7 @@ class Schedules:
                 "Destinations": [plan.configuration.place(kind) for kind in plan.configuration.destinations],
                 "IsEncrypted": self._snapshots.key_for(plan.configuration) is not None,
                 "ResponsibleNode": self._around.table.name(self._responsible(schedule)) or None,
-                "NextAt": None if task.get("Disabled") else wire_time(self._due(schedule)),
+                "NextAt": None if task.get("Disabled") else wire_time(self._due_at(schedule)),
                 **schedule["status"],
             }  # fmt: skip
             shapes.append(shape)
@@ -98,36 +100,42 @@ class Schedules:
 
     # ------------------------------------------------------------ who, and when
 
-    def _node_called(self, name: object) -> int | None:
+    def _node_id_of(self, name: object) -> int | None:
         return self._around.table.find(name) if isinstance(name, str) else None
 
     def _responsible(self, schedule: Value) -> int:
         """Return the id of the node that is to run a schedule, or 0 if none can."""
-        table, task = self._around.table, schedule["task"]
+        table = self._around.table
+        task = schedule["task"]
         live = [id for id in table.nodes if not table.is_down(id)]
-        mentor = self._node_called(task.get("MentorNode"))
+        mentor = self._node_id_of(task.get("MentorNode"))
         if mentor is not None and task["PinToMentorNode"]:
             return mentor
-        first = live.index(mentor) if mentor is not None and mentor in live else int(schedule["id"])
-        return live[(first + int(schedule["status"].get("Failures", 0))) % len(live)] if live else 0
+        first_index = live.index(mentor) if mentor is not None and mentor in live else int(schedule["id"])
+        if not live:
+            return 0
+        failure_count = int(schedule["status"].get("Failures", 0))
+        return live[(first_index + failure_count) % len(live)]
 
-    def _due(self, schedule: Value) -> datetime:
+    def _due_at(self, schedule: Value) -> datetime:
         """Return when a schedule's next snapshot is due. After failures, the pause before a retry doubles each time."""
-        plan, status, now = _plan(schedule), schedule["status"], self._around.clock.now()
+        plan = _plan(schedule)
+        status = schedule["status"]
+        now = self._around.clock.now()
         # A time in the future comes from a clock that was wrong, and must not put the next snapshot off until then.
-        last, failed = (definition.time_in(status, name) for name in ("LastSuccessAt", "LastFailureAt"))
+        succeeded_at, failed_at = (definition.time_in(status, name) for name in ("LastSuccessAt", "LastFailureAt"))
         margin = timedelta(milliseconds=limits.BACKUP_CLOCK_SKEW_MS_MAX)
-        since = max((each for each in (plan.created_at, last) if each and each <= now + margin), default=None)
+        since = max((time for time in (plan.created_at, succeeded_at) if time and time <= now + margin), default=None)
         due = now if since is None else plan.schedule.due(since, since, now).at
-        if failed is not None and status.get("Failures") and plan.created_at < failed <= now + margin:
+        if failed_at is not None and status.get("Failures") and plan.created_at < failed_at <= now + margin:
             backoff = Backoff(limits.SHARD_SNAPSHOT_RETRY_MS, limits.SHARD_SNAPSHOT_RETRY_MS_MAX)
-            return max(due, failed + timedelta(milliseconds=backoff.nth_ms(status["Failures"])))
+            return max(due, failed_at + timedelta(milliseconds=backoff.nth_ms(status["Failures"])))
         return due
 
     def _is_due_here(self, schedule: Value) -> bool:
         if schedule["task"].get("Disabled") or self._responsible(schedule) != self._state.driver.node_id:
             return False
-        return self._due(schedule) <= self._around.clock.now()
+        return self._due_at(schedule) <= self._around.clock.now()
 
     # ------------------------------------------------------------ runs
 
@@ -157,10 +165,13 @@ class Schedules:
 
     async def _snapshot(self, schedule: Value) -> dict[str, Any]:
         """Write a snapshot to each destination, even if some fail. Return the fields that change in the status."""
-        plan, began = _plan(schedule), self._around.clock.now()
+        plan = _plan(schedule)
+        began = self._around.clock.now()
         cluster = hashlib.sha256(self._state.topology_id.encode()).hexdigest()[:16]
-        mark, key = f"task-{plan.id}-{cluster}", self._snapshots.key_for(plan.configuration)
-        snapshots, errors = [], []
+        mark = f"task-{plan.id}-{cluster}"  # in the file names, so that retention deletes only this schedule's files
+        key = self._snapshots.key_for(plan.configuration)
+        snapshots = []
+        errors = []
         for kind in plan.configuration.destinations:
             try:
                 destination = await asyncio.to_thread(self._snapshots.destination, plan.configuration, kind)
@@ -169,7 +180,8 @@ class Schedules:
                     await asyncio.to_thread(_delete_expired, destination, mark, plan.retention, began)
             except PynoriError as error:
                 errors.append(error.message)
-        node, now = self._around.table.name(self._state.driver.node_id), self._around.clock.now()
+        node = self._around.table.name(self._state.driver.node_id)
+        now = self._around.clock.now()
         if errors:
             text = "; ".join(errors)[: limits.REPORT_REASON_SIZE_MAX]
             log.error("snapshots", f"the schedule {plan.name} has failed: {text}")
@@ -189,10 +201,11 @@ class Schedules:
         for name, schedule in self._all().items():
             if schedule["task"].get("Disabled"):
                 continue
-            responsible, error = self._responsible(schedule), schedule["status"].get("Error")
+            responsible = self._responsible(schedule)
+            error = schedule["status"].get("Error")
             if self._around.table.is_down(responsible):
                 error = "because its node is down"
-            elif not error and self._due(schedule) < long_ago:
+            elif not error and self._due_at(schedule) < long_ago:
                 error = "because its snapshot is overdue"
             if error:
                 problems.append(Problem(f"snapshots/{name}", f"the snapshot schedule {name} fails {error}"))
@@ -208,8 +221,8 @@ class Schedules:
             "kv_snapshot_failures", "Failed runs of a schedule since its last success.", labels=["schedule"]
         )
         for name, schedule in self._all().items():
-            at = definition.time_in(schedule["status"], "LastSuccessAt")
-            last.add_metric([name], 0 if at is None else at.timestamp())
+            succeeded_at = definition.time_in(schedule["status"], "LastSuccessAt")
+            last.add_metric([name], 0 if succeeded_at is None else succeeded_at.timestamp())
             failures.add_metric([name], schedule["status"].get("Failures", 0))
         yield last
         yield failures

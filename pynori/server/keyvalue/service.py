@@ -53,7 +53,7 @@ from pynori.server.services.disk_watch import DiskWatch
 from pynori.server.services.seeds import Seeds
 
 _AWAITS_UPGRADE = "the key-value service starts when every node has told its version, and none runs an older one"
-_OUTGROWN = "this node was started from a copy of its files that is older than the other nodes"
+_OLDER_THAN_CLUSTER = "this node was started from a copy of its files that is older than the other nodes"
 _HAS_LEFT = "this node has the shards of a cluster that it has left"
 _NOT_OPEN = "the shards of this node were not open. Repeat the command if they do not start to vote."
 _LOST_FOLDER = "node {} has lost its folder Shards. See /health there for what to do."
@@ -116,7 +116,7 @@ class KvService(Service):
 
     async def wait_until_serving(self, timeout_ms: float) -> None:
         """Wait up to `timeout_ms` for this node to serve, as while it joins its cluster. A timeout raises nothing."""
-        await _within(self._serves, timeout_ms)
+        await _wait_for_event(self._serves, timeout_ms)
 
     def ready_host(self, needs_upgrade: bool) -> Host | None:
         """Return the host if a call can begin at once. `needs_upgrade` says that the call needs format 2."""
@@ -129,7 +129,7 @@ class KvService(Service):
         if (host := self.ready_host(needs_upgrade)) is not None:
             return host
         await self.wait_until_serving(timeout_ms)
-        self.hosting()
+        self.hosting()  # This raises if the node still does not serve.
         if needs_upgrade:
             if self._upgrading is None or self._upgrading.done():  # all calls that arrive meanwhile share it
                 self._upgrading = asyncio.create_task(upgrade(self._state))
@@ -146,8 +146,8 @@ class KvService(Service):
 
     async def snapshot_shard(self, shard: int, destination: str) -> ShardInfo:
         """Write a snapshot of one shard into `destination`, a folder of this node, or "" for the default folder."""
-        made = await self.snapshots.of_one_shard(shard, destination)
-        return ShardInfo(shard, self.view().shards[shard].replicas, made)
+        path = await self.snapshots.of_one_shard(shard, destination)
+        return ShardInfo(shard, self.view().shards[shard].replicas, path)
 
     async def restore_shard(self, shard: int, source: str) -> ShardInfo:
         """Restore one shard from `source`.
@@ -247,7 +247,7 @@ class KvService(Service):
         while True:
             await self._keep_hosting()
             if self._hosting is not None:
-                self._look_at_serving()
+                self._update_serving()
                 self._hosting.update_host_from_cluster_state()
                 self._look_at_disk(self._hosting)
             if self._failure:
@@ -255,20 +255,23 @@ class KvService(Service):
             else:
                 backoff.reset()
                 pause_ms = limits.SHARD_LOOK_MS
-            await _within(self._changed, pause_ms if self._seeds.is_settled else limits.SHARD_REPORT_MS)
+            await _wait_for_event(self._changed, pause_ms if self._seeds.is_settled else limits.SHARD_REPORT_MS)
             self._changed.clear()
 
     def _table_changed(self, shards: Collection[int], is_general: bool) -> None:
         if self._hosting is not None:
             self._hosting.changed(shards, is_general)
         if is_general:
-            self._look_at_serving()
+            self._update_serving()
             self._changed.set()
 
-    def _look_at_serving(self) -> None:
+    def _update_serving(self) -> None:
         hosting = self._hosting
         serves = hosting is not None and not hosting.is_outdated and hosting.node_id in self.table.nodes
-        self._serves.set() if serves and not self._obstacle() else self._serves.clear()
+        if serves and not self._obstacle():
+            self._serves.set()
+        else:
+            self._serves.clear()
 
     def _obstacle(self) -> str:
         """Return why this node must not serve keys, or "" if it may."""
@@ -276,7 +279,7 @@ class KvService(Service):
         if self._is_behind:
             return "this node's files may be an old copy, and it has not caught up with its cluster yet"
         if self._loop.time() - state.driver.outgrown_at < limits.CHANNEL_SILENCE_MS / 1_000:
-            return _OUTGROWN
+            return _OLDER_THAN_CLUSTER
         # As a cluster of one, it would tell the clients of its former cluster that no key exists.
         if self._claim.holds:
             return CLAIMED
@@ -289,26 +292,30 @@ class KvService(Service):
         if not self._seeds.is_settled or state.node_tag not in topology.nodes(state.topology) or not state.topology_id:
             return "this node has not joined its cluster yet"
         # A command of the service would stop an older node. Once one is in the log, no such node is left.
-        all_know_it = state.knows_all_levels() and not state.nodes_below(Feature.KEY_VALUE_SERVICE)
-        return "" if all_know_it or keyvalue.NODES in state.tables["cluster"] else _AWAITS_UPGRADE
+        all_support_it = state.knows_all_levels() and not state.nodes_below(Feature.KEY_VALUE_SERVICE)
+        return "" if all_support_it or keyvalue.NODES in state.tables["cluster"] else _AWAITS_UPGRADE
 
     async def _keep_hosting(self) -> None:
         """Close the host if it must be reopened, and open it if nothing prevents that."""
         async with self._switching:
             hosting = self._hosting
-            if hosting and (hosting.is_outdated or self._obstacle() == _OUTGROWN or await self._should_reopen(hosting)):
+            if hosting and (
+                hosting.is_outdated or self._obstacle() == _OLDER_THAN_CLUSTER or await self._should_reopen(hosting)
+            ):
                 await self._close_hosting()
             if self._hosting is not None or self._obstacle() or self._is_stopping:
                 return
             try:
-                self._hosting, self._failure, self._writes_refused = await Hosting.open(self._around), None, ""
+                self._hosting = await Hosting.open(self._around)
+                self._failure = None
+                self._writes_refused = ""
             except (PynoriError, EngineError, OSError) as error:
                 text = f"the shards of this node cannot be opened: {error}"
                 self._failure = Problem("shards-files", text, health.REPAIR, severity=Severity.CRITICAL)
                 log.error("shards", text)
                 return
             self._look_at_disk(self._hosting)
-            self._look_at_serving()
+            self._update_serving()
             self._may_register.set()
 
     async def _should_reopen(self, hosting: Hosting) -> bool:
@@ -324,7 +331,7 @@ class KvService(Service):
 
     async def _close_hosting(self) -> None:
         hosting, self._hosting = self._hosting, None
-        self._look_at_serving()
+        self._update_serving()
         if hosting is not None:
             self._earlier_leader_changes += hosting.host.counters()["leader_changes"]
             await hosting.close()
@@ -332,18 +339,20 @@ class KvService(Service):
     async def _stay_registered(self) -> None:
         while True:
             await self._register()
-            await _within(self._may_register, limits.PEER_RETRY_MS_MAX)
+            await _wait_for_event(self._may_register, limits.PEER_RETRY_MS_MAX)
             self._may_register.clear()
 
     async def _register(self) -> None:
-        hosting, settings = self._hosting, self._settings
+        """Record this node's name, gRPC address and zone in the cluster's state, unless they are there."""
+        hosting = self._hosting
+        settings = self._settings
         if hosting is None or hosting.is_outdated or not self._address:
             return
-        own = {"name": settings.node_id or "", "address": self._address, "zone": settings.zone or ""}
-        if own.items() <= self.table.nodes.get(hosting.node_id, {}).items():
+        registration = {"name": settings.node_id or "", "address": self._address, "zone": settings.zone or ""}
+        if registration.items() <= self.table.nodes.get(hosting.node_id, {}).items():
             return
         try:
-            await self._state.driver.propose("shards.register", {"id": hosting.node_id, **own})
+            await self._state.driver.propose("shards.register", {"id": hosting.node_id, **registration})
             self._refusal = None
         except OperationFailed as error:
             self._refusal = Problem("shards-name", error.message, "Give each node its own name, and restart this one.")
@@ -352,7 +361,8 @@ class KvService(Service):
 
     def _look_at_disk(self, hosting: Hosting) -> None:
         """Tell the host how much disk space it has, and whether it has to refuse writes."""
-        space, reason = None if self._disk_watch is None else self._disk_watch.last, ""
+        space = None if self._disk_watch is None else self._disk_watch.last
+        reason = ""
         if space is not None:
             hosting.host.set_spare_space(space.free_bytes - space.refuse_bytes)
         if space is not None and space.refuses:
@@ -382,29 +392,32 @@ class KvService(Service):
 
     def _reaches_quorum(self) -> bool:
         """Whether the cluster has a leader, or this node is in touch with enough nodes to elect one."""
-        state, driver = self._state, self._state.driver
+        state = self._state
+        driver = state.driver
         if driver.is_cut_off or driver.is_leader or driver.hears_leader:
             return not driver.is_cut_off
-        voters, connected = driver.membership.voters, driver.transport.connected()
-        sights = (state.gossip.sight(each) for each in voters if connected.get(each))
-        reached = (driver.node_id in voters) + sum(each is not None and each.state is Liveness.ALIVE for each in sights)
-        return reached >= topology.quorum(len(voters))
+        voters = driver.membership.voters
+        connected = driver.transport.connected()
+        sights = (state.gossip.sight(voter) for voter in voters if connected.get(voter))
+        live_count = sum(sight is not None and sight.state is Liveness.ALIVE for sight in sights)
+        own_vote = driver.node_id in voters
+        return own_vote + live_count >= topology.quorum(len(voters))
 
     def problems(self) -> list[Problem]:
-        found = [each for each in (self._failure, self._refusal) if each is not None]
+        problems = [problem for problem in (self._failure, self._refusal) if problem is not None]
         if self._obstacle() == _AWAITS_UPGRADE:
-            found.append(Problem("shards-upgrade", _AWAITS_UPGRADE, severity=Severity.HINT))
+            problems.append(Problem("shards-upgrade", _AWAITS_UPGRADE, severity=Severity.HINT))
         if self._obstacle() == _HAS_LEFT:
             advice = "Add it to a cluster. To use it by itself, move its folder Shards away and restart it."
-            found.append(Problem("shards-left", _HAS_LEFT, advice))
+            problems.append(Problem("shards-left", _HAS_LEFT, advice))
         if self._claim.holds:
             text = f"this node serves no keys: {CLAIMED}"
-            found.append(Problem("shards-claimed", text, CLAIM_ADVICE, severity=Severity.CRITICAL))
+            problems.append(Problem("shards-claimed", text, CLAIM_ADVICE, severity=Severity.CRITICAL))
         has_lost_files = self.files_lost or (self._hosting is not None and self._hosting.host.waits_for_files())
         if self._writes_refused and not has_lost_files:
             advice = "Free disk space. Meanwhile puts succeed in the shards whose other replicas are a majority."
-            found.append(Problem("shards-disk", f"this node stores no puts: {self._writes_refused}", advice))
-        return found + health.problems(self._around, self._hosting) + self.schedules.problems()
+            problems.append(Problem("shards-disk", f"this node stores no puts: {self._writes_refused}", advice))
+        return problems + health.problems(self._around, self._hosting) + self.schedules.problems()
 
     def shards_health(self, first: dict[str, Any]) -> dict[str, Any]:
         """Return the fields of `/health` about shards. `first` stands in for shard 0 if there is no replica here."""
@@ -422,7 +435,7 @@ class KvService(Service):
         yield from self.schedules.families()
 
 
-async def _within(event: asyncio.Event, timeout_ms: float) -> None:
+async def _wait_for_event(event: asyncio.Event, timeout_ms: float) -> None:
     """Wait until the event is set, or the time is over."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(timeout_ms / 1_000):

@@ -63,8 +63,15 @@ def listed(destination: Destination, scopes: Collection[str], task_mark: str | N
 
     `scopes` are values of `scope_of`. `task_mark` selects those of one schedule, "" those of none, and None all.
     """
-    found = (_NAME.fullmatch(entry.name) for entry in destination.list() if not entry.is_folder)
-    return sorted(each[0] for each in found if each and each[1] in scopes and task_mark in (None, each[2] or ""))
+    file_names = []
+    for entry in destination.list():
+        match = None if entry.is_folder else _NAME.fullmatch(entry.name)
+        if match is None:
+            continue
+        scope, mark = match.groups(default="")
+        if scope in scopes and task_mark in (None, mark):
+            file_names.append(entry.name)
+    return sorted(file_names)
 
 
 def as_chain(name: str) -> names.Chain:
@@ -76,7 +83,9 @@ class Writer:
     """Writes one file, which appears with `finish`."""
 
     def __init__(self, destination: Destination, name: str, key: Key | None) -> None:
-        self._destination, self._name, self._key = destination, name, key
+        self._destination = destination
+        self._name = name
+        self._key = key
         self._open = ExitStack()
         self._file: FileWriter | None = None
         self.size_bytes = 0
@@ -113,7 +122,8 @@ class Reader:
 
     def __init__(self, destination: Destination, name: str) -> None:
         self.address = destination.address_of(name)
-        self._destination, self._name = destination, name
+        self._destination = destination
+        self._name = name
         self._open = ExitStack()
 
     def begin(self, keys: Collection[Key]) -> None:

@@ -50,12 +50,16 @@ Progress = Callable[[int, int], object]
 
 @dataclass(frozen=True, slots=True)
 class Made:
+    """A snapshot file that was written or restored, with the number of its shards."""
+
     address: str
     shards: int
     size_bytes: int
 
 
 class _Reached(NamedTuple):
+    """The Raft term and the log position that a shard had reached when its export ended."""
+
     term: int
     position: int
 
@@ -124,10 +128,10 @@ class Snapshots:
     async def of_one_shard(self, shard: int, folder: str) -> str:
         """Returns the path of the file. The default folder keeps the last few snapshots of each shard."""
         destination = self.folder(folder)
-        made = await self.take(destination, shard, self._master_key)
+        snapshot = await self.take(destination, shard, self._master_key)
         if not folder:
             await asyncio.to_thread(_delete_older, destination, shard)
-        return made.address
+        return snapshot.address
 
     async def take(
         self, destination: Destination, shard: int | None, key: Key | None, task_mark: str = "",
@@ -148,10 +152,10 @@ class Snapshots:
         with self._job() as job:
             try:
                 await job.do(writer.begin)
-                for each in shards:
-                    tries[each] = 0
-                    if each in around.table.started:
-                        tries[each], reached[each] = await self._export(job, writer, each)
+                for shard_number in shards:
+                    tries[shard_number] = 0
+                    if shard_number in around.table.started:
+                        tries[shard_number], reached[shard_number] = await self._export(job, writer, shard_number)
                     progress(len(tries), len(shards))
                 summary = Summary(
                     made_at=began, cluster=around.state.topology_id, shard_count=around.shard_count,
@@ -163,9 +167,9 @@ class Snapshots:
             except BaseException as error:
                 await job.do(writer.abandon, error)
                 raise
-        made = Made(destination.address_of(name), len(shards), writer.size_bytes)
-        log.info("snapshots", f"{made.address} has {made.shards} shards in {made.size_bytes:,} bytes")
-        return made
+        snapshot = Made(destination.address_of(name), len(shards), writer.size_bytes)
+        log.info("snapshots", f"{snapshot.address} has {snapshot.shards} shards in {snapshot.size_bytes:,} bytes")
+        return snapshot
 
     def _check_files(self, shard: int | None) -> None:
         """Raise an error unless the shard, or with None every shard, exists and does not wait for lost files here."""
@@ -235,7 +239,9 @@ class Snapshots:
         with self._job() as job:
             reader = Reader(source, await job.do(_chosen, source, name, shard))
             try:
-                await job.do(reader.begin, [each for each in (key, self._master_key) if each is not None])
+                await job.do(
+                    reader.begin, [candidate for candidate in (key, self._master_key) if candidate is not None]
+                )
                 await around.state.driver.read_barrier()
                 shards = self._shards_to_restore(reader, shard)
                 if not may_replace:
@@ -247,8 +253,8 @@ class Snapshots:
                     progress(0, len(shards))
                 await self._prepare(reader.summary, shards, is_whole=shard is None and reader.summary.is_whole)
                 parts = _Parts(job, reader)
-                for done, each in enumerate(shards):
-                    await self._replace(each, parts, done)
+                for done, candidate in enumerate(shards):
+                    await self._replace(candidate, parts, done)
                     progress(done + 1, len(shards))
             finally:
                 await job.do(reader.close)

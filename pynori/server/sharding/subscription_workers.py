@@ -155,6 +155,7 @@ class JoinedFeed:
         await self._deliveries.wait_for_outdated(self._shards.database, self._name, newcomer)
 
     def _deliver(self, link: _Link) -> Batch | None:
+        """Return the batch of a shard, and record that the worker has it until it is acknowledged."""
         self._delivered = link
         running = self._deliveries.running(self._shards.database, self._name, self._worker, link.instance)
         self._delivery.enter_context(running)
@@ -185,6 +186,7 @@ class JoinedFeed:
         link.commands.add(command)
 
     async def _wait_until(self, link: _Link, is_done: Callable[[], bool]) -> None:
+        """Wait until `is_done` returns true. Raise the session's failure if that comes first."""
         while not is_done():
             if link.failure is not None:
                 raise link.failure
@@ -229,6 +231,7 @@ class JoinedFeed:
             self._ready.remove(link)
 
     async def _join(self, shard: Shard, is_first: bool) -> None:
+        """Open a session on the node that serves the subscription in a shard, and wait until it is accepted."""
         store = ClusterSubscriptions(self._state, shard.name)
         entry = store.get(self._name)
         if entry is None:
@@ -248,6 +251,7 @@ class JoinedFeed:
     # ---- the events of a session
 
     async def _listen(self, link: _Link, is_first: bool) -> None:
+        """Run the session with a shard, and handle its events. An error is kept in `link.failure`."""
         worker = self._worker
         options = sessions.WorkerOptions(
             worker.id,
@@ -263,7 +267,7 @@ class JoinedFeed:
             try:
                 pieces: list[bytes] = []
                 async for kind, value in events:
-                    self._take(link, kind, value, pieces)
+                    self._handle_event(link, kind, value, pieces)
             finally:
                 await close_items(events)
         except _MOVED as error:
@@ -277,7 +281,7 @@ class JoinedFeed:
             worker.end(link.failure)
         self._changed.set()
 
-    def _take(self, link: _Link, kind: int, value: Any, pieces: list[bytes]) -> None:
+    def _handle_event(self, link: _Link, kind: int, value: Any, pieces: list[bytes]) -> None:
         """Handle one event of a session. `pieces` collects the text of the next batch."""
         if kind == sessions.RESTARTED:
             raise Restarted(value)
