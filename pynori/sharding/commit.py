@@ -126,14 +126,14 @@ class Coordinator:
         order rules out a deadlock.
         """
         is_large = batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX
-        own_batch, parts = await gil.run(is_large, partial(_split_batch, batch, split))
+        own, parts = await gil.run(is_large, partial(_split_batch, batch, split))
         try:
-            return await self._attempt(own_batch, parts, split, is_accepted, None)
+            return await self._attempt(own, parts, split, is_accepted, None)
         except PartLocked:
-            return await self._attempt(own_batch, parts, split, is_accepted, deadline)
+            return await self._attempt(own, parts, split, is_accepted, deadline)
 
     async def _attempt(
-        self, own_batch: Batch, parts: Mapping[int, Part], split: Split, is_accepted: bool, deadline: float | None
+        self, own: Batch, parts: Mapping[int, Part], split: Split, is_accepted: bool, deadline: float | None
     ) -> list[CommandResult]:
         """Run the two-phase commit once, under a new transaction id. Without a deadline, no shard waits for a lock."""
         if split.has_own_documents:
@@ -142,16 +142,16 @@ class Coordinator:
         groups = [self._own.name.lower(), *(shard.name.lower() for shard, _ in split.foreign.values())]
         transaction = Transaction(id, self._own, self._database.id, groups, wants_timestamp=True)
         attempt = _Attempt(transaction, split, parts, deadline)
-        lock = Lock(own_batch, self._own.node)
+        lock = Lock(own, self._own.node)
         self._running.add(id)
         self.own_part_count += split.has_own_documents
         try:
             try:
                 await self._prepare_all(attempt, lock)
                 timestamp = self._choose_timestamp(attempt)
-                await self._copy_parts(attempt, own_batch, timestamp)
+                await self._copy_parts(attempt, own, timestamp)
                 decision = Decision(FORMAT_VERSION, list(attempt.asked.values()), timestamp)
-                own_results = await self._decide(id, own_batch, decision, is_accepted)
+                own_results = await self._decide(id, own, decision, is_accepted)
             except BaseException:
                 self._locks.release(lock)
                 if id not in self._undecided:
@@ -214,11 +214,11 @@ class Coordinator:
         attempt.prepared.append(PreparedPart(shard, part, instance.node, Progress(instance_id, vector)))
         attempt.proposals += proposal  # It is empty if the participant has version 0.3.0.
 
-    async def _copy_parts(self, attempt: _Attempt, own_batch: Batch, timestamp: int) -> None:
+    async def _copy_parts(self, attempt: _Attempt, own: Batch, timestamp: int) -> None:
         """Give a copy of each part to a standby of its shard."""
         own_group = self._shards.map.group(self._own.name)
         if attempt.split.has_own_documents and own_group and self._standbys.choose(own_group, self._own.node):
-            attempt.prepared.append(await self._own_part(own_group, own_batch))
+            attempt.prepared.append(await self._own_part(own_group, own))
         calls = []
         for prepared in attempt.prepared:
             if (standby := self._standbys.choose(prepared.shard, prepared.node)) is not None:
@@ -227,18 +227,16 @@ class Coordinator:
         if calls:
             await together(calls)
 
-    async def _own_part(self, shard: Shard, own_batch: Batch) -> PreparedPart:
+    async def _own_part(self, shard: Shard, own: Batch) -> PreparedPart:
         """Return this instance's own part, without the commands that stay local, so that a standby can get a copy."""
-        part = await gil.run(
-            own_batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX, partial(Part.of_documents, own_batch)
-        )
+        part = await gil.run(own.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX, partial(Part.of_documents, own))
         return PreparedPart(shard, part, self._own.node, Progress.of(self._database))
 
-    async def _decide(self, id: bytes, own_batch: Batch, decision: Decision, is_accepted: bool) -> list[CommandResult]:
+    async def _decide(self, id: bytes, own: Batch, decision: Decision, is_accepted: bool) -> list[CommandResult]:
         """Commit this instance's part with the decision and its receipt."""
-        _add_decision(own_batch, id, decision)
+        _add_decision(own, id, decision)
         try:
-            results = await self._database.submit_here(own_batch, is_accepted, decision.timestamp)
+            results = await self._database.submit_here(own, is_accepted, decision.timestamp)
         except (UnknownOutcome, asyncio.CancelledError):
             self._undecided.add(id)  # The outcome is known once the database has been opened again.
             raise
@@ -328,10 +326,10 @@ def _split_batch(batch: Batch, split: Split) -> tuple[Batch, dict[int, Part]]:
 
 
 @with_our_errors
-def _add_decision(own_batch: Batch, id: bytes, decision: Decision) -> None:
+def _add_decision(own: Batch, id: bytes, decision: Decision) -> None:
     """Append the decision's note and the receipt of this shard's part to a batch."""
-    note_command(NOTES, id, msgspec.msgpack.encode(decision)).add(own_batch)
-    add_receipt(own_batch, id, decision.timestamp)
+    note_command(NOTES, id, msgspec.msgpack.encode(decision)).add(own)
+    add_receipt(own, id, decision.timestamp)
 
 
 def _raise_first(errors: Sequence[BaseException]) -> None:

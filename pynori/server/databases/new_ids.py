@@ -64,12 +64,12 @@ async def reopen_with_new_id(
 
 def _require_space_for_copy(name: str, path: Path) -> None:
     """Raise DiskFull unless the data file fits once more. The copy would fill the disk for all databases. Blocks."""
-    needed_bytes = sum(file.stat().st_size for file in path.glob("data.pynori")) + limits.DISK_RESERVE_BYTES
-    free_bytes = disk_usage(path.parent).free
-    if free_bytes < needed_bytes:
+    needed = sum(file.stat().st_size for file in path.glob("data.pynori")) + limits.DISK_RESERVE_BYTES
+    free = disk_usage(path.parent).free
+    if free < needed:
         raise DiskFull(
-            f"database '{name}' may be an old copy and needs a new id, which takes {needed_bytes:,} bytes of disk space, but "
-            f"{free_bytes:,} are free. It opens when there is space. Starting other nodes that have it may also help."
+            f"database '{name}' may be an old copy and needs a new id, which takes {needed:,} bytes of disk space, but "
+            f"{free:,} are free. It opens when there is space. Starting other nodes that have it may also help."
         )
 
 

@@ -92,17 +92,17 @@ class OpenDatabases:
         Raises DatabaseDoesNotExist, DatabaseDisabled, DatabaseNotLoaded or DatabaseLoadFailure, which all give a 503,
         or DatabaseNotRelevant if this node does not serve the database.
         """
-        opened = self._open.get(name.lower())
-        if opened is not None:
+        found = self._open.get(name.lower())
+        if found is not None:
             # A removed node has forgotten its databases a moment before it closes them.
             if self._state.was_removed and not self._state.records.has(name):
                 raise DatabaseDoesNotExist(name)
-            if opened.is_retired:
+            if found.is_retired:
                 raise DatabaseNotRelevant(f"Database '{name}' is being removed from node {self._state.node_tag}")
-            if opened.disk_failure:
-                raise DatabaseLoadFailure(f"database '{name}' cannot be served here: {opened.disk_failure}")
-            opened.used_ms = self._clock.monotonic_ms()
-            return opened
+            if found.disk_failure:
+                raise DatabaseLoadFailure(f"database '{name}' cannot be served here: {found.disk_failure}")
+            found.used_ms = self._clock.monotonic_ms()
+            return found
         failure = self._failures.get(name.lower())
         if failure is not None:
             raise DatabaseLoadFailure(str(failure)) from failure

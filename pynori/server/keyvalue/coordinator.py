@@ -88,10 +88,9 @@ class Coordinator:
         state = self._state
         recorded = str(node["state"])
         sight = state.gossip.sight(node_id)
-        if not node["address"]:
+        liveness = Liveness.ALIVE if sight is None else sight.state
+        if not node["address"]:  # It no longer runs the service.
             liveness = Liveness.FAILED
-        else:
-            liveness = Liveness.ALIVE if sight is None else sight.state
         if liveness is Liveness.ALIVE:
             # Gossip alone is not enough, since a node that has just started takes all others to be alive.
             return ALIVE if sight is None or state.is_connected(node_id) else recorded

@@ -131,12 +131,18 @@ def _replica_problems(hosting: Hosting) -> Iterator[Problem]:
             "them run. Otherwise it starts empty."
         )
         yield Problem("shards-lost-files", text, advice, severity=Severity.CRITICAL)
-    if last_replicas := hosting.host.last_replicas():
-        text = f"most other replicas of {_name_shards(last_replicas)} have lost their files, so the keys on this node are not served"
+    if last_here := hosting.host.last_replicas():
+        text = (
+            f"most other replicas of {_name_shards(last_here)} have lost their files, "
+            "so the keys on this node are not served"
+        )
         advice = "Keep this node running and keep its folder Shards. See /health on the other nodes for what to do."
         yield Problem("shards-last-replica", text, advice, severity=Severity.CRITICAL)
     if doubted := sorted(set(shards.in_doubt).difference(shards.lost)):
-        text = f"this node's files may be an old copy, so it does not vote in {_name_shards(doubted)} until it has caught up"
+        text = (
+            f"this node's files may be an old copy, so it does not vote in {_name_shards(doubted)} "
+            "until it has caught up"
+        )
         yield Problem("shards-old-copy", text, "Start the other nodes. If one is lost: pynori cluster resume-voting")
 
 

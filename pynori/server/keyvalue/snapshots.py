@@ -237,7 +237,7 @@ class Snapshots:
         if key is not None:
             require_extra("security", "An encrypted snapshot")
         with self._job() as job:
-            reader = Reader(source, await job.do(_chosen, source, name, shard))
+            reader = Reader(source, await job.do(_choose_file, source, name, shard))
             try:
                 await job.do(
                     reader.begin, [candidate for candidate in (key, self._master_key) if candidate is not None]
@@ -246,23 +246,26 @@ class Snapshots:
                 shards = self._shards_to_restore(reader, shard)
                 if not may_replace:
                     await self._require_empty(shards)
-                pieces, size_bytes = reader.pieces(), 0
+                pieces = reader.pieces()
+                size_bytes = 0
                 # Verify the whole file first, so that a damaged one changes nothing.
-                while sizes := await job.do(_sizes_of_some, pieces):
+                while sizes := await job.do(_read_piece_sizes, pieces):
                     size_bytes += sum(sizes)
                     progress(0, len(shards))
                 await self._prepare(reader.summary, shards, is_whole=shard is None and reader.summary.is_whole)
                 parts = _Parts(job, reader)
-                for done, candidate in enumerate(shards):
-                    await self._replace(candidate, parts, done)
-                    progress(done + 1, len(shards))
+                for done_count, shard_number in enumerate(shards):
+                    await self._replace(shard_number, parts, done_count)
+                    progress(done_count + 1, len(shards))
             finally:
                 await job.do(reader.close)
         log.warn("snapshots", f"{len(shards)} shards were replaced by those of {reader.address}")
         return Made(reader.address, len(shards), size_bytes)
 
     def _shards_to_restore(self, reader: Reader, shard: int | None) -> list[int]:
-        summary, count = reader.summary, self._around.shard_count
+        """Return the shards that a restore replaces. A snapshot of all shards also empties those that it lacks."""
+        summary = reader.summary
+        count = self._around.shard_count
         if summary.shard_count != count:
             raise InvalidArgument(
                 f"{reader.address} is of a cluster with {summary.shard_count} shards, and this one has {count}. "
@@ -315,15 +318,16 @@ class Snapshots:
         for outcome in outcomes:
             await outcome.next()
 
-    async def _replace(self, shard: int, parts: _Parts, done: int) -> None:
+    async def _replace(self, shard: int, parts: _Parts, done_count: int) -> None:
+        """Replace the keys of one shard with its parts. The host asks for them one at a time."""
         requests: Outcome[Callable[[bytes | None], None] | None] = Outcome()  # None: it is done
         self._hosting().host.keys.restore(shard, requests, requests, forgets=is_upgraded(self._around.state))
         try:
-            while give := await requests.next():
-                give(await parts.next_of(shard))
+            while send_part := await requests.next():
+                send_part(await parts.next_of(shard))
         except PynoriError as error:
             raise OperationFailed(
-                f"the restore has stopped at shard {shard}, after {done} others: {error.message}. Run it again."
+                f"the restore has stopped at shard {shard}, after {done_count} others: {error.message}. Run it again."
             ) from error
 
 
@@ -333,30 +337,35 @@ class _Parts:
     def __init__(self, job: _Job, reader: Reader) -> None:
         self._job = job
         self._parts = reader.parts()
-        self._ahead: tuple[int, bytes] | None = (-1, b"")
+        # The shard and bytes of the part that was read ahead. The shard is -1 if there is none, and None is the end.
+        self._next_part: tuple[int, bytes] | None = (-1, b"")
 
     async def next_of(self, shard: int) -> bytes | None:
-        while self._ahead is not None and self._ahead[0] < shard:
-            self._ahead = await self._job.do(next, self._parts, None)
-        if self._ahead is None or self._ahead[0] != shard:
+        """Return the next part of a shard, or None if it has no more. Parts of lower shards are skipped."""
+        while self._next_part is not None and self._next_part[0] < shard:
+            self._next_part = await self._job.do(next, self._parts, None)
+        if self._next_part is None or self._next_part[0] != shard:
             return None
-        part, self._ahead = self._ahead[1], (-1, b"")
+        _, part = self._next_part
+        self._next_part = (-1, b"")
         return part
 
 
-def _sizes_of_some(pieces: Iterator[bytes]) -> list[int]:
-    return [len(each) for each in islice(pieces, 16)]
+def _read_piece_sizes(pieces: Iterator[bytes]) -> list[int]:
+    """Read and verify the next few pieces, and return their sizes. The list is empty at the end."""
+    return [len(piece) for piece in islice(pieces, 16)]
 
 
-def _chosen(source: Destination, name: str, shard: int | None) -> str:
+def _choose_file(source: Destination, name: str, shard: int | None) -> str:
+    """Return `name` if that file exists or, without a name, the newest snapshot that has the shard."""
     if name:
-        found = [entry.name for entry in source.list() if entry.name == name]
+        file_names = [entry.name for entry in source.list() if entry.name == name]
     else:
-        found = snapshot_files.listed(source, {ALL, scope_of(shard)})
-    if not found:
+        file_names = snapshot_files.listed(source, {ALL, scope_of(shard)})
+    if not file_names:
         what = name or f"snapshot of {'all shards' if shard is None else f'shard {shard}'}"
         raise BackupDoesNotExist(f"there is no {what} in {source}")
-    return found[-1]
+    return file_names[-1]
 
 
 def _delete_older(destination: Destination, shard: int) -> None:

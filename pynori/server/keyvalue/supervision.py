@@ -43,13 +43,19 @@ class ShardSupervision(Service):
 
     async def _resign(self) -> None:
         """If this node was registered for the service but no longer runs it, tell the cluster so."""
-        while (own := self._former_registration()) and own["address"]:
-            fields = {"id": self._state.driver.node_id, "name": own["name"], "address": "", "zone": own["zone"]}
+        while (registration := self._former_registration()) and registration["address"]:
+            fields = {
+                "id": self._state.driver.node_id,
+                "name": registration["name"],
+                "address": "",
+                "zone": registration["zone"],
+            }
             with contextlib.suppress(PynoriError):
                 await self._state.driver.propose("shards.register", fields)
             await asyncio.sleep(limits.SHARD_LOOK_MS / 1_000)
 
     def _former_registration(self) -> keyvalue.Value | None:
+        """Return this node's registration, if it has one but was started without the key-value service."""
         if self._settings.rpc_addr is not None:
             return None
         return keyvalue.members(self._state.tables["cluster"]).get(self._state.driver.node_id)
@@ -57,7 +63,7 @@ class ShardSupervision(Service):
     def problems(self) -> list[Problem]:
         if self._former_registration() is None:
             return []
-        held = keyvalue.held_by(self._state.tables["cluster"], self._state.driver.node_id)
-        text = f"this node has replicas of {held} shards, but does not run the key-value service"
+        replica_count = keyvalue.held_by(self._state.tables["cluster"], self._state.driver.node_id)
+        text = f"this node has replicas of {replica_count} shards, but does not run the key-value service"
         advice = "Start it with RpcAddress, or wait until other nodes have taken the shards."
-        return [Problem("shards-stopped", text, advice)] if held else []
+        return [Problem("shards-stopped", text, advice)] if replica_count else []

@@ -60,20 +60,23 @@ class ShardTable:
         is_general |= self.histories is not histories
         if is_general:
             self.nodes = keyvalue.members(self._table)
-            self.layout, self.plan = self._table.get(LAYOUT), self._table.get(PLAN)
+            self.layout = self._table.get(LAYOUT)
+            self.plan = self._table.get(PLAN)
             values = (*(self._table.get(key, {}) for key in _OF_ALL_SHARDS), *self.started.values())
-            self.epoch = max(each.get("etag", 0) for each in values)
+            self.epoch = max(value.get("etag", 0) for value in values)
         if shards or is_general:
             self._unchecked.update(shards, self.started if is_general else ())
             self.listeners.call(shards, is_general)
 
     def _read(self, shard: int) -> None:
+        """Update what is known of one shard from its entry in the cluster's state."""
         entry = self._table.get(keyvalue.shard_key(shard))
         self.moving.discard(shard)
         if entry is None:
             self.started.pop(shard, None)
             return
-        self.revival_count += entry.get("least_term") != self.started.get(shard, {}).get("least_term")
+        if entry.get("least_term") != self.started.get(shard, {}).get("least_term"):  # Only a revival sets it.
+            self.revival_count += 1
         if (history := keyvalue.history_of(entry)) != self.histories.get(shard, 0):
             self.histories = self.histories | {shard: history}
         self.started[shard] = entry
@@ -107,9 +110,13 @@ class ShardTable:
 
     def wanted(self, shard: int) -> tuple[int, ...]:
         """The voters that a started shard should have now, in the order in which they should lead."""
-        entry, planned = self.started[shard], self.planned(shard)
+        entry = self.started[shard]
+        planned = self.planned(shard)
         voters = entry["goal"] or entry["replicas"]
-        return (*(each for each in planned if each in voters), *(each for each in voters if each not in planned))
+        return (
+            *(node_id for node_id in planned if node_id in voters),
+            *(node_id for node_id in voters if node_id not in planned),
+        )
 
     def is_down(self, node_id: int) -> bool:
         return node_id not in self.nodes or self.nodes[node_id]["state"] in (FAILED, LOST)

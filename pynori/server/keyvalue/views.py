@@ -67,11 +67,12 @@ class Views:
 
     def _shard(self, shard: int, planned: Sequence[int]) -> ShardInfo:
         """Describe one shard. If it has no live leader, the replica that should lead next is marked as the leader."""
-        table, entry = self._table, self._table.started.get(shard)
-        replicas = [each for each in (planned if entry is None else entry["holders"]) if each in table.nodes]
+        table = self._table
+        entry = table.started.get(shard)
+        replicas = [node_id for node_id in (planned if entry is None else entry["holders"]) if node_id in table.nodes]
         candidates = replicas if entry is None else (entry["leader"], *table.wanted(shard))
-        leader = next((each for each in candidates if each in replicas and not table.is_down(each)), 0)
-        return ShardInfo(shard, [ShardReplica(table.name(each), each == leader) for each in replicas])
+        leader = next((node_id for node_id in candidates if node_id in replicas and not table.is_down(node_id)), 0)
+        return ShardInfo(shard, [ShardReplica(table.name(node_id), node_id == leader) for node_id in replicas])
 
 
 def _role(node: Value) -> str:

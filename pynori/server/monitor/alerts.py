@@ -32,13 +32,13 @@ FILE_NAME = "alerts.json"
 FORMAT = 1
 RANKS = {Severity.CRITICAL: 0, Severity.ERROR: 1, Severity.HINT: 2}
 # Several nodes see the same problem of these kinds, and give it the same id.
-_OF_THE_CLUSTER = frozenset(
+_CLUSTER_WIDE_KINDS = frozenset(
     ("backup", "conflicts", "huge-documents", "index", "index-setting", "majority", "merge-script", "node", "node-id",
      "record", "rehab", "replication-paused", "shards-leaving", "shards-replicas", "shards-upgrade", "shards-zones",
      "snapshots")
 )  # fmt: skip
 # Every node of a cluster has these for a moment after its start.
-_OF_A_START = frozenset(("majority", "seeds", "shards-quorum", "shards-upgrade", "shards-replicas"))
+_START_UP_KINDS = frozenset(("majority", "seeds", "shards-quorum", "shards-upgrade", "shards-replicas"))
 
 # What to do about a problem whose source gives no advice of its own, by its kind.
 _DEFAULT_ADVICE = "The work is retried by itself. If the alert stays, fix the cause that it names."
@@ -135,35 +135,41 @@ class Alerts:
         """
         now_ms = self._clock.monotonic_ms()
         is_starting = now_ms - self._started_ms < limits.ALERT_START_MS
-        seen = {self._see(each, False) for each in problems if not (is_starting and each.kind in _OF_A_START)}
-        self._clear_at_ms |= dict.fromkeys(seen, now_ms + limits.ALERT_CLEAR_MS)
+        present = {
+            self._raise_or_renew(problem, is_event=False)
+            for problem in problems
+            if not (is_starting and problem.kind in _START_UP_KINDS)
+        }
+        self._clear_at_ms |= dict.fromkeys(present, now_ms + limits.ALERT_CLEAR_MS)
         now = self._clock.now()
-        for place, alert in list(self._alerts.items()):
-            if place in seen:
+        for alert_key, alert in list(self._alerts.items()):
+            if alert_key in present:
                 continue
             if alert.group_id != self._group_of(alert.database):
-                self._forget(place)
+                self._forget(alert_key)
             elif alert.state == "resolved":
                 if now - (alert.ended_at or now) > timedelta(milliseconds=limits.ALERT_RESOLVED_KEPT_MS):
-                    self._forget(place)
+                    self._forget(alert_key)
             elif alert.is_event:
                 if now - alert.last_seen > timedelta(milliseconds=limits.ALERT_EVENT_KEPT_MS):
                     self._resolve(alert)
-            elif now_ms >= self._clear_at_ms.get(place, 0) and not is_unknown(place[0]):
+            elif now_ms >= self._clear_at_ms.get(alert_key, 0) and not is_unknown(alert_key[0]):
                 self._resolve(alert)
 
     def note(self, event: Problem) -> None:
         """Record an event, such as a crash: something that is over, but deserves a hint or an alert."""
-        self._see(event, True)
+        self._raise_or_renew(event, is_event=True)
 
     def dismiss(self, alert: Alert) -> None:
         if alert.state == "active":
-            alert.state, alert.ended_at = "dismissed", self._clock.now()
+            alert.state = "dismissed"
+            alert.ended_at = self._clock.now()
             self._is_changed = True
 
-    def _see(self, problem: Problem, is_event: bool) -> tuple[str, str]:
+    def _raise_or_renew(self, problem: Problem, is_event: bool) -> tuple[str, str]:
         """Raise or renew the alert for a problem, and return its `place`."""
-        now, group_id = self._clock.now(), self._group_of(problem.database)
+        now = self._clock.now()
+        group_id = self._group_of(problem.database)
         # JSON cannot hold lone surrogates.
         text = problem.text[: limits.ALERT_TEXT_SIZE_MAX].encode(errors="replace").decode()
         new = Alert(
@@ -174,8 +180,12 @@ class Alerts:
         if old is not None and old.group_id != group_id:
             old = None
         is_worse = old is not None and RANKS[new.severity] < RANKS[old.severity]
-        if old is not None and (old.state == "active" or (old.state == "dismissed" and not (is_event or is_worse))):
-            new.since, new.state, new.ended_at, new.count = old.since, old.state, old.ended_at, old.count + is_event
+        stays_dismissed = old is not None and old.state == "dismissed" and not (is_event or is_worse)
+        if old is not None and (old.state == "active" or stays_dismissed):
+            new.since = old.since
+            new.state = old.state
+            new.ended_at = old.ended_at
+            new.count = old.count + is_event
             # A repeated event is saved only when its count is a power of two.
             self._is_changed |= is_worse or (is_event and new.count.bit_count() == 1)
         else:
@@ -188,16 +198,17 @@ class Alerts:
         return new.place
 
     def _resolve(self, alert: Alert) -> None:
-        alert.state, alert.ended_at = "resolved", self._clock.now()
+        alert.state = "resolved"
+        alert.ended_at = self._clock.now()
         self._is_changed = True
         log.info("alerts", f"resolved {alert.key}", **_fields(alert))
-        resolved = [each for each in self._alerts.values() if each.state == "resolved"]
+        resolved = [other for other in self._alerts.values() if other.state == "resolved"]
         if len(resolved) > limits.ALERTS_RESOLVED_KEPT:
-            self._forget(min(resolved, key=lambda each: each.last_seen).place)
+            self._forget(min(resolved, key=lambda other: other.last_seen).place)
 
-    def _forget(self, place: tuple[str, str]) -> None:
-        self._alerts.pop(place, None)
-        self._clear_at_ms.pop(place, None)
+    def _forget(self, alert_key: tuple[str, str]) -> None:
+        self._alerts.pop(alert_key, None)
+        self._clear_at_ms.pop(alert_key, None)
         self._is_changed = True
 
     def _group_of(self, database: str | None) -> str:
@@ -241,12 +252,12 @@ class Alerts:
 def without_effects(problems: Iterable[Problem], down: Iterable[str]) -> list[Problem]:
     """Drop the link and rehab problems of the nodes whose tags are in `down`, so that such a node is one alert."""
     effects = {f"{kind}/{tag}" for tag in down for kind in ("link", "rehab")}
-    return [each for each in problems if each.key not in effects]
+    return [problem for problem in problems if problem.key not in effects]
 
 
 def id_of(alert: Alert, server_id: str) -> str:
     """Return an alert's id. All nodes give the same id to a problem of the whole cluster, so that it can be merged."""
-    owner = "" if alert.kind in _OF_THE_CLUSTER or alert.key.startswith("clock/") else server_id
+    owner = "" if alert.kind in _CLUSTER_WIDE_KINDS or alert.key.startswith("clock/") else server_id
     return sha256("\0".join((owner, *alert.place)).encode(errors="replace")).hexdigest()[:10]
 
 
@@ -265,7 +276,10 @@ def merged(shapes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
     """The alerts of several nodes, each once: the active ones first, then the worst, then the oldest."""
     states = ("active", "dismissed", "resolved")
     by_id: dict[str, dict[str, Any]] = {}
-    for alert in sorted(shapes, key=lambda a: (states.index(a["State"]), RANKS[a["Severity"]], a["Since"])):
+    for alert in sorted(
+        shapes,
+        key=lambda shape_json: (states.index(shape_json["State"]), RANKS[shape_json["Severity"]], shape_json["Since"]),
+    ):
         first = by_id.setdefault(alert["Id"], alert)
         if first is not alert and first["State"] == alert["State"]:
             first["Nodes"] = sorted([*first["Nodes"], alert["Node"]])

@@ -81,13 +81,14 @@ class History:
         self._recent = (self._sampled, self._sampled)  # the last two readings, of samples or for callers
 
     def sample(self) -> None:
-        before, self._sampled = self._sampled, self._read()
-        self._samples.append((self._sampled.at_ms, self._between(before, self._sampled)))
+        before = self._sampled
+        self._sampled = self._read()
+        self._samples.append((self._sampled.at_ms, self._sample_between(before, self._sampled)))
         self._advance(self._sampled)
 
     def samples(self, seconds: float) -> list[Sample]:
         from_ms = self._clock.monotonic_ms() - seconds * 1_000
-        return [each for at_ms, each in self._samples if at_ms > from_ms]
+        return [sample for at_ms, sample in self._samples if at_ms > from_ms]
 
     def latest(self) -> tuple[Sample, list[dict[str, Any]]]:
         """Return the current figures of the node and of each database.
@@ -99,55 +100,61 @@ class History:
         before = self._recent[0]
         seconds = max(now.at_ms - before.at_ms, 1) / 1_000
         databases = []
-        for each in self._lag.measure():
-            name, etag = each.opened.name, now.etags.get(each.opened.name, 0)
+        for lag in self._lag.measure():
+            name = lag.opened.name
+            etag = now.etags.get(name, 0)
             with contextlib.suppress(PynoriError):
                 databases.append({
-                    "Name": name, "Documents": sum(each.opened.database.collections().values()),
+                    "Name": name, "Documents": sum(lag.opened.database.collections().values()),
                     "WritesPerSecond": round(max(0, etag - before.etags.get(name, etag)) / seconds, 1),
-                    "Indexes": len(each.indexes), "StaleIndexes": each.stale_count,
-                    "IndexLagSeconds": each.index_seconds, "ReplicationLagSeconds": each.link_seconds,
-                    "Conflicts": each.opened.database.conflict_count,
+                    "Indexes": len(lag.indexes), "StaleIndexes": lag.stale_count,
+                    "IndexLagSeconds": lag.index_seconds, "ReplicationLagSeconds": lag.link_seconds,
+                    "Conflicts": lag.opened.database.conflict_count,
                 })  # fmt: skip
-        return self._between(before, now), databases
+        return self._sample_between(before, now), databases
 
     def _advance(self, reading: _Reading) -> None:
+        """Keep a reading as the most recent one, unless that is younger than MONITOR_FRESH_MS."""
         if reading.at_ms - self._recent[1].at_ms >= limits.MONITOR_FRESH_MS:
             self._recent = (self._recent[1], reading)
 
     def _read(self) -> _Reading:
-        operations, errors, sum_ms = Counter[str](), 0, 0.0
+        operations = Counter[str]()
+        errors = 0
+        sum_ms = 0.0
         buckets = [0] * (len(DURATION_BOUNDS_MS) + 1)
         for status, counters in self._metrics.all_requests():
             operations[counters.operation] += counters.total
             errors += sum(counters.failed) if status in ("", *_NO_FAILURES) else counters.total
-            buckets = [sum(each) for each in zip(buckets, counters.succeeded, counters.failed, strict=True)]
+            buckets = [sum(counts) for counts in zip(buckets, counters.succeeded, counters.failed, strict=True)]
             sum_ms += counters.succeeded_sum_ms + counters.failed_sum_ms
         indexed: dict[tuple[str, str], int] = {}
         etags = {}
-        for each in self._lag.measure():
-            indexed |= {(each.opened.name, row[0].name): row[0].progress.map_attempts for row in each.indexes}
+        for lag in self._lag.measure():
+            indexed |= {(lag.opened.name, index.name): index.progress.map_attempts for index, _, _ in lag.indexes}
             with contextlib.suppress(PynoriError):
-                etags[each.opened.name] = each.opened.database.last_etag
+                etags[lag.opened.name] = lag.opened.database.last_etag
         return _Reading(
             self._clock.monotonic_ms(), sum(os.times()[:2]), operations, errors,
             Durations(DURATION_BOUNDS_MS, buckets, sum_ms), disk_durations()[0], indexed, etags,
         )  # fmt: skip
 
-    def _between(self, before: _Reading, now: _Reading) -> Sample:
+    def _sample_between(self, before: _Reading, now: _Reading) -> Sample:
         def rate(count: float) -> float:
             return round(count * 1_000 / max(now.at_ms - before.at_ms, 1), 1)
 
-        counts, lags = now.operations - before.operations, self._lag.measure()
-        latencies, syncs = now.latencies.since(before.latencies), now.syncs.since(before.syncs)
+        counts = now.operations - before.operations
+        lags = self._lag.measure()
+        latencies = now.latencies.since(before.latencies)
+        syncs = now.syncs.since(before.syncs)
         indexed = sum(max(0, count - before.indexed.get(key, count)) for key, count in now.indexed.items())
         return Sample(
             time=wire_time(self._clock.now()),
             requests_per_second=rate(counts.total()),
             errors_per_second=rate(now.errors - before.errors),
-            reads_per_second=rate(sum(counts[each] for each in _READS)),
-            writes_per_second=rate(sum(counts[each] for each in _WRITES)),
-            queries_per_second=rate(sum(counts[each] for each in _QUERIES)),
+            reads_per_second=rate(sum(counts[name] for name in _READS)),
+            writes_per_second=rate(sum(counts[name] for name in _WRITES)),
+            queries_per_second=rate(sum(counts[name] for name in _QUERIES)),
             latency_p50_ms=latencies.quantile_ms(0.5),
             latency_p99_ms=latencies.quantile_ms(0.99),
             cpu_percent=rate(100 * (now.cpu_seconds - before.cpu_seconds)),
@@ -156,8 +163,8 @@ class History:
             syncs_per_second=rate(syncs.count),
             sync_ms=syncs.mean_ms,
             indexed_per_second=rate(indexed),
-            stale_indexes=sum(each.stale_count for each in lags),
-            index_lag_seconds=max((each.index_seconds for each in lags), default=0.0),
-            replication_lag_seconds=max((each.link_seconds for each in lags), default=0.0),
+            stale_indexes=sum(lag.stale_count for lag in lags),
+            index_lag_seconds=max((lag.index_seconds for lag in lags), default=0.0),
+            replication_lag_seconds=max((lag.link_seconds for lag in lags), default=0.0),
             alerts=len(self._alerts.active()),
         )

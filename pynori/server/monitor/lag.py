@@ -75,58 +75,65 @@ class LagWatch(Service):
         self._clock = clock
         self._alert_seconds = alert_seconds
         self._marks: dict[tuple[str, ...], _Marks] = {}  # of those who are behind
-        self._looked_ms = -math.inf
-        self._found: list[DatabaseLag] = []
+        self._measured_ms = -math.inf
+        self._lags: list[DatabaseLag] = []
 
     def measure(self) -> list[DatabaseLag]:
         """Return the lags of all open databases. A recent measurement is reused."""
-        now_ms, opened = self._clock.monotonic_ms(), self._databases.open_databases()
-        if now_ms - self._looked_ms >= limits.MONITOR_LAG_REUSED_MS or opened != [each.opened for each in self._found]:
-            before, self._marks, self._looked_ms = self._marks, {}, now_ms
-            self._found = [DatabaseLag(each) for each in opened]
-            for each in self._found:
+        now_ms = self._clock.monotonic_ms()
+        opened = self._databases.open_databases()
+        is_old = now_ms - self._measured_ms >= limits.MONITOR_LAG_REUSED_MS
+        if is_old or opened != [lag.opened for lag in self._lags]:
+            earlier_marks = self._marks
+            self._marks = {}
+            self._measured_ms = now_ms
+            self._lags = [DatabaseLag(database) for database in opened]
+            for lag in self._lags:
                 with contextlib.suppress(PynoriError):  # a broken database reports itself
-                    self._look_at(each, before)
-        return self._found
+                    self._measure_database(lag, earlier_marks)
+        return self._lags
 
-    def _look_at(self, found: DatabaseLag, before: dict[tuple[str, ...], _Marks]) -> None:
-        opened = found.opened
+    def _measure_database(self, database_lag: DatabaseLag, earlier_marks: dict[tuple[str, ...], _Marks]) -> None:
+        """Fill in the lags of one database. Only readers that are still behind carry their marks over."""
+        opened = database_lag.opened
         last_etag = opened.database.last_etag
 
         def seconds(key: tuple[str, ...], lacks: Callable[[int], bool]) -> float:
             """Update the marks of one reader, and return its lag. `lacks` tells whether it has yet to reach an etag."""
-            marks = self._marks[key] = before.get(key) or deque()
+            marks = self._marks[key] = earlier_marks.get(key) or deque()
             while marks and not lacks(marks[0][1]):
                 marks.popleft()
             if not marks or (marks[-1][1] != last_etag and len(marks) < limits.MONITOR_SAMPLES_KEPT):
-                marks.append((self._looked_ms, last_etag))
-            return round((self._looked_ms - marks[0][0]) / 1_000, 1)
+                marks.append((self._measured_ms, last_etag))
+            return round((self._measured_ms - marks[0][0]) / 1_000, 1)
 
         for index in opened.indexes.all():
             is_stale = index.is_stale()
             lag = seconds((opened.group_id, "index", index.name), index.is_stale) if is_stale else 0.0
-            found.indexes.append((index, is_stale, lag))
+            database_lag.indexes.append((index, is_stale, lag))
         for link in opened.replication.outgoing:
-            behind = max(0, last_etag - link.accepted)
-            lag = seconds((opened.group_id, link.destination.owner), link.accepted.__lt__) if behind else 0.0
-            found.links.append((link, behind, max(0.0, lag - link.destination.delay_ms / 1_000)))
+            etags_behind = max(0, last_etag - link.accepted)
+            lag = seconds((opened.group_id, link.destination.owner), link.accepted.__lt__) if etags_behind else 0.0
+            database_lag.links.append((link, etags_behind, max(0.0, lag - link.destination.delay_ms / 1_000)))
         for pipeline in opened.etl.own():
             # The changes that a new task reads may be years old, so cap the lag at the time for which it has been
             # behind.
             if age := pipeline.backlog().get("LagSeconds"):
-                found.pipelines.append((pipeline, min(age, seconds((opened.group_id, pipeline.key), lambda _: True))))
+                database_lag.pipelines.append(
+                    (pipeline, min(age, seconds((opened.group_id, pipeline.key), lambda _: True)))
+                )
 
     # ------------------------------------------------------------ problems
 
     def problems(self) -> list[Problem]:
-        found: list[Problem] = []
-        for each in self.measure():
+        problems: list[Problem] = []
+        for lag in self.measure():
             with contextlib.suppress(PynoriError):
-                own = [*self._of_indexes(each), *self._of_links(each), *self._of_tasks(each)]
-                found += [problem.of(each.opened.name) for problem in own]
-        return found
+                database_problems = [*self._index_problems(lag), *self._link_problems(lag), *self._task_problems(lag)]
+                problems += [problem.of(lag.opened.name) for problem in database_problems]
+        return problems
 
-    def _of_indexes(self, database: DatabaseLag) -> Iterator[Problem]:
+    def _index_problems(self, database: DatabaseLag) -> Iterator[Problem]:
         for index, _, seconds in database.indexes:
             if seconds < self._alert_seconds or not index.is_enabled:
                 continue
@@ -139,16 +146,16 @@ class LagWatch(Service):
                 advice = "Find the cost of its batches with `pynori diagnose indexes`, and simplify it or write less."
                 yield Problem(key, text, advice)
 
-    def _of_links(self, database: DatabaseLag) -> Iterator[Problem]:
+    def _link_problems(self, database: DatabaseLag) -> Iterator[Problem]:
         """Yield the links that are far behind. One that is down is left out, since it is reported elsewhere."""
         for link, _, seconds in database.links:
             if seconds >= self._alert_seconds and link.is_connected and not link.lasting_failure:
-                to = link.destination
-                text = f"replication to {'node ' if to.is_internal else ''}{to.name} is {seconds:.0f} s behind"
+                destination = link.destination
+                text = f"replication to {'node ' if destination.is_internal else ''}{destination.name} is {seconds:.0f} s behind"
                 advice = "Check the network between the nodes, and the disk and the load of the destination."
-                yield Problem(f"replication-lag/{to.task_id or to.name}", text, advice)
+                yield Problem(f"replication-lag/{destination.task_id or destination.name}", text, advice)
 
-    def _of_tasks(self, database: DatabaseLag) -> Iterator[Problem]:
+    def _task_problems(self, database: DatabaseLag) -> Iterator[Problem]:
         """Yield the ETL tasks that are far behind without an error. One that fails is reported elsewhere."""
         for pipeline, seconds in database.pipelines:
             if seconds >= self._alert_seconds and database.opened.etl.statistics(pipeline)["State"] == "Active":
@@ -159,20 +166,20 @@ class LagWatch(Service):
     # ------------------------------------------------------------ metrics
 
     def families(self) -> Iterator[Metric]:
-        found = self.measure()
+        lags = self.measure()
         names = ("database", "index")
-        indexes = [({"database": e.opened.name, "index": row[0].name}, row) for e in found for row in e.indexes]
+        indexes = [({"database": lag.opened.name, "index": row[0].name}, row) for lag in lags for row in lag.indexes]
         for name, sentence, value in _INDEX_GAUGES:
             family = GaugeMetricFamily(f"pynori_index_{name}", sentence, labels=names)
             yield filled(family, ((labels, value(*row)) for labels, row in indexes))
         mapped = CounterMetricFamily("pynori_index_documents", "Documents that the index has processed.", labels=names)
         yield filled(mapped, ((labels, row[0].progress.map_attempts) for labels, row in indexes))
-        yield from _link_families(found)
-        yield _task_family(found)
+        yield from _link_families(lags)
+        yield _task_family(lags)
 
 
-def _link_families(found: list[DatabaseLag]) -> Iterator[Metric]:
-    links = [(link_labels(e.opened.name, link), etags, age) for e in found for link, etags, age in e.links]
+def _link_families(lags: list[DatabaseLag]) -> Iterator[Metric]:
+    links = [(link_labels(lag.opened.name, link), etags, age) for lag in lags for link, etags, age in lag.links]
     sentence = "How many etags the other instance is behind this one."
     family = GaugeMetricFamily("pynori_replication_lag_etags", sentence, labels=LINK_LABELS)
     yield filled(family, ((labels, etags) for labels, etags, _ in links))
@@ -181,17 +188,17 @@ def _link_families(found: list[DatabaseLag]) -> Iterator[Metric]:
     yield filled(family, ((labels, age) for labels, _, age in links))
 
 
-def _task_family(found: list[DatabaseLag]) -> Metric:
+def _task_family(lags: list[DatabaseLag]) -> Metric:
     family = GaugeMetricFamily(
         "pynori_tasks",
         "Background tasks that this node is responsible for. The state is active, paused or failing.",
         labels=["database", "kind", "state"],
     )
     states = {"Active": "active", "NotActive": "paused"}
-    for each in found:
-        runner = each.opened.tasks
+    for lag in lags:
+        runner = lag.opened.tasks
         statuses = ((task.key, runner.status_of(task.key) or ("", None)) for task in runner.tasks())
         counts = Counter((key.partition("/")[0], states.get(state, "failing")) for key, (state, _) in statuses)
         for (kind, state), count in counts.items():
-            family.add_metric([each.opened.name, kind, state], count)
+            family.add_metric([lag.opened.name, kind, state], count)
     return family

@@ -38,11 +38,13 @@ class Durations:
 
     def quantile_ms(self, share: float) -> float:
         """Return a quantile, interpolated within its bucket as Prometheus does."""
-        rank, low_ms = share * self.count, 0.0
+        rank = share * self.count
+        low_ms = 0.0
         for count, high_ms in zip(self.counts, self.bounds_ms, strict=False):
             if rank <= count:
                 return round(low_ms + (high_ms - low_ms) * rank / max(1, count), 3)
-            rank, low_ms = rank - count, high_ms
+            rank -= count
+            low_ms = high_ms
         return low_ms
 
 
@@ -58,28 +60,31 @@ class MachineWatch(Service):
         self._directory = directory
         self._root = root
         self._syncs = disk_durations()[0]  # at the last verdict
-        self._slow: list[Problem] = []
-        self._short: list[Problem] = []
-        self._quiet_looks = 0
+        self._slow_disk: list[Problem] = []
+        self._memory_shortage: list[Problem] = []
+        self._looks_since_verdict = 0
 
     def look(self) -> None:
         """Check the memory, and judge the disk's speed once enough syncs, or enough calls, have passed."""
-        self._short = list(self._of_memory())
+        self._memory_shortage = list(self._memory_problems())
         syncs = disk_durations()[0]
         recent = syncs.since(self._syncs)
-        self._quiet_looks += 1
-        if recent.count >= limits.SLOW_SYNCS_MIN or self._quiet_looks >= limits.SLOW_SYNC_LOOKS_MAX:
-            self._syncs, self._quiet_looks, self._slow = syncs, 0, []
+        self._looks_since_verdict += 1
+        if recent.count >= limits.SLOW_SYNCS_MIN or self._looks_since_verdict >= limits.SLOW_SYNC_LOOKS_MAX:
+            self._syncs = syncs
+            self._looks_since_verdict = 0
+            self._slow_disk = []
             if recent.count >= limits.SLOW_SYNCS_MIN and recent.quantile_ms(0.5) >= limits.SLOW_SYNC_MS:
                 text = f"the disk of {self._directory} is slow: a sync of the journal takes {recent.mean_ms:.0f} ms"
                 advice = "Each write waits for a sync. Look for other users of the disk, and run `pynori doctor`."
-                self._slow = [Problem("slow-disk", text, advice, severity=Severity.HINT)]
+                self._slow_disk = [Problem("slow-disk", text, advice, severity=Severity.HINT)]
 
-    def _of_memory(self) -> Iterator[Problem]:
-        used, most = resources.private_bytes(), resources.memory_bytes_max(self._root)
+    def _memory_problems(self) -> Iterator[Problem]:
+        used_bytes = resources.private_bytes()
+        limit_bytes = resources.memory_bytes_max(self._root)
         available, total = resources.machine_memory(self._root) or (1, 1)
-        if used * 100 >= most * limits.MEMORY_ALERT_PERCENT:
-            text = f"memory is short: the process uses {used // limits.MIB} MB of {most // limits.MIB} MB"
+        if used_bytes * 100 >= limit_bytes * limits.MEMORY_ALERT_PERCENT:
+            text = f"memory is short: the process uses {used_bytes // limits.MIB} MB of {limit_bytes // limits.MIB} MB"
             yield Problem("memory", text, "Lower Memory.BudgetInMb, or give the process more memory.")
         elif available * 100 < total * limits.MEMORY_FREE_PERCENT_MIN:
             text = f"memory is short: the machine has {available // limits.MIB} MB available"
@@ -87,7 +92,7 @@ class MachineWatch(Service):
             yield Problem("memory", text, advice, severity=Severity.HINT)
 
     def problems(self) -> list[Problem]:
-        return self._short + self._slow
+        return self._memory_shortage + self._slow_disk
 
     def families(self) -> Iterator[Metric]:
         small, large, checkpoints = disk_durations()

@@ -54,18 +54,18 @@ class PeerHistory:
 
     def missing_seconds(self, tag: str) -> int:
         """Return how far back a node's report must reach to continue the copy."""
-        kept = self._samples[tag]
-        missing_ms = self._clock.monotonic_ms() - kept[-1][0] if kept else _HOUR_MS
+        copied = self._samples[tag]
+        missing_ms = self._clock.monotonic_ms() - copied[-1][0] if copied else _HOUR_MS
         return int(missing_ms / 1_000) + 1
 
     def add(self, tag: str, report: Mapping[str, Any]) -> None:
         """Copy the new samples of a node's report. Raises: msgspec.ValidationError."""
         history = msgspec.convert(report, _History)
-        kept = self._samples[tag]
-        known_times = {sample.time for _, sample in kept}
+        copied = self._samples[tag]
+        known_times = {sample.time for _, sample in copied}
         now_ms = self._clock.monotonic_ms()
         for sample in history.samples:
             if sample.time not in known_times:
                 # Both timestamps are of the other node's clock, which may differ from this one.
                 age = datetime.fromisoformat(history.latest.time) - datetime.fromisoformat(sample.time)
-                kept.append((now_ms - age.total_seconds() * 1_000, sample))
+                copied.append((now_ms - age.total_seconds() * 1_000, sample))

@@ -41,7 +41,7 @@ class SlowQueries:
         self._hint = hint
         self._hand_over = hand_over
         self._all = Ring[Entry](limits.SLOW_QUERIES_KEPT)
-        self._own: dict[str, Ring[Entry]] = {}  # by the group id of a database
+        self._by_database: dict[str, Ring[Entry]] = {}  # by the group id of a database
         self._counts = Counter[tuple[str, str]]()  # by group id and name
 
     def follow(self, opened: OpenDatabase, group_id: str) -> None:
@@ -50,21 +50,23 @@ class SlowQueries:
 
     def page(self, group_id: str | None, after: int | None) -> dict[str, Any]:
         """Return the entries after the cursor `after`, of one database or, if `group_id` is None, of the node."""
-        ring = self._all if group_id is None else self._own.get(group_id) or Ring[Entry](0)
+        ring = self._all if group_id is None else self._by_database.get(group_id) or Ring[Entry](0)
         return {"ThresholdMs": self.threshold_ms, **ring.page(after)}
 
     def keep(self, group_id: Callable[[str], str]) -> None:
         """Drop the logs of deleted databases. `group_id` returns the current id for a database's name."""
-        for gone in [key for key in self._counts if group_id(key[1]) != key[0]]:
-            del self._counts[gone]
-        for unused in self._own.keys() - {id for id, _ in self._counts}:  # the shards of a database share a log
-            del self._own[unused]
+        deleted = [(id, name) for id, name in self._counts if group_id(name) != id]
+        for key in deleted:
+            del self._counts[key]
+        for unused in self._by_database.keys() - {id for id, _ in self._counts}:  # the shards of a database share a log
+            del self._by_database[unused]
 
     def _ended(self, database: str, group_id: str, query: RunningQuery) -> None:
         """Called for each query that was listed as running, in its thread."""
         now_ms = self._clock.monotonic_ms()
         # How long a stream lasts is up to its reader.
-        taken_ms = ((query.matched_ms or now_ms) if query.is_streaming else now_ms) - query.asked_ms
+        ended_ms = (query.matched_ms or now_ms) if query.is_streaming else now_ms
+        taken_ms = ended_ms - query.asked_ms
         if taken_ms >= self.threshold_ms:
             self._hand_over(partial(self._add, group_id, _entry(database, query, now_ms)))
         if query.results is not None and query.results > limits.HUGE_RESULTS:
@@ -73,9 +75,10 @@ class SlowQueries:
             self._hand_over(partial(self._hint, hint))
 
     def _add(self, group_id: str, entry: Entry) -> None:
-        database, stages = entry["Database"], entry["Stages"]
+        database = entry["Database"]
+        stages = entry["Stages"]
         self._all.add(entry)
-        self._own.setdefault(group_id, Ring(limits.SLOW_QUERIES_OF_DATABASE_KEPT)).add(entry)
+        self._by_database.setdefault(group_id, Ring(limits.SLOW_QUERIES_OF_DATABASE_KEPT)).add(entry)
         self._counts[group_id, database] += 1
         longest = max(stages, key=stages.get)
         text = f"a query on {entry['Index']} took {entry['DurationMs']:,.0f} ms, most of it in the stage {longest}"
@@ -91,7 +94,8 @@ class SlowQueries:
 
 
 def _entry(database: str, query: RunningQuery, now_ms: float) -> Entry:
-    matched_ms, size_max = query.matched_ms or now_ms, limits.MONITOR_TEXT_SIZE_MAX
+    matched_ms = query.matched_ms or now_ms
+    size_max = limits.MONITOR_TEXT_SIZE_MAX
     stages = {
         "Wait": query.began_ms - query.asked_ms,
         "Match": matched_ms - query.began_ms,

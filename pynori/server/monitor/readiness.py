@@ -20,12 +20,15 @@ Facts = dict[str, Any]
 
 def of_node(monitor: Monitor) -> Facts:
     """Return the facts about this node. `Scrapes` and `Probes` list how many seconds ago the last ones came."""
-    settings, now_ms = monitor.settings, monitor.clock.monotonic_ms()
+    settings = monitor.settings
+    now_ms = monitor.clock.monotonic_ms()
 
     def ages(times: deque[float]) -> list[float]:
-        return [round((now_ms - each) / 1_000, 1) for each in reversed(times)]
+        return [round((now_ms - at_ms) / 1_000, 1) for at_ms in reversed(times)]
 
-    trips_ms = [each.round_trip_ms for each in monitor.state.gossip.sights().values() if each.round_trip_ms is not None]
+    trips_ms = [
+        sight.round_trip_ms for sight in monitor.state.gossip.sights().values() if sight.round_trip_ms is not None
+    ]
     return {
         "Scrapes": ages(monitor.scrapes), "Probes": ages(monitor.probes), "Disk": _disk(monitor), "Lsm": _lsm(monitor),
         "ElectionTimeoutMs": settings.election_timeout_ms, "RoundTripMs": max(trips_ms, default=None),
@@ -40,7 +43,7 @@ def _disk(monitor: Monitor) -> Facts | None:
         return None
     free_bytes, size_bytes = monitor.space()
     monitor.look()
-    is_short = any(each.kind == "disk" and each.state != "resolved" for each in monitor.alerts.all())
+    is_short = any(alert.kind == "disk" and alert.state != "resolved" for alert in monitor.alerts.all())
     facts = {"FreeBytes": free_bytes, "SizeBytes": size_bytes, "IsShort": is_short, "TrendBytes": 0, "TrendSeconds": 0}
     if samples := monitor.history.samples(limits.MONITOR_SAMPLES_KEPT * limits.MONITOR_LOOK_MS / 1_000):
         facts["TrendBytes"] = samples[0].disk_free_bytes - free_bytes
@@ -52,8 +55,8 @@ def _lsm(monitor: Monitor) -> Facts | None:
     """Return the write pressure of the key-value store, and those of its settings that are not at their defaults."""
     if monitor.kv is None:
         return None
-    options = (each for each in OPTIONS if each.name.startswith("Lsm.") and monitor.origin(each) != "default")
-    facts = {"Settings": {each.name: getattr(monitor.settings, each.field) for each in options}, "Pressure": 0}
+    options = (option for option in OPTIONS if option.name.startswith("Lsm.") and monitor.origin(option) != "default")
+    facts = {"Settings": {option.name: getattr(monitor.settings, option.field) for option in options}, "Pressure": 0}
     with contextlib.suppress(Unavailable):
         facts["Pressure"] = monitor.kv.hosting().disk.lsm.statistics()["pressure"]
     return facts
@@ -63,7 +66,7 @@ def of_cluster(monitor: Monitor, backups: Backups) -> Facts:
     """The voting members, and the copies and backups of each enabled database and of the shards."""
     state = monitor.state
     scheduled = {name for name, _ in backups.plans()}
-    failing = {each.database for each in backups.problems()}
+    failing = {problem.database for problem in backups.problems()}
     databases = []
     for key, group in state.records.topologies().items():
         name = state.records.shared(key)["DatabaseName"]
@@ -72,7 +75,7 @@ def of_cluster(monitor: Monitor, backups: Backups) -> Facts:
             {
                 "Name": name,
                 "Nodes": nodes,
-                "Backup": _backup(plain_name(name) in scheduled, plain_name(name) in failing),
+                "Backup": _backup_state(plain_name(name) in scheduled, plain_name(name) in failing),
             }
         )
     voters = list(topology.urls(state.topology, topology.MEMBER))
@@ -84,15 +87,19 @@ def _shards(monitor: Monitor) -> Facts | None:
     if not (members := keyvalue.members(table)):
         return None
     layout = table.get(keyvalue.LAYOUT)
-    schedules = [each for each in table.get(keyvalue.SCHEDULES, {}).values() if not each["task"].get("Disabled")]
+    schedules = [
+        schedule for schedule in table.get(keyvalue.SCHEDULES, {}).values() if not schedule["task"].get("Disabled")
+    ]
     is_served = any(member["address"] for member in members.values())
-    is_failing = any(each["status"].get("Error") or not is_served for each in schedules)
+    is_failing = any(schedule["status"].get("Error") or not is_served for schedule in schedules)
     return {
         "NodeCount": len(members),
         "ReplicationFactor": monitor.settings.replication_factor if layout is None else layout["factor"],
-        "Backup": _backup(bool(schedules), is_failing),
+        "Backup": _backup_state(bool(schedules), is_failing),
     }
 
 
-def _backup(is_scheduled: bool, is_failing: bool) -> str:
-    return "failing" if is_failing else "working" if is_scheduled else "none"
+def _backup_state(is_scheduled: bool, is_failing: bool) -> str:
+    if is_failing:
+        return "failing"
+    return "working" if is_scheduled else "none"

@@ -55,25 +55,26 @@ class Relay:
         hello = self._state.driver.transport.hello() | {"question": msgspec.to_builtins(question)}
         try:
             async with asyncio.timeout(limits.MONITOR_RELAY_MS / 1_000):
-                found = await ask_node(self.urls().get(tag, ""), OPERATION, hello, only_nodes(self._state.tls))
+                response = await ask_node(self.urls().get(tag, ""), OPERATION, hello, only_nodes(self._state.tls))
         except PynoriError as error:
-            found = {"Error": error.message}
+            response = {"Error": error.message}
         except TimeoutError:
-            found = {"Error": f"no response within {limits.MONITOR_RELAY_MS / 1_000:g} s"}
-        if "Error" in found:
-            raise NodesNotReachable(f"node {tag} gave no report: {found['Error']}")
-        return found
+            response = {"Error": f"no response within {limits.MONITOR_RELAY_MS / 1_000:g} s"}
+        if "Error" in response:
+            raise NodesNotReachable(f"node {tag} gave no report: {response['Error']}")
+        return response
 
     async def ask_all(self, question: Question, tags: list[str] | None = None) -> list[Report]:
         """The report of each node with `Tag`, `Url` and `Error`. A node with an error has only these."""
 
-        async def one(tag: str, url: str) -> Report:
+        async def ask_one(tag: str, url: str) -> Report:
             try:
                 return {"Tag": tag, "Url": url, "Error": None, **await self.ask(tag, question)}
             except PynoriError as error:
                 return {"Tag": tag, "Url": url, "Error": error.message}
 
-        return await asyncio.gather(*(one(*each) for each in self.urls().items() if tags is None or each[0] in tags))
+        urls = {tag: url for tag, url in self.urls().items() if tags is None or tag in tags}
+        return await asyncio.gather(*(ask_one(tag, url) for tag, url in urls.items()))
 
     async def copy_histories(self) -> None:
         """Copy other nodes' new samples every MONITOR_PEER_COPY_MS, until cancelled. The process's owner starts it."""

@@ -36,7 +36,7 @@ from pynori.server.monitor.machine import disk_durations
 from pynori.server.monitor.service import Monitor
 
 Report = dict[str, Any]
-_HIDDEN = frozenset(each.name for each in fields(Settings) if not each.repr)
+_HIDDEN = frozenset(field.name for field in fields(Settings) if not field.repr)  # the settings that are secrets
 
 
 class Question(msgspec.Struct, omit_defaults=True):
@@ -54,13 +54,13 @@ class Question(msgspec.Struct, omit_defaults=True):
 def _alerts(monitor: Monitor, question: Question) -> Report:
     monitor.look()
     state = monitor.state
-    return {"Alerts": [alerts.shape(each, state.server_id, state.node_tag) for each in monitor.alerts.all()]}
+    return {"Alerts": [alerts.shape(alert, state.server_id, state.node_tag) for alert in monitor.alerts.all()]}
 
 
 def _dismiss(monitor: Monitor, question: Question) -> Report:
-    for each in monitor.alerts.all():
-        if alerts.id_of(each, monitor.state.server_id) == question.id:
-            monitor.alerts.dismiss(each)
+    for alert in monitor.alerts.all():
+        if alerts.id_of(alert, monitor.state.server_id) == question.id:
+            monitor.alerts.dismiss(alert)
     return {}
 
 
@@ -103,15 +103,15 @@ def _slow_queries(monitor: Monitor, question: Question) -> Report:
 
 def _queries(monitor: Monitor, question: Question) -> Report:
     now_ms = monitor.clock.monotonic_ms()
-    found = [
+    queries = [
         {
-            "Database": opened.name, "Id": each.id, "Index": each.index_name, "Query": each.request.text,
-            "DurationMs": round(now_ms - each.began_ms, 3), "IsStreaming": each.is_streaming,
+            "Database": opened.name, "Id": query.id, "Index": query.index_name, "Query": query.request.text,
+            "DurationMs": round(now_ms - query.began_ms, 3), "IsStreaming": query.is_streaming,
         }
         for opened in _instances_of(monitor, question.database)
-        for each in opened.running_queries.all()
+        for query in opened.running_queries.all()
     ]  # fmt: skip
-    return {"Queries": found}
+    return {"Queries": queries}
 
 
 def _cancel_query(monitor: Monitor, question: Question) -> Report:
@@ -132,20 +132,22 @@ def _logs(monitor: Monitor, question: Question) -> Report:
 
 
 def _settings(monitor: Monitor, question: Question) -> Report:
-    defaults, found = Settings(), []
+    defaults = Settings()
+    settings = []
     for option in OPTIONS:
-        value, default = getattr(monitor.settings, option.field), getattr(defaults, option.field)
+        value = getattr(monitor.settings, option.field)
+        default = getattr(defaults, option.field)
         origin = monitor.origin(option)
         if option.field == "log_level" and log.is_configured() and log.level() != value:
             value, origin = log.level(), "a request to /admin/logs/configuration"
-        found.append({
-            "Name": option.name, "Value": "(hidden)" if value and option.field in _HIDDEN else _spelt(value),
-            "Default": _spelt(default), "Origin": origin, "Unit": option.unit, "Description": option.sentence,
+        settings.append({
+            "Name": option.name, "Value": "(hidden)" if value and option.field in _HIDDEN else _setting_text(value),
+            "Default": _setting_text(default), "Origin": origin, "Unit": option.unit, "Description": option.sentence,
         })  # fmt: skip
-    return {"Settings": found}
+    return {"Settings": settings}
 
 
-def _spelt(value: object) -> str | None:
+def _setting_text(value: object) -> str | None:
     """Return the value of a setting as a string. A URL loses its user and its query, which may hold secrets."""
     if isinstance(value, tuple):
         return ",".join(value)
@@ -155,13 +157,21 @@ def _spelt(value: object) -> str | None:
 
 
 def _raft(monitor: Monitor, question: Question) -> Report:
-    state, now = monitor.state, monitor.clock.now()
+    """Report this node's view of the cluster's Raft group, with the last `question.count` entries of its log."""
+    state = monitor.state
+    now = monitor.clock.now()
     status, stored = state.driver.inspect()
     nodes = topology.nodes(state.topology)
     tags = {node["id"]: tag for tag, node in nodes.items()}
-    first, last = stored.first_index(), stored.last_index()
-    shown = stored.entries(max(first, last - question.count + 1), last + 1, 2**62) if question.count else []
-    channels, sights, peers = state.driver.transport.peers(), state.gossip.sights(), []
+    first_index, last_index = stored.first_index(), stored.last_index()
+    last_entries = (
+        stored.entries(max(first_index, last_index - question.count + 1), last_index + 1, 2**62)
+        if question.count
+        else []
+    )
+    channels = state.driver.transport.peers()
+    sights = state.gossip.sights()
+    peers = []
     for tag, node in nodes.items():
         if node["id"] != status.node_id:
             is_connected, lost_seconds = channels.get(node["id"], (False, None))
@@ -170,30 +180,35 @@ def _raft(monitor: Monitor, question: Question) -> Report:
                 "Tag": tag, "Url": node["url"], "Role": node["role"], "IsConnected": is_connected,
                 "UnreachableSince": None if lost_seconds is None else wire_time(now - timedelta(seconds=lost_seconds)),
                 "RoundTripMs": sights[tag].round_trip_ms if tag in sights else None,
-                "MatchIndex": progress and progress.match, "Behind": progress and max(0, last - progress.match),
+                "MatchIndex": progress and progress.match, "Behind": progress and max(0, last_index - progress.match),
             })  # fmt: skip
-    spelt = {f"{node_id:x}": tag for node_id, tag in tags.items()}
+    # The events name nodes by their raft ids in hexadecimal. These are replaced by tags.
+    tags_by_hex_id = {f"{node_id:x}": tag for node_id, tag in tags.items()}
     events = [
         {
             "Time": wire_time(now - timedelta(seconds=age_seconds)),
             "Text": re.sub(
-                r"(?<=node )[0-9a-f]+\b|\b[0-9a-f]{8,}\b", lambda found: spelt.get(found[0], found[0]), text
+                r"(?<=node )[0-9a-f]+\b|\b[0-9a-f]{8,}\b", lambda match: tags_by_hex_id.get(match[0], match[0]), text
             ),
         }
         for age_seconds, text in state.driver.events()
     ]
     return {
         "Role": state.driver.role, "Term": status.hard_state.term, "Leader": tags.get(status.soft_state.leader),
-        "VotedFor": tags.get(status.hard_state.vote), "FirstIndex": first, "LastIndex": last,
+        "VotedFor": tags.get(status.hard_state.vote), "FirstIndex": first_index, "LastIndex": last_index,
         "CommitIndex": status.hard_state.commit, "AppliedIndex": state.driver.applied_index, "Peers": peers,
-        "Entries": [_entry(each, status.hard_state.commit) for each in shown], "Events": events,
+        "Entries": [_entry(entry, status.hard_state.commit) for entry in last_entries], "Events": events,
     }  # fmt: skip
 
 
 def _entry(entry: Entry, commit: int) -> Report:
     """Describe an entry of the Raft log, without the command's fields, which hold values and secrets."""
-    is_command = entry.kind == EntryKind.NORMAL
-    name = "membership" if not is_command else decode_proposal(entry.data).name if entry.data else "new leader"
+    if entry.kind != EntryKind.NORMAL:
+        name = "membership"
+    elif entry.data:
+        name = decode_proposal(entry.data).name
+    else:
+        name = "new leader"
     return {
         "Index": entry.index, "Term": entry.term, "Command": name, "SizeBytes": len(entry.data),
         "IsCommitted": entry.index <= commit,
@@ -202,39 +217,45 @@ def _entry(entry: Entry, commit: int) -> Report:
 
 def _storage(monitor: Monitor, question: Question) -> Report:
     times = {
-        name: {"Count": e.count, "MeanMs": e.mean_ms, "P50Ms": e.quantile_ms(0.5), "P99Ms": e.quantile_ms(0.99)}
-        for name, e in zip(("Sync", "LargeSync", "Checkpoint"), disk_durations(), strict=True)
+        name: {
+            "Count": durations.count,
+            "MeanMs": durations.mean_ms,
+            "P50Ms": durations.quantile_ms(0.5),
+            "P99Ms": durations.quantile_ms(0.99),
+        }
+        for name, durations in zip(("Sync", "LargeSync", "Checkpoint"), disk_durations(), strict=True)
     }
     databases = []
-    for each in monitor.databases.open_databases():
+    for opened in monitor.databases.open_databases():
         with contextlib.suppress(PynoriError, OSError):
-            known = each.database.statistics()
+            statistics = opened.database.statistics()
             databases.append({
-                "Name": each.name, "SizeBytes": known.size_bytes, "Commits": known.commits, "Syncs": known.syncs,
-                "JournalBytes": known.journal_bytes, "Checkpoints": known.checkpoints,
-                "CheckpointPages": known.checkpoint_pages, "QueuedTransactions": known.queue_count,
-                "WriterWaits": known.writer_waits,
+                "Name": opened.name, "SizeBytes": statistics.size_bytes, "Commits": statistics.commits, "Syncs": statistics.syncs,
+                "JournalBytes": statistics.journal_bytes, "Checkpoints": statistics.checkpoints,
+                "CheckpointPages": statistics.checkpoint_pages, "QueuedTransactions": statistics.queue_count,
+                "WriterWaits": statistics.writer_waits,
             })  # fmt: skip
     return {"Times": times, "Databases": databases}
 
 
 def _indexes(monitor: Monitor, question: Question) -> Report:
-    found = [
-        {"Database": each.opened.name, **_index(index), "IsStale": is_stale, "LagSeconds": seconds}
-        for each in monitor.lag.measure()
-        for index, is_stale, seconds in each.indexes
+    rows = [
+        {"Database": lag.opened.name, **_index(index), "IsStale": is_stale, "LagSeconds": seconds}
+        for lag in monitor.lag.measure()
+        for index, is_stale, seconds in lag.indexes
     ]
-    return {"Indexes": sorted(found, key=lambda each: -each["DurationMs"])}
+    return {"Indexes": sorted(rows, key=lambda row: -row["DurationMs"])}
 
 
 def _index(index: Index) -> Report:
     """Describe an index, with the cost of the recent batches that it remembers."""
-    documents, taken_ms = sum(e.documents for e in index.batches), sum(e.duration_ms for e in index.batches)
+    documents = sum(batch.documents for batch in index.batches)
+    taken_ms = sum(batch.duration_ms for batch in index.batches)
     return {
         "Name": index.name, "State": index.state, "Errors": len(index.errors), "Batches": len(index.batches),
         "Documents": documents, "DurationMs": round(taken_ms, 1),
         "MsPerDocument": round(taken_ms / max(1, documents), 3),
-        "LongestBatchMs": round(max((each.duration_ms for each in index.batches), default=0), 1),
+        "LongestBatchMs": round(max((batch.duration_ms for batch in index.batches), default=0), 1),
     }  # fmt: skip
 
 
@@ -249,7 +270,7 @@ def _sound_copy(monitor: Monitor, question: Question) -> Report:
     """
     key = (question.database or "").lower()
     opened, _ = monitor.databases.look_up(key)
-    damaged = [each.database or "" for each in monitor.problems_of_node() if each.kind == "damaged-pages"]
+    damaged = [problem.database or "" for problem in monitor.problems_of_node() if problem.kind == "damaged-pages"]
     is_damaged = key in map(str.lower, damaged)
     return {"ChangeVector": None if opened is None or is_damaged else opened.database.change_vector}
 
@@ -278,7 +299,7 @@ async def report(monitor: Monitor, question: Question) -> Report:
     """Produce the report that a question names. Raises PynoriError."""
     if question.report == "instance":
         await measure_backlogs(monitor, question.database or "")
-    found = REPORTS[question.report](monitor, question)
+    result = REPORTS[question.report](monitor, question)
     if question.report in ("alerts", "dismiss"):
         await monitor.save()
-    return found
+    return result

@@ -127,14 +127,14 @@ class Monitor(Service):
         """Bring the alerts up to date."""
         for database_id, id, size_bytes in take_huge_documents():
             text = f"a document of {size_bytes / limits.MIB:.0f} MB was stored: {id}"
-            for each in self.databases.open_databases():
-                if each.database.id == format_database_id(database_id):
+            for opened in self.databases.open_databases():
+                if opened.database.id == format_database_id(database_id):
                     self.alerts.note(
-                        Problem("huge-documents", text, _HUGE_ADVICE, severity=Severity.HINT).of(each.name)
+                        Problem("huge-documents", text, _HUGE_ADVICE, severity=Severity.HINT).of(opened.name)
                     )
         down = (tag for tag, sight in self.state.gossip.sights().items() if sight.state is not Liveness.ALIVE)
-        found = without_effects(self.problems_of_node() if problems is None else problems, down)
-        self.alerts.follow(found, self.databases.unloaded.__contains__)
+        causes = without_effects(self.problems_of_node() if problems is None else problems, down)
+        self.alerts.follow(causes, self.databases.unloaded.__contains__)
 
     async def save(self) -> None:
         """Write the alerts, and wait a little for that. A disk that hangs must not hold back the alerts about it."""
@@ -154,12 +154,14 @@ class Monitor(Service):
         problems = self.problems_of_node()
         self.look(problems)
         labels = ["kind", "severity", "database"]
-        for name, sentence, found in (
+        for name, sentence, items in (
             ("pynori_problems", "Problems and hints that /health shows.", problems),
             ("pynori_alerts", "Alerts and hints that are neither resolved nor dismissed.", self.alerts.active()),
         ):
             family = GaugeMetricFamily(name, sentence, labels=labels)
-            counts = Counter((e.kind, e.severity.value, (e.database or "").strip(ALL_DATABASES)) for e in found)
+            counts = Counter(
+                (item.kind, item.severity.value, (item.database or "").strip(ALL_DATABASES)) for item in items
+            )
             for values, count in counts.items():
                 family.add_metric(values, count)
             yield family

@@ -44,7 +44,7 @@ class Traffic:
 
     def watches(self, group_id: str) -> list[Watch]:
         """Return the watches that should record a request for this database."""
-        return [each for key in (None, group_id) if (each := self._watches.get(key)) and each.room]
+        return [watch for key in (None, group_id) if (watch := self._watches.get(key)) and watch.room]
 
     def add(self, watch: Watch, entry: Entry) -> None:
         watch.ring.add(entry)
@@ -54,9 +54,10 @@ class Traffic:
 
     def adjust(self) -> None:
         """End the watches that nobody polls, and follow the log level."""
-        now_ms, self.level = self._clock.monotonic_ms(), log.level()
-        self._watches = {key: each for key, each in self._watches.items() if each.until_ms > now_ms}
-        is_wanted = any(each.room for each in self._watches.values()) or self.level in ("trace", "debug")
+        now_ms = self._clock.monotonic_ms()
+        self.level = log.level()
+        self._watches = {key: watch for key, watch in self._watches.items() if watch.until_ms > now_ms}
+        is_wanted = any(watch.room for watch in self._watches.values()) or self.level in ("trace", "debug")
         if is_wanted != self.is_wanted:
             self.is_wanted = is_wanted
             for listener in self.listeners:

@@ -56,7 +56,8 @@ class Addresses(Service):
         nodes = topology.nodes(state.topology)
         if len(nodes) < 2 or (tag := topology.tag_of(state.topology, state.driver.node_id)) == "":
             return
-        url, own_url = nodes[tag]["url"], own_url.rstrip("/")
+        url = nodes[tag]["url"]
+        own_url = own_url.rstrip("/")
         # The lock of the data directory has shown that no other process uses these very files.
         is_in_place = state.recovery.origin is Origin.SAME and url == own_url
         if not is_in_place and await self._has_this_node(url):
@@ -73,7 +74,8 @@ class Addresses(Service):
 
     async def _addresses_known_to_peers(self) -> set[str]:
         """Return the addresses from which this node is connected to others: a copy may have taken its place."""
-        state, addresses = self._state, set[str]()
+        state = self._state
+        addresses: set[str] = set()
         hello: dict[str, object] = {"topology": state.topology_id, "starts_as": state.driver.node_id}
 
         async def ask(url: str) -> None:
@@ -109,7 +111,8 @@ class Addresses(Service):
         self._hear_of_moves(hello)
 
         async def respond() -> dict[str, Any]:
-            state, asker = self._state, hello.get("starts_as")
+            state = self._state
+            asker = hello.get("starts_as")
             standing = {"can_vote": state.can_vote, "applied": state.raft_index, "has_run_on": state.has_run_on}
             response = state.driver.transport.hello() | standing
             if isinstance(asker, int) and hello.get("topology") == state.topology_id:
@@ -119,7 +122,8 @@ class Addresses(Service):
         return serve_question(respond, self._tasks, "identity for another node")
 
     def problems(self) -> list[Problem]:
-        state, problems = self._state, []
+        state = self._state
+        problems = []
         if self._copy_started_ms is not None and self._clock.monotonic_ms() - self._copy_started_ms < COPY_REPORTED_MS:
             advice = f"If this server is the copy, stop it and start the original. {DETACH}"
             problems.append(Problem(f"clone/{state.node_tag}", _SECOND_SERVER, advice))
@@ -163,7 +167,9 @@ class Addresses(Service):
                 await changed.wait()
 
     async def _tell_moves(self) -> None:
-        state, transport = self._state, self._state.driver.transport
+        """Send the new addresses of the nodes that this one reaches to all nodes that it reaches."""
+        state = self._state
+        transport = state.driver.transport
         reached = {node_id: transport.url(node_id) for node_id, is_open in transport.connected().items() if is_open}
         moved = {
             topology.tag_of(state.topology, node_id): url
@@ -175,6 +181,7 @@ class Addresses(Service):
             await asyncio.gather(*(identify(url, only_nodes(state.tls), hello) for url in reached.values() if url))
 
     def _hear_of_moves(self, hello: dict[str, Any]) -> None:
+        """Try the new addresses that another node has sent for the nodes that this one cannot reach."""
         moved = hello.get("moved")
         if not isinstance(moved, dict) or hello.get("topology") != self._state.topology_id:
             return

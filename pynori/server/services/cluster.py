@@ -63,13 +63,14 @@ class ClusterService(Service):
 
     async def _yield_lead(self) -> None:
         """Whenever this node is drained and is the leader, hand the leadership to a member that is not drained."""
-        state, changed = self._state, asyncio.Event()
+        state = self._state
+        changed = asyncio.Event()
         state.listen_to_nodes(changed.set)
         while True:
             changed.clear()
             if self.is_drained and state.driver.is_leader:
                 nodes = topology.nodes(state.topology).values()
-                state.driver.step_down({each["id"] for each in nodes if not each.get(topology.DRAINED)})
+                state.driver.step_down({node["id"] for node in nodes if not node.get(topology.DRAINED)})
                 await asyncio.sleep(limits.PEER_RETRY_MS_MAX / 1_000)
             else:
                 await changed.wait()
@@ -89,27 +90,27 @@ class ClusterService(Service):
 
     def problems(self) -> list[Problem]:
         driver = self._state.driver
-        found = [Problem("majority", NO_MAJORITY, database=ALL_DATABASES)] if driver.is_cut_off else []
+        problems = [Problem("majority", NO_MAJORITY, database=ALL_DATABASES)] if driver.is_cut_off else []
         if driver.failure is not None and not self._state.has_lost_files:  # `FileWatch` reports that
             advice = "Free disk space; the node then recovers." if lacks_space(driver.failure) else "Restart the node."
             text = f"the cluster's state cannot be changed on this node: {driver.failure}"
-            found.append(Problem("cluster-state", text, advice, severity=Severity.CRITICAL))
+            problems.append(Problem("cluster-state", text, advice, severity=Severity.CRITICAL))
         if self._has_lost_its_state():
             text = "a cluster counts this node as a member, but it lacks the state of that cluster"
-            found.append(Problem("lost-state", text, CLAIM_ADVICE, severity=Severity.CRITICAL))
+            problems.append(Problem("lost-state", text, CLAIM_ADVICE, severity=Severity.CRITICAL))
         if self._state.was_removed and self._state.is_passive and (names := self._state.not_handed_over):
             text = (
                 f"this node was removed without a hand-over, and may have the only copy of writes to {', '.join(names)}"
             )
             advice = "Export the documents that you need from its files before you empty it."
-            found.append(Problem("removed", text, advice))
+            problems.append(Problem("removed", text, advice))
         if self.is_drained:
             advice = f"When its maintenance is over, run: {format_command('cluster undrain', self._state.node_tag)}"
-            found.append(Problem("drained", "this node is drained", advice, severity=Severity.HINT))
+            problems.append(Problem("drained", "this node is drained", advice, severity=Severity.HINT))
         failed = [tag for tag, sight in self._state.gossip.sights().items() if sight.state is Liveness.FAILED]
         advice = "Start it, or repair the network. If it is lost for good, run `pynori cluster replace`."
-        found += [Problem(f"node/{tag}", f"node {tag} does not respond", advice) for tag in failed]
-        return found + self._clock_problems(failed) + self._name_problems()
+        problems += [Problem(f"node/{tag}", f"node {tag} does not respond", advice) for tag in failed]
+        return problems + self._clock_problems(failed) + self._name_problems()
 
     def _name_problems(self) -> list[Problem]:
         return [
@@ -128,11 +129,16 @@ class ClusterService(Service):
     def _clock_problems(self, failed: list[str]) -> list[Problem]:
         if (doubt := self._clock_watch.doubt()) not in ("", NOT_COMPARED):
             text = f"{doubt}, so this node deletes nothing by time"
-            alone = (
+            advice_if_alone = (
                 f"Correct the clock. If it is right, wait {limits.CLOCK_JUMP_DISTRUST_MS // 60_000} minutes or restart."
             )
             return [
-                Problem("clock", text, alone if self._state.driver.is_alone else SET_CLOCKS, database=ALL_DATABASES)
+                Problem(
+                    "clock",
+                    text,
+                    advice_if_alone if self._state.driver.is_alone else SET_CLOCKS,
+                    database=ALL_DATABASES,
+                )
             ]
         return [
             Problem(f"clock/{tag}", f"the clock of node {tag} is {distance(ahead_ms)} that of this node", SET_CLOCKS)

@@ -106,14 +106,14 @@ def server_families(databases: Databases, state: ClusterState) -> Iterator[Metri
     yield from _gossip_families(state.gossip)
     yield from _database_families(opened)
     yield from _replication_families(opened)
-    yield from limit_families(each.limits for each in opened)
+    yield from limit_families(database.limits for database in opened)
     operations = GaugeMetricFamily("pynori_operations_running", "Long operations in progress.", labels=["database"])
-    repeated = CounterMetricFamily(
+    repeated_patches = CounterMetricFamily(
         "pynori_patches_repeated",
         "Patch requests that were retried because a document had changed.",
         labels=["database"],
     )
-    long = CounterMetricFamily(
+    slow_patches = CounterMetricFamily(
         "pynori_patches_long", "Patch scripts that ran in a child process because they were slow.",
         labels=["database"],
     )  # fmt: skip
@@ -124,8 +124,8 @@ def server_families(databases: Databases, state: ClusterState) -> Iterator[Metri
     )
     for instance in opened:
         operations.add_metric([instance.name], instance.operations.running())
-        repeated.add_metric([instance.name], instance.database.patches.repeated)
-        long.add_metric([instance.name], instance.database.patches.long)
+        repeated_patches.add_metric([instance.name], instance.database.patches.repeated)
+        slow_patches.add_metric([instance.name], instance.database.patches.long)
         caches = (
             instance.prepared_queries,
             instance.prepared_queries_with_names,
@@ -134,8 +134,8 @@ def server_families(databases: Databases, state: ClusterState) -> Iterator[Metri
         )
         fallbacks.add_metric([instance.name], sum(cache.fallback_count for cache in caches))
     yield operations
-    yield repeated
-    yield long
+    yield repeated_patches
+    yield slow_patches
     yield fallbacks
 
 
@@ -158,7 +158,7 @@ def _gossip_families(gossip: Gossip) -> Iterator[Metric]:
         "pynori_swim_nodes", "Other nodes of the cluster, by their state as seen from this node.", labels=["state"]
     )
     for state in Liveness:
-        nodes.add_metric([state.name.lower()], sum(each.state is state for each in sights.values()))
+        nodes.add_metric([state.name.lower()], sum(other_node.state is state for other_node in sights.values()))
     yield nodes
     times = GaugeMetricFamily(
         "pynori_swim_round_trip_seconds", "Round-trip time of probes to a node, smoothed.", labels=["node"]
@@ -173,8 +173,8 @@ def _gossip_families(gossip: Gossip) -> Iterator[Metric]:
         "Probes of nodes by outcome: direct response, indirect response, or none.",
         labels=["answered"],
     )
-    for end, count in (("yes", counts.answered), ("other", counts.answered_to_others), ("no", counts.missed)):
-        probes.add_metric([end], count)
+    for outcome, count in (("yes", counts.answered), ("other", counts.answered_to_others), ("no", counts.missed)):
+        probes.add_metric([outcome], count)
     yield probes
     for name, sentence, value in (
         ("refuted", "Times that this node has refuted a suspicion that it had failed.", counts.refuted),

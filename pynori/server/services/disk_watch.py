@@ -114,24 +114,24 @@ class DiskWatch(Service):
     def _measure_at(self, directory: Path) -> DiskSpace:
         usage = shutil.disk_usage(directory)
         settings = self._settings
-        refuse = max(
+        refuse_bytes = max(
             usage.total * settings.disk_free_refuse_percent // 100, settings.disk_free_refuse_megabytes * limits.MIB
         )
-        return DiskSpace(usage.free, usage.total, usage.total * settings.disk_free_warn_percent // 100, refuse)
+        return DiskSpace(usage.free, usage.total, usage.total * settings.disk_free_warn_percent // 100, refuse_bytes)
 
-    def _measure_apart(self, directories: list[Path]) -> dict[Path, DiskSpace]:
+    def _measure_other_disks(self, directories: list[Path]) -> dict[Path, DiskSpace]:
         """The free space of each folder that is a file system of its own. Blocks."""
-        found = {}
+        spaces = {}
         for directory in directories:
             try:
                 if directory not in self._devices:
                     self._devices[directory] = directory.stat().st_dev
                 if self._devices[directory] != self._device:
-                    found[directory] = self._measure_at(directory)
+                    spaces[directory] = self._measure_at(directory)
             except OSError as error:
                 log.warn("disk", f"the free space of {directory} cannot be read: {error}")
         self._devices = {directory: self._devices[directory] for directory in directories if directory in self._devices}
-        return found
+        return spaces
 
     async def open(self) -> None:
         await self.look()
@@ -140,8 +140,8 @@ class DiskWatch(Service):
         space = self.measure()
         if not space.warns:
             return []
-        doing = "documents are refused" if space.refuses else "documents are still accepted"
-        return [Problem("disk", f"disk of {self._settings.data_dir}: {space.free_percent:.1f} % free; {doing}")]
+        effect = "documents are refused" if space.refuses else "documents are still accepted"
+        return [Problem("disk", f"disk of {self._settings.data_dir}: {space.free_percent:.1f} % free; {effect}")]
 
     def families(self) -> Iterator[Metric]:
         space = self.measure()
@@ -167,15 +167,17 @@ class DiskWatch(Service):
         backoff = Backoff(limits.DISK_WATCH_MS, limits.DISK_RECOVERY_MS_MAX)
         while True:
             await asyncio.sleep(backoff.next_ms() / 1_000)
-            failure, names = self._state.driver.failure, self._databases.stopped_by_full_disk()
-            has_stopped = failure is not None and lacks_space(failure)
-            if not (has_stopped or names) or self.last is None or self.last.free_bytes < limits.DISK_RESERVE_BYTES // 2:
+            failure = self._state.driver.failure
+            names = self._databases.stopped_by_full_disk()
+            has_state_stopped = failure is not None and lacks_space(failure)
+            has_space = self.last is not None and self.last.free_bytes >= limits.DISK_RESERVE_BYTES // 2
+            if not (has_state_stopped or names) or not has_space:
                 backoff.reset()
                 continue
             async with self._recovering:
                 if self._is_stopping:
                     return
-                if has_stopped:
+                if has_state_stopped:
                     await self._recover_state()
                 for name in names:
                     await self._databases.reopen(name)
@@ -194,18 +196,20 @@ class DiskWatch(Service):
 
     async def look(self) -> None:
         """Look once: measure the free space, and tell the databases whether they take documents."""
-        opened = [each.database for each in self._databases.open_databases() if not each.files_lost]
-        directories = [each.directory for each in opened if each.directory is not None]
+        opened = [instance.database for instance in self._databases.open_databases() if not instance.files_lost]
+        directories = [database.directory for database in opened if database.directory is not None]
         look = functools.partial(self._measure_and_reserve, directories)
-        space, apart = await asyncio.get_running_loop().run_in_executor(None, look)
+        space, other_disks = await asyncio.get_running_loop().run_in_executor(None, look)
         self.last = space
         reason = _refusal(self._directory, space)
         lost = {instance.database for instance in self._databases.open_databases() if instance.files_lost}
         for database in opened:
             if database in lost:
                 continue
-            own = None if database.directory is None else apart.get(database.directory)
-            database.admission.growth_refused = reason if own is None else _refusal(str(database.directory), own)
+            own_disk = None if database.directory is None else other_disks.get(database.directory)
+            database.admission.growth_refused = (
+                reason if own_disk is None else _refusal(str(database.directory), own_disk)
+            )
         if space.refuses == self._refusing:
             return
         self._refusing = space.refuses
@@ -218,27 +222,27 @@ class DiskWatch(Service):
     async def _checkpoint_all(self) -> None:
         """Free journals for the next commits, which then need no new blocks."""
         loop = asyncio.get_running_loop()
-        for each in self._databases.open_databases():
+        for opened in self._databases.open_databases():
             try:
-                await loop.run_in_executor(None, each.database.checkpoint)
+                await loop.run_in_executor(None, opened.database.checkpoint)
             except PynoriError as error:
-                log.warn("disk", f"the checkpoint of database {each.name} failed: {error}", db=each.name)
+                log.warn("disk", f"the checkpoint of database {opened.name} failed: {error}", db=opened.name)
 
     def _measure_and_reserve(self, directories: list[Path]) -> tuple[DiskSpace, dict[Path, DiskSpace]]:
         space = self.measure()
         if space.refuses and space.free_bytes < limits.DISK_RESERVE_BYTES:
-            self._give_reserve()
+            self._delete_reserve()
         elif space.refuse_bytes and not space.refuses:
-            self._take_reserve()
-        return space, self._measure_apart(directories)
+            self._create_reserve()
+        return space, self._measure_other_disks(directories)
 
-    def _give_reserve(self) -> None:
+    def _delete_reserve(self) -> None:
         """Delete the reserve file, to free its space."""
         if self._reserve.exists():
             self._reserve.unlink()
             log.warn("disk", f"the disk is full: the reserve of {limits.DISK_RESERVE_BYTES:,} bytes is used up")
 
-    def _take_reserve(self) -> None:
+    def _create_reserve(self) -> None:
         """Create the reserve file, if it is missing and there is space for it."""
         if self._reserve.exists():
             return

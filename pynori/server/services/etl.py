@@ -48,19 +48,23 @@ class EtlService(Service):
     def _changed(self, changed: Changed) -> None:
         for table, key in changed:
             if table == STATUSES and (opened := self._databases.look_up(key)[0]) is not None:
-                for each in opened.etl.pipelines():
-                    each.progress_changed()
+                for pipeline in opened.etl.pipelines():
+                    pipeline.progress_changed()
 
     def families(self) -> Iterator[Metric]:
         """Each task is reported by its responsible node."""
-        found: list[tuple[list[str], Statistics]] = []
+        labelled_statistics: list[tuple[list[str], Statistics]] = []
         for opened in self._databases.open_databases():
             with contextlib.suppress(PynoriError):  # a broken database must not hide the others
-                found += [([opened.name, e.task_name, e.name], opened.etl.statistics(e)) for e in opened.etl.own()]
+                labelled_statistics += [
+                    ([opened.name, pipeline.task_name, pipeline.name], opened.etl.statistics(pipeline))
+                    for pipeline in opened.etl.own()
+                ]
         for kind, rows in ((GaugeMetricFamily, _GAUGES), (CounterMetricFamily, _COUNTERS)):
             for name, sentence, value in rows:
                 family = kind(f"pynori_etl_{name}", sentence, labels=["database", "task", "script"])
-                for labels, statistics in found:
-                    if (number := statistics.get(value) if isinstance(value, str) else value(statistics)) is not None:
+                for labels, statistics in labelled_statistics:
+                    number = statistics.get(value) if isinstance(value, str) else value(statistics)
+                    if number is not None:
                         family.add_metric(labels, number)
                 yield family

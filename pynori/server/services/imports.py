@@ -45,7 +45,8 @@ class LoopCalls:
         return asyncio.run_coroutine_threadsafe(self._unless_killed(work), self._loop).result()
 
     async def _unless_killed(self, work: Callable[[], Awaitable[Result]]) -> Result:
-        working, killed = asyncio.ensure_future(work()), asyncio.ensure_future(self._operation.killed.wait())
+        working = asyncio.ensure_future(work())
+        killed = asyncio.ensure_future(self._operation.killed.wait())
         try:
             await asyncio.wait((working, killed), return_when=asyncio.FIRST_COMPLETED)
             if not working.done():
@@ -75,7 +76,7 @@ class Imports:
             self._temporary = tempfile.TemporaryDirectory(prefix="pynori-imports-")
             self._folder = Path(self._temporary.name)
         folder = self._folder
-        future = asyncio.wrap_future(self._threads.submit(lambda: work(self._swept(folder))))
+        future = asyncio.wrap_future(self._threads.submit(lambda: work(self._prepare_folder(folder))))
         self._running[future] = operation
         future.add_done_callback(self._running.pop)
         try:
@@ -94,7 +95,7 @@ class Imports:
         if self._temporary is not None:
             self._temporary.cleanup()
 
-    def _swept(self, folder: Path) -> Path:
+    def _prepare_folder(self, folder: Path) -> Path:
         """Create the folder if needed, delete the files of imports that were abandoned long ago, and return it."""
         try:
             folder.mkdir(0o700, exist_ok=True)
@@ -132,17 +133,16 @@ class LocalTarget:
     def new_ids(self, prefix: str, count: int) -> list[str]:
         if not count:
             return []
-        taken = self._on_loop(lambda: self._database.next_hilo(prefix.removesuffix("/"), count, None, "/", 0))
-        return [f"{prefix}{number}-{taken.server_tag}" for number in range(taken.low, taken.high + 1)[:count]]
+        id_range = self._on_loop(lambda: self._database.next_hilo(prefix.removesuffix("/"), count, None, "/", 0))
+        return [f"{prefix}{number}-{id_range.server_tag}" for number in range(id_range.low, id_range.high + 1)[:count]]
 
     def store(self, documents: Sequence[tuple[str, bytes]]) -> None:
         try:
             batch = _batch_of(documents)
             self._on_loop(lambda: self._database.submit(batch))
         except PynoriError as error:
-            if not blames_document(error.status, error.wire_name) or isinstance(
-                error, OperationCanceled | StorageFailed
-            ):
+            is_fault_of_document = blames_document(error.status, error.wire_name)
+            if not is_fault_of_document or isinstance(error, OperationCanceled | StorageFailed):
                 raise
             raise Refused(str(error)) from error
 

@@ -32,7 +32,7 @@ from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.base.service import Service
 
 
-class _Answer(msgspec.Struct):
+class _SeedResponse(msgspec.Struct):
     """What a node tells a seeking node about itself."""
 
     id: str  # of the server
@@ -93,38 +93,43 @@ class Seeds(Service):
                     log.warn("cluster", f"this node cannot join the cluster of its seed nodes yet: {error.message}")
             if self._is_seeking and not self._has_cluster():
                 await asyncio.sleep(limits.SEED_RETRY_MS / 1_000)
-        self._is_seeking, self.is_settled = False, True
+        self._is_seeking = False
+        self.is_settled = True
 
     async def _seek(self) -> None:
         """Make one attempt to join or found a cluster. Raises a PynoriError that says what prevents it."""
-        answers: dict[str, _Answer | PynoriError] = {}
+        responses: dict[str, _SeedResponse | PynoriError] = {}
         unasked = list(self._seeds)
-        while unasked and len(answers) < 4 * limits.CLUSTER_NODES_MAX:
-            answers |= zip(unasked, await asyncio.gather(*map(self._try, unasked)), strict=True)
-            found = [each for each in answers.values() if isinstance(each, _Answer)]
-            if members := [each for each in found if not each.is_seeking]:
-                await self._join(max(each.leader for each in members))
+        while unasked and len(responses) < 4 * limits.CLUSTER_NODES_MAX:
+            responses |= zip(unasked, await asyncio.gather(*map(self._ask_seed, unasked)), strict=True)
+            responding = [
+                seed_response for seed_response in responses.values() if isinstance(seed_response, _SeedResponse)
+            ]
+            if members := [seed_response for seed_response in responding if not seed_response.is_seeking]:
+                await self._join(max(seed_response.leader for seed_response in members))
                 return
-            unasked = sorted({seed for each in found for seed in each.seeds} - answers.keys())
+            unasked = sorted({seed for seed_response in responding for seed in seed_response.seeds} - responses.keys())
         ids = {}
-        for address, answer in answers.items():
-            if isinstance(answer, PynoriError):
-                raise OperationFailed(f"seed node {address} does not respond: {answer.message}")
-            ids[address] = answer.id
-        named = {each.id: {ids.get(seed, "") for seed in each.seeds} for each in found}
-        if not is_founder(self._state.server_id, named):
+        for address, response in responses.items():
+            if isinstance(response, PynoriError):
+                raise OperationFailed(f"seed node {address} does not respond: {response.message}")
+            ids[address] = response.id
+        seed_graph = {
+            seed_response.id: {ids.get(seed, "") for seed in seed_response.seeds} for seed_response in responding
+        }
+        if not is_founder(self._state.server_id, seed_graph):
             raise OperationFailed("another seed node is to found the cluster, and has not done so")
-        await self._found(len(named))
+        await self._found_cluster(len(seed_graph))
 
-    async def _try(self, address: str) -> _Answer | PynoriError:
+    async def _ask_seed(self, address: str) -> _SeedResponse | PynoriError:
         try:
             return await self._ask(with_scheme(address), {})
         except PynoriError as error:
             return error
 
-    async def _ask(self, url: str, hello: dict[str, Any]) -> _Answer:
+    async def _ask(self, url: str, hello: dict[str, Any]) -> _SeedResponse:
         try:
-            return msgspec.convert(await ask_node(url, SEED_OPERATION, hello, self._state.tls), _Answer)
+            return msgspec.convert(await ask_node(url, SEED_OPERATION, hello, self._state.tls), _SeedResponse)
         except msgspec.ValidationError as error:
             raise OperationFailed(f"the response is not that of a node: {error}") from None
 
@@ -134,7 +139,7 @@ class Seeds(Service):
         if error := (await self._ask(leader, {"url": self._state.url})).error:
             raise OperationFailed(error)
 
-    async def _found(self, count: int) -> None:
+    async def _found_cluster(self, count: int) -> None:
         """Found the cluster, and wait for a while until it has `count` nodes.
 
         The first shards of the key-value service should be placed on all nodes that have started together.
@@ -158,18 +163,18 @@ class Seeds(Service):
         is_alone = len(topology.nodes(state.topology)) == 1 and state.driver.is_alone
         leader = state.url if is_alone or state.driver.is_leader else state.driver.transport.url(state.driver.leader_id)
         is_seeking = self._is_seeking and not self._has_cluster()
-        answer = _Answer(
+        response = _SeedResponse(
             state.server_id, list(self._seeds), is_seeking, leader or "", obstacle=state.obstacle_to_joining()
         )
-        answer.shards_in_doubt = self._shards_in_doubt()
+        response.shards_in_doubt = self._shards_in_doubt()
         if state.was_removed:  # its cluster is elsewhere
-            answer.leader = ""
+            response.leader = ""
         if isinstance(url, str):
             try:
-                await self._add(url, is_leader=answer.leader == state.url and not is_seeking)
+                await self._add(url, is_leader=response.leader == state.url and not is_seeking)
             except PynoriError as error:
-                answer.error = error.message
-        return dict(msgspec.to_builtins(answer))
+                response.error = error.message
+        return dict(msgspec.to_builtins(response))
 
     async def _add(self, url: str, is_leader: bool) -> None:
         if not is_leader:
@@ -184,7 +189,7 @@ def is_founder(own: str, named: dict[str, set[str]]) -> bool:
 
     `named` maps the id of each node that this one reaches through its seeds to the ids of that node's seeds.
     """
-    reaching = {own}
-    while more := {node for node, seeds in named.items() if seeds & reaching} - reaching:
-        reaching |= more
+    reaching = {own}  # the nodes that reach this one through their seeds
+    while newly_reaching := {node for node, seeds in named.items() if seeds & reaching} - reaching:
+        reaching |= newly_reaching
     return reaching == named.keys() and own == min(named)

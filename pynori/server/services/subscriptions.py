@@ -53,11 +53,12 @@ class SubscriptionService(Service):
     def families(self) -> Iterator[Metric]:
         """Each subscription is reported by the node that serves it."""
         statuses: list[tuple[str, Status]] = []
-        for opened in self._databases.open_databases() if self._state.tables[TABLE] else ():
+        databases = self._databases.open_databases() if self._state.tables[TABLE] else []
+        for opened in databases:
             store = opened.subscriptions.store
             with contextlib.suppress(PynoriError):  # a broken database must not hide the others
-                own = [each for each in store.all() if store.responsible(each) == self._state.node_tag]
-                statuses += [(opened.name, each) for each in opened.subscriptions.statuses(own)]
+                served = [entry for entry in store.all() if store.responsible(entry) == self._state.node_tag]
+                statuses += [(opened.name, status) for status in opened.subscriptions.statuses(served)]
         for kind, rows in ((GaugeMetricFamily, _GAUGES), (CounterMetricFamily, _COUNTERS)):
             for name, sentence, value in rows:
                 family = kind(f"pynori_subscription_{name}", sentence, labels=["database", "subscription"])

@@ -71,9 +71,9 @@ class Supervision(Service):
                     log.warn("supervisor", f"a round of supervision failed: {error}")
 
     def problems(self) -> list[Problem]:
-        return self._state.recovery.problems() + self._of_suspension()
+        return self._state.recovery.problems() + self._suspension_problems()
 
-    def _of_suspension(self) -> list[Problem]:
+    def _suspension_problems(self) -> list[Problem]:
         """Report a suspended supervisor. If it is forgotten, the cluster is left without failover."""
         now_ms = self._clock.monotonic_ms()
         if not self._state.decisions.are_suspended:
@@ -82,12 +82,13 @@ class Supervision(Service):
         if self._suspended_since_ms is None:
             self._suspended_since_ms = now_ms
         severity = Severity.ERROR if now_ms - self._suspended_since_ms > SUSPENSION_EXPECTED_MS else Severity.HINT
-        text, advice = "the supervisor is suspended, so nothing fails over", "Run: pynori cluster resume"
+        text = "the supervisor is suspended, so nothing fails over"
+        advice = "Run: pynori cluster resume"
         return [Problem("suspended", text, advice, severity=severity)]
 
     async def round(self) -> None:
         """Send one report, and look once at all groups if this node leads."""
-        self._keep_up()
+        self._follow_leadership()
         self._report()
         if self._term and not self._state.decisions.are_suspended:
             await self._decide()
@@ -95,31 +96,35 @@ class Supervision(Service):
     # ------------------------------------------------------------ telling
 
     def _report(self) -> None:
-        state, driver = self._state, self._state.driver
+        """Send this node's report to the leader, or take it directly if this node leads."""
+        state = self._state
+        driver = state.driver
         channel = None if driver.is_leader else driver.transport.channel(driver.leader_id)
         connection = (driver.leader_id, driver.term, channel)
         if connection != self._connection:
-            self._connection, self._sender = connection, Sender()
+            self._connection = connection
+            self._sender = Sender()
         if channel is None and not driver.is_leader:
             return  # nobody to tell
-        instances = self._instances()
+        instances = self._instance_reports()
         frame = self._sender.frame(state.node_tag, self._disk(), instances, limits.REPORT_INSTANCES_MAX)
         if channel is None:
             self._take_report(frame)
         else:
             driver.transport.report(channel, reports.encode(frame))
 
-    def _instances(self) -> dict[str, InstanceReport]:
+    def _instance_reports(self) -> dict[str, InstanceReport]:
         tag = self._state.node_tag
-        found = {}
+        by_key = {}
         for key, group in self._state.records.topologies().items():
             if tag in group.instances:
-                found[key] = self._instance(key, group, is_member=tag in group.members)
-        self._etags = {key: each.last_etag for key, each in found.items()}
-        return found
+                by_key[key] = self._instance_report(key, group, is_member=tag in group.members)
+        self._etags = {key: report.last_etag for key, report in by_key.items()}
+        return by_key
 
-    def _instance(self, key: str, group: Topology, is_member: bool) -> InstanceReport:
-        id, stamp = group.group_id, group.stamp
+    def _instance_report(self, key: str, group: Topology, is_member: bool) -> InstanceReport:
+        id = group.group_id
+        stamp = group.stamp
         opened, failure = self._databases.look_up(key)
         unloaded = self._databases.unloaded.get(key)
         if unloaded is not None and not self._databases.has_turn(key):
@@ -133,27 +138,27 @@ class Supervision(Service):
         if opened.is_retired and not opened.has_final_vector:
             return InstanceReport(id, OPENING, "", stamp=stamp)  # writes that have begun may still follow
         database = opened.database
-        broken = database.failure
+        write_failure = database.failure
         state, reason = OPEN, ""
-        if broken is not None:
-            state, reason = FAILED, str(broken)[: limits.REPORT_REASON_SIZE_MAX]
-        elif sickness := opened.disk_failure or opened.files_lost:
-            state, reason = FAILED, sickness[: limits.REPORT_REASON_SIZE_MAX]
+        if write_failure is not None:
+            state, reason = FAILED, str(write_failure)[: limits.REPORT_REASON_SIZE_MAX]
+        elif disk_problem := opened.disk_failure or opened.files_lost:
+            state, reason = FAILED, disk_problem[: limits.REPORT_REASON_SIZE_MAX]
         elif database.admission.growth_refused is not None and not opened.is_retired:
             state, reason = FULL, "its disk is full"
         last_etag = database.last_etag
-        stale = 0 if is_member else self._stale_indexes(opened, self._etags.get(key, last_etag))
-        return InstanceReport(id, state, reason, database.change_vector, last_etag, stamp, stale)
+        stale_count = 0 if is_member else self._stale_indexes(opened, self._etags.get(key, last_etag))
+        return InstanceReport(id, state, reason, database.change_vector, last_etag, stamp, stale_count)
 
     @staticmethod
     def _stale_indexes(opened: OpenDatabase, etag: int) -> int:
         """The number of indexes at work that have not read everything up to an etag."""
-        waited = (each for each in opened.indexes.all() if each.store is not None)
-        return sum(each.state in ("Normal", "Idle") and each.is_stale(etag) for each in waited)
+        open_indexes = (index for index in opened.indexes.all() if index.store is not None)
+        return sum(index.state in ("Normal", "Idle") and index.is_stale(etag) for index in open_indexes)
 
     # ------------------------------------------------------------ of the leader
 
-    def _keep_up(self) -> None:
+    def _follow_leadership(self) -> None:
         """Discard the nodes' reports when this node gains or loses the leadership, and follow the list of nodes."""
         driver = self._state.driver
         term = driver.term if driver.is_leader else 0
@@ -173,7 +178,7 @@ class Supervision(Service):
         self._take_report(reports.decode(payload))
 
     def _take_report(self, report: reports.NodeReport) -> None:
-        self._keep_up()
+        self._follow_leadership()
         node = self._nodes.get(report.tag)
         if node is not None:
             node.take(report, self._clock.monotonic_ms())
@@ -185,7 +190,8 @@ class Supervision(Service):
 
     def _ask_others(self) -> None:
         """Note what the nodes say of each other, and have gossip probe the silent ones."""
-        gossip, nodes = self._state.gossip, topology.nodes(self._state.topology)
+        gossip = self._state.gossip
+        nodes = topology.nodes(self._state.topology)
         now_ms = self._clock.monotonic_ms()
         silent = [tag for tag, health in self._nodes.items() if now_ms - health.seen_ms > 2 * limits.REPORT_MS]
         gossip.watch(nodes[tag]["id"] for tag in silent)
@@ -201,6 +207,7 @@ class Supervision(Service):
         self._unheard = unheard
 
     async def _decide(self) -> None:
+        """Compute the changes of all groups from the reports, and propose them a few at a time."""
         self._ask_others()
         periods = self._periods
         is_upgraded = self._state.is_known_to_support(Feature.TASK_TAKEOVER)
@@ -219,14 +226,16 @@ class Supervision(Service):
         except PynoriError as error:
             log.info("supervisor", f"the cluster did not accept a decision about {change.name}: {error.message}")
             return
-        for each in change.decisions:
-            log.info("supervisor", f"{each.kind} of {each.tag} in {change.name}: {each.reason}", db=change.name)
+        for decision in change.decisions:
+            log.info(
+                "supervisor", f"{decision.kind} of {decision.tag} in {change.name}: {decision.reason}", db=change.name
+            )
 
     # ------------------------------------------------------------ for people
 
     def health(self) -> dict[str, Any]:
         """What the leader knows of all nodes and their instances. Raises: InvalidArgument when another node leads."""
-        self._keep_up()
+        self._follow_leadership()
         if not self._term:
             leader = self._state.leader_tag
             url = topology.urls(self._state.topology).get(leader, "")
@@ -245,13 +254,13 @@ class Supervision(Service):
             "TotalBytes": node.total_bytes,
             "Report": {
                 name: {
-                    "State": each.report.state,
-                    "Reason": each.report.reason,
-                    "SinceMs": int(now_ms - each.since_ms),
-                    "ChangeVector": each.report.change_vector,
-                    "LastEtag": each.report.last_etag,
-                    "StaleIndexes": each.report.stale_indexes,
+                    "State": instance.report.state,
+                    "Reason": instance.report.reason,
+                    "SinceMs": int(now_ms - instance.since_ms),
+                    "ChangeVector": instance.report.change_vector,
+                    "LastEtag": instance.report.last_etag,
+                    "StaleIndexes": instance.report.stale_indexes,
                 }
-                for name, each in node.instances.items()
+                for name, instance in node.instances.items()
             },
         }

@@ -140,7 +140,8 @@ class DocumentChanges:
     def _read(self, snapshot: DocumentSnapshot, etag: int) -> tuple[Changes, int]:
         """Return the next changes after `etag`, and the etag reached. Only counters and time series have bodies."""
         if not self.reads_items:
-            return [], snapshot.counts()[2]
+            _, _, last_etag = snapshot.counts()
+            return [], last_etag
         items, last_etag = heads(snapshot, etag, limits.CHANGES_ITEMS_STEP, self.reads_extensions)
         for index, head in enumerate(items):
             if head.kind in WATCHED_KINDS:

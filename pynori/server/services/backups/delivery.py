@@ -43,28 +43,41 @@ class Delivery:
         `last` is the task's last backup at this destination. `may_be_behind` says that this instance may lack changes,
         which is recorded in the name of the mark.
         """
-        source, configuration, clock = self._source, self._configuration, self._clock
+        source = self._source
+        configuration = self._configuration
+        clock = self._clock
         check_key(configuration, source.key is not None)
-        began_at, began_ms = clock.now(), clock.monotonic_ms()
+        began_at = clock.now()
+        began_ms = clock.monotonic_ms()
         if self._mark and configuration.restored:
             yield_to_original(destination, source.name, self._mark, configuration.restored, began_at)
-        previous, size_bytes = (None, 0) if is_full else self._end_of_chain(destination, last)
+        previous, earlier_size_bytes = (None, 0) if is_full else self._end_of_chain(destination, last)
         is_snapshot = configuration.backup_type == "Snapshot"
         self.backup = backup = self._begin(destination, began_at, previous)
         if self._mark and not backup.is_needed():
             return None
         if self._mark:
             destination.delete_unfinished(backup.folder)
-        with self._marked(destination, backup, may_be_behind), destination.write(backup.path) as file:
+        with self._mark_while_writing(destination, backup, may_be_behind), destination.write(backup.path) as file:
             summary = backup.write_here(file.write, jobs.check)
         return Made(
-            began_at=began_at, duration_ms=round(clock.monotonic_ms() - began_ms), node=source.node_tag,
-            directory=destination.address_of(backup.folder), folder=backup.folder, name=backup.name,
-            is_full=backup.is_full, is_snapshot=is_snapshot, is_encrypted=summary.is_encrypted,
-            size_bytes=backup.size_bytes, chain_size_bytes=backup.size_bytes + (0 if backup.is_full else size_bytes),
-            documents=summary.documents, instance=summary.database_id, last_etag=summary.last_etag,
-            change_vector=summary.change_vector, raft_index=summary.raft_index,
-        )  # fmt: skip
+            began_at=began_at,
+            duration_ms=round(clock.monotonic_ms() - began_ms),
+            node=source.node_tag,
+            directory=destination.address_of(backup.folder),
+            folder=backup.folder,
+            name=backup.name,
+            is_full=backup.is_full,
+            is_snapshot=is_snapshot,
+            is_encrypted=summary.is_encrypted,
+            size_bytes=backup.size_bytes,
+            chain_size_bytes=backup.size_bytes + (0 if backup.is_full else earlier_size_bytes),
+            documents=summary.documents,
+            instance=summary.database_id,
+            last_etag=summary.last_etag,
+            change_vector=summary.change_vector,
+            raft_index=summary.raft_index,
+        )
 
     def _begin(self, destination: Destination, began_at: datetime, previous: Summary | None) -> Backup:
         configuration = self._configuration
@@ -86,7 +99,9 @@ class Delivery:
             newest = newest_summary(destination, self._source.database_id)
             return newest, sum(_sizes(destination, newest.folder).values()) if newest else 0
         if last is not None and last.instance == self._source.database_id:
-            sizes, last_path = _sizes(destination, last.folder), f"{last.folder}/{last.name}"
+            sizes = _sizes(destination, last.folder)
+            last_path = f"{last.folder}/{last.name}"
+            # If the sizes do not add up, a file of the chain is missing or has changed.
             is_whole = sum(size for path, size in sizes.items() if path <= last_path) == last.chain_size_bytes
             if is_whole:
                 with contextlib.suppress(Corrupt, Archived):
@@ -94,7 +109,7 @@ class Delivery:
         return None, 0
 
     @contextlib.contextmanager
-    def _marked(self, destination: Destination, backup: Backup, may_be_behind: bool) -> Iterator[None]:
+    def _mark_while_writing(self, destination: Destination, backup: Backup, may_be_behind: bool) -> Iterator[None]:
         """Write the task's mark before a full backup, and delete it again if the backup fails.
 
         The mark comes first, so that the task can find what a killed process leaves behind.

@@ -76,7 +76,7 @@ class Run:
         self._began_at = self._advanced_at = node.clock.now()
         self._size_bytes = 0  # at `_advanced_at`
         self._progress_reported_ms = node.clock.monotonic_ms()
-        self._made: dict[str, Made] = {}
+        self._written_files: dict[str, Made] = {}
 
     def start(self, on_end: Callable[[], object] = lambda: None) -> None:
         running = self._opened.backups.runs.start(f"backup of {self._opened.name}", self._run())
@@ -104,33 +104,41 @@ class Run:
         if errors:
             self.operation.fail(errors[0])
         else:
-            self.operation.complete(shapes.result(self._made, self._configuration.notes))
+            self.operation.complete(shapes.result(self._written_files, self._configuration.notes))
 
     def _end(self) -> None:
         """Record the end of the run in the task's status, whether it succeeded, failed or was killed."""
         is_killed = self.operation.killed.is_set()
         self.operation.fail(OperationCanceled("the backup was stopped"))  # No effect if it has already ended.
         with self._node.statuses.changing(self._key) as status:
-            status.node, status.operation_id, status.progress = self._node.state.node_tag, self.operation.id, None
+            status.node = self._node.state.node_tag
+            status.operation_id = self.operation.id
+            status.progress = None
             kinds = self._configuration.destinations
-            status.destinations = {kind: each for kind, each in status.destinations.items() if kind in kinds}
+            status.destinations = {
+                kind: destination for kind, destination in status.destinations.items() if kind in kinds
+            }
             if is_killed and self.is_scheduled:
                 status.skipped_at = self._began_at
         self.ended.set()
 
     async def _deliver(self, kind: str, is_full: bool) -> None:
         """Write the backup to one kind of destination, record its status, and apply retention if that is due."""
-        node, began_at = self._node, self._node.clock.now()
-        known = node.statuses.get(self._key).destinations.get(kind, DestinationStatus())
-        destination = await self._watched(partial(node.places.destination, self._configuration, kind))
-        file = await self._shards.retrying(partial(self._make, destination, is_full, known.last))
-        full, incremental = known.full, known.incremental
+        node = self._node
+        began_at = node.clock.now()
+        earlier = node.statuses.get(self._key).destinations.get(kind, DestinationStatus())
+        destination = await self._run_in_thread(partial(node.places.destination, self._configuration, kind))
+        file = await self._shards.retrying(partial(self._make, destination, is_full, earlier.last))
+        full = earlier.full
+        incremental = earlier.incremental
         if file is not None:
-            self._made[kind] = file
+            self._written_files[kind] = file
             full, incremental = (file, None) if file.is_full else (full, file)
             written = f"{file.size_bytes:,} bytes to {file.directory}/{file.name} in {file.duration_ms} ms"
             log.info("backup", f"'{self.name}' wrote {written}", db=self._opened.name)
-        place, is_retention_due = self._configuration.place(kind), known.is_retention_due or full is not known.full
+        place = self._configuration.place(kind)
+        has_new_chain = full is not earlier.full
+        is_retention_due = earlier.is_retention_due or has_new_chain
         with node.statuses.changing(self._key) as status:
             status.destinations[kind] = DestinationStatus(full, incremental, began_at, place, is_retention_due)
         if is_retention_due and full is not None:
@@ -138,7 +146,8 @@ class Run:
 
     async def _make(self, destination: Destination, is_full: bool, last: Made | None) -> Made | None:
         """Write one backup. Raises ShardMoved, and leaves nothing, if a resharding replaces a shard meanwhile."""
-        node, opened = self._node, self._opened
+        node = self._node
+        opened = self._opened
         shard_map = node.state.sharded.maps.get(opened.name.lower())
         if shard_map is None or shard_map.all_shards()[0].number == ORIGINAL:
             self._delivery = Delivery(
@@ -147,7 +156,7 @@ class Run:
         else:
             source = ShardedSource(opened, self._shards, node.databases, node.state, node.clock)
             self._delivery = ShardedDelivery(source, self._configuration, self._mark, node.clock)
-        return await self._watched(partial(self._delivery.make, destination, is_full, last, self._may_be_behind))
+        return await self._run_in_thread(partial(self._delivery.make, destination, is_full, last, self._may_be_behind))
 
     @property
     def _may_be_behind(self) -> bool:
@@ -161,31 +170,35 @@ class Run:
             return
         now = self._node.clock.now()
         try:
-            await self._watched(partial(delete_expired, destination, self._mark, full.folder, plan.retention, now))
+            await self._run_in_thread(
+                partial(delete_expired, destination, self._mark, full.folder, plan.retention, now)
+            )
         except StorageFailed as error:
             raise StorageFailed(f"the backup succeeded, but expired backups were not deleted: {error}") from error
         with self._node.statuses.changing(self._key) as status:
             status.destinations.get(kind, DestinationStatus()).is_retention_due = False
 
-    async def _watched(self, work: Callable[[], T]) -> T:
+    async def _run_in_thread(self, work: Callable[[], T]) -> T:
         """Run blocking work in a thread and report its progress. The work has ended on return, even after a kill."""
         self.operation.check_killed()
         job = Job(self._opened.name)
         running = asyncio.ensure_future(in_own_thread(lambda _: job.step(work), nice=limits.BACKUP_THREAD_NICE))
         try:
             while not self.operation.killed.is_set():
-                if (await asyncio.wait({running}, timeout=limits.BACKUP_LOOK_MS / 1_000))[0]:
+                finished, _ = await asyncio.wait({running}, timeout=limits.BACKUP_LOOK_MS / 1_000)
+                if finished:
                     break
-                self._tell_progress()
+                self._report_progress()
         finally:
             job.cancel(OperationCanceled("the backup was stopped"))
             await asyncio.gather(running, return_exceptions=True)
         return running.result()
 
-    def _tell_progress(self) -> None:
+    def _report_progress(self) -> None:
         """Update the operation's progress, and at longer intervals the progress in the task's status."""
         if (size_bytes := self.progress.size_bytes) != self._size_bytes:
-            self._size_bytes, self._advanced_at = size_bytes, self._node.clock.now()
+            self._size_bytes = size_bytes
+            self._advanced_at = self._node.clock.now()
         self.operation.progress = shapes.progress(self.progress)
         if (now_ms := self._node.clock.monotonic_ms()) - self._progress_reported_ms >= limits.BACKUP_PROGRESS_MS:
             self._progress_reported_ms = now_ms
@@ -200,5 +213,7 @@ def note_failure(node: Node, key: TaskKey, name: str, kind: str, error: Exceptio
     log.error("backup", f"'{name}' failed: {message}", db=key.database, **trace)
     with node.statuses.changing(key) as status:
         status.node = node.state.node_tag
-        known = status.destinations.setdefault(kind, DestinationStatus())
-        known.error, known.failed_at, known.failures = message, node.clock.now(), known.failures + 1
+        destination = status.destinations.setdefault(kind, DestinationStatus())
+        destination.error = message
+        destination.failed_at = node.clock.now()
+        destination.failures += 1

@@ -54,7 +54,8 @@ class DueBackup(Task):
     needs_majority = False
 
     def __init__(self, database: str, work: Callable[[], Awaitable[None]]) -> None:
-        self.key, self.title = f"backup/{database}", f"the backup of {database}"
+        self.key = f"backup/{database}"
+        self.title = f"the backup of {database}"
         self._work = work
 
     async def run(self) -> None:
@@ -139,7 +140,9 @@ class Backups(Service):
         self._stop(key)
 
     def status(self, database: str, task_id: int) -> Status:
-        key, now = self._key(database, task_id), self._clock.now()
+        """Return a task's status, with the progress of its backup if one is running."""
+        key = self._key(database, task_id)
+        now = self._clock.now()
         status = self._statuses.get(key)
         if key in self._runs:
             status.progress = self._runs[key].progress
@@ -160,17 +163,25 @@ class Backups(Service):
     def shape(self, database: str, task_id: int) -> dict[str, Any]:
         """Return the JSON fields that describe a task's state to clients, in addition to its definition."""
         database = leading_group(self._state, database)
-        plan, status = self._plans.get(database.lower(), {}).get(task_id), self.status(database, task_id)
+        plan = self._plans.get(database.lower(), {}).get(task_id)
+        status = self.status(database, task_id)
         due = self.next_backup(plan, status) if isinstance(plan, Plan) else None
-        error = plan if isinstance(plan, str) else self._error(plan, status) if plan else status.error
+        if isinstance(plan, str):
+            error = plan
+        elif plan:
+            error = self._error(plan, status)
+        else:
+            error = status.error
         is_here = responsible_node(self._state.records.shared(database), task_id) == self._state.node_tag
-        connection = "NotActive" if due is None else "Active" if is_here else "NotOnThisNode"
+        connection = "Active" if is_here else "NotOnThisNode"
+        if due is None:
+            connection = "NotActive"
         task_json = shapes.task(status, due, self._clock.now())
         return task_json | {"Error": error or None, "TaskConnectionStatus": connection}
 
     def plans(self) -> Iterator[tuple[str, Plan]]:
         """The tasks that are switched on, each with the name of its database."""
-        return (each for database in self._plans for each in self._plans_of(database))
+        return (named_plan for database in self._plans for named_plan in self._plans_of(database))
 
     def _plans_of(self, database: str) -> list[tuple[str, Plan]]:
         name = plain_name(self._state.records.shared(database)["DatabaseName"])
@@ -185,12 +196,12 @@ class Backups(Service):
         for key, plans in self._plans.items():
             record = self._state.records.shared(key)
             for task in backup_tasks(record):
-                if isinstance(why := plans.get(task.id), str):
-                    yield plain_name(record["DatabaseName"]), task, why
+                if isinstance(reason := plans.get(task.id), str):
+                    yield plain_name(record["DatabaseName"]), task, reason
 
     def problems(self) -> list[Problem]:
         """Return a problem for each task that cannot run, has failed or is late, whichever node runs it."""
-        problems = [Problem(f"backup/{task.id}", why, database=name) for name, task, why in self.unusable()]
+        problems = [Problem(f"backup/{task.id}", reason, database=name) for name, task, reason in self.unusable()]
         for name, plan in self.plans():
             if error := self._error(plan, self.status(name, plan.id)):
                 problems.append(Problem(f"backup/{plan.id}", f"the backup '{plan.name}' has failed: {error}").of(name))
@@ -237,7 +248,9 @@ class Backups(Service):
                 opened.backups.follow(self._state.records.shared(opened.name))
 
     def _read_plans(self, key: str) -> None:
-        records, before = self._state.records, self._plans.pop(key, {})
+        """Parse a database's backup tasks again, and stop the runs of those that are no longer enabled."""
+        records = self._state.records
+        before = self._plans.pop(key, {})
         self._due_at.pop(key, None)
         is_leading = records.has(key) and leading_group(self._state, key).lower() == key
         tasks = backup_tasks(records.shared(key)) if is_leading and not records.is_disabled(key) else ()
@@ -250,7 +263,9 @@ class Backups(Service):
                 except Exception as error:
                     plans[task.id] = f"the backup '{task.name}' cannot run: {error}"
                 self._changed.set()
-        for task_id in before.keys() - self._plans.get(key, {}).keys() if records.has(key) else ():
+        if not records.has(key):
+            return
+        for task_id in before.keys() - self._plans.get(key, {}).keys():
             self._stop(TaskKey(records.shared(key)["DatabaseName"], records.group_id(key), task_id))
 
     def _stop(self, key: TaskKey) -> None:
@@ -274,15 +289,18 @@ class Backups(Service):
 
     def _look(self) -> None:
         """Start the backups that are due, the most overdue first, up to the limit on concurrent backups."""
-        now, now_ms = self._clock.now(), self._clock.monotonic_ms()
+        now = self._clock.now()
+        now_ms = self._clock.monotonic_ms()
         self._away_ms = {tag: self._away_ms.get(tag, now_ms) for tag in self._state.away()}
         if now < self._looked_at:
             self._due_at.clear()  # the clock was set back
         self._looked_at = now
         for database in self._plans.keys() - self._due_at.keys():
-            self._due_at[database] = min((self._next_time(*each) for each in self._plans_of(database)), default=now)
-        for _, database in sorted((at, database) for database, at in self._due_at.items() if at <= now):
-            for name, plan in sorted(self._plans_of(database), key=lambda each: self._next_time(*each)):
+            self._due_at[database] = min(
+                (self._next_time(*named_plan) for named_plan in self._plans_of(database)), default=now
+            )
+        for _, database in sorted((due_at, database) for database, due_at in self._due_at.items() if due_at <= now):
+            for name, plan in sorted(self._plans_of(database), key=lambda named_plan: self._next_time(*named_plan)):
                 if len(self._runner.tasks()) >= self._settings.backups_running_max:
                     return
                 self._start_if_due(self._key(name, plan.id), plan)
@@ -294,26 +312,27 @@ class Backups(Service):
         # A database makes one backup at a time. A second one would wait, and occupy a slot that another database could
         # use.
         due = DueBackup(key.database, partial(self._run_scheduled, key, plan))
-        if not any(each.key == due.key for each in self._runner.tasks()) and self._wanted(key, plan):
+        if not any(task.key == due.key for task in self._runner.tasks()) and self._wanted(key, plan):
             self._runner.start(due)
 
     def _wanted(self, key: TaskKey, plan: Plan) -> dict[str, bool]:
         """The destinations to which this node has to write now, each with whether its backup is a full one."""
-        if self._current_plan(key) != plan or key in self._runs or not self._is_mine(key.database, plan):
+        if self._current_plan(key) != plan or key in self._runs or not self._should_run_here(key.database, plan):
             return {}
         now = self._clock.now()
-        return {kind: each.is_full for kind, each in self._statuses.get(key).due(plan, now).items() if each.at <= now}
+        return {kind: due.is_full for kind, due in self._statuses.get(key).due(plan, now).items() if due.at <= now}
 
-    def _is_mine(self, database: str, plan: Plan) -> bool:
+    def _should_run_here(self, database: str, plan: Plan) -> bool:
         """Return whether this node should run a task: it is responsible, or stands in for a node that is away."""
-        record, node = self._state.records.shared(database), self._state.node_tag
+        record = self._state.records.shared(database)
+        node = self._state.node_tag
         members = sorted(self._state.records.topology(database).members)
-        earlier_ms = self._clock.monotonic_ms() - self._settings.rotate_after_seconds * 1_000
-        if len(members) > 1 and self._started_ms > earlier_ms:
+        cutoff_ms = self._clock.monotonic_ms() - self._settings.rotate_after_seconds * 1_000
+        if len(members) > 1 and self._started_ms > cutoff_ms:
             return False  # a node that has just started has yet to hear what happened without it
         if self._databases.has_turn(database) or self._state.files.is_unmade(database):
             return False
-        lost = {tag for tag, since_ms in self._away_ms.items() if since_ms <= earlier_ms}
+        lost = {tag for tag, since_ms in self._away_ms.items() if since_ms <= cutoff_ms}
         candidates = [responsible_node(record, plan.id), *(() if plan.is_pinned else members)]
         return next((tag for tag in candidates if tag not in lost), "") == node
 
@@ -332,7 +351,7 @@ class Backups(Service):
                 note_failure(self._node, key, plan.name, kind, error)
 
 
-_SENTENCES = {
+_METRIC_HELP = {
     "success_timestamp_seconds": "When the destination was last up to date (0: never).",
     "full_timestamp_seconds": "When the last full backup started (0: never).",
     "next_timestamp_seconds": "When the next backup is due.",
@@ -348,20 +367,20 @@ _SENTENCES = {
 def _families(backups: Backups, now: datetime) -> Iterable[Metric]:
     labels = ["database", "task", "name", "destination"]
     families = {
-        name: GaugeMetricFamily(f"pynori_backup_{name}", text, labels=labels) for name, text in _SENTENCES.items()
+        name: GaugeMetricFamily(f"pynori_backup_{name}", text, labels=labels) for name, text in _METRIC_HELP.items()
     }
     for database, plan in backups.plans():
         status = backups.status(database, plan.id)
         for kind, due in status.due(plan, now).items():
-            known = status.destinations.get(kind, DestinationStatus())
+            destination = status.destinations.get(kind, DestinationStatus())
             values = {
-                "success_timestamp_seconds": known.current_at.timestamp() if known.current_at else 0,
-                "full_timestamp_seconds": known.full.began_at.timestamp() if known.full else 0,
+                "success_timestamp_seconds": destination.current_at.timestamp() if destination.current_at else 0,
+                "full_timestamp_seconds": destination.full.began_at.timestamp() if destination.full else 0,
                 "next_timestamp_seconds": due.at.timestamp(),
-                "duration_seconds": known.last.duration_ms / 1_000 if known.last else 0,
-                "size_bytes": known.last.size_bytes if known.last else 0,
-                "chain_size_bytes": known.last.chain_size_bytes if known.last else 0,
-                "failures": known.failures,
+                "duration_seconds": destination.last.duration_ms / 1_000 if destination.last else 0,
+                "size_bytes": destination.last.size_bytes if destination.last else 0,
+                "chain_size_bytes": destination.last.chain_size_bytes if destination.last else 0,
+                "failures": destination.failures,
                 "running": status.progress is not None,
                 "running_bytes": status.progress.size_bytes if status.progress else 0,
             }

@@ -64,28 +64,30 @@ class ServedSource(Source):
             yield wait_on_loop(self._moment(stack), self._loop, self.check)
 
     async def _moment(self, stack: ExitStack) -> Moment:
-        opened, state = self._opened, self._state
+        opened = self._opened
+        state = self._state
         async with opened.transactions.standing_still() as apply_until:
             # A cluster-wide transaction is in the backup with its values and its documents, or with neither.
-            agreed = stack.enter_context(closing(state.store.dump()))
-            await apply_until(agreed.index)
+            cluster_dump = stack.enter_context(closing(state.store.dump()))
+            await apply_until(cluster_dump.index)
             if opened.shard.instance is not None:
                 opened.shard.instance.admit()  # a conversion may have given the documents to shards by now
-            return self._moment_at(stack, agreed)
+            return self._moment_at(stack, cluster_dump)
 
-    def _moment_at(self, stack: ExitStack, agreed: Dump) -> Moment:
+    def _moment_at(self, stack: ExitStack, cluster_dump: Dump) -> Moment:
         """Return a moment with this state of the cluster, and with a snapshot that `stack` closes."""
-        opened, state = self._opened, self._state
+        opened = self._opened
+        state = self._state
         record = opened.record
         urls = state.node_urls(state.url)
         tags = dict.fromkeys((state.node_tag, *Topology.of_record(record).members))
         return Moment(
             stack.enter_context(closing(self.snapshot())),
             self._clock.now(),
-            with_subscriptions(backed_up(record), agreed.scan(TABLE, key_of(self.name, ""))),
+            with_subscriptions(backed_up(record), cluster_dump.scan(TABLE, key_of(self.name, ""))),
             state.identities.last(opened.name),
-            agreed.scan(VALUES, f"{values_id(record)}/"),
-            agreed.index,
+            cluster_dump.scan(VALUES, f"{values_id(record)}/"),
+            cluster_dump.index,
             state.transactions.command_count(opened.name),
             Origin(socket.gethostname(), tuple(filter(None, map(urls.get, tags))), values_id(record)),
             doubt_about(opened, state),

@@ -68,8 +68,8 @@ class _ShardSource(ServedSource):
         return await take_at_cut(self._opened, self._state, self._orders, partial(self._present_moment, stack))
 
     def _present_moment(self, stack: ExitStack, raft_index: int) -> Moment:
-        with closing(self._state.store.dump()) as agreed:
-            record = with_subscriptions({}, agreed.scan(TABLE, key_of(self.name, "")))
+        with closing(self._state.store.dump()) as cluster_dump:
+            record = with_subscriptions({}, cluster_dump.scan(TABLE, key_of(self.name, "")))
         return Moment(
             stack.enter_context(closing(self.snapshot())),
             self._clock.now(),
@@ -157,7 +157,7 @@ class _PartStream(AsyncIterator[Any]):
             try:
                 await asyncio.wait((item, self._running), return_when=asyncio.FIRST_COMPLETED)
             finally:
-                is_taken = not item.cancel()
+                is_taken = not item.cancel()  # Cancelling fails if the item has arrived.
             if is_taken:
                 return item.result()
         if not self._items.empty():

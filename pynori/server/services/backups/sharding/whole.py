@@ -118,8 +118,9 @@ class ShardedBackup(Backup):
         }
 
     def _can_continue(self, previous: Summary) -> bool:
-        mine = self._source.database_id, self._source.name, mark_of(self._key)
-        return bool(previous.parts) and (previous.database_id, previous.database, previous.key_mark) == mine
+        """Return whether a manifest is of this database, under the same name and key."""
+        own_identity = self._source.database_id, self._source.name, mark_of(self._key)
+        return bool(previous.parts) and (previous.database_id, previous.database, previous.key_mark) == own_identity
 
     def _last_part(self, shard: Shard, checks_chain: bool) -> Summary | None:
         """Return the part that a shard may continue. A shard without one, such as a new one, writes all of its rows."""
@@ -172,14 +173,14 @@ class ShardedBackup(Backup):
         """Write what each shard sends into its file, and return the summaries. `stack` keeps the moment of the cut."""
         loop = self._source.loop
         pieces: asyncio.Queue[tuple[int, bytes, int] | None] = asyncio.Queue()
-        room = asyncio.Semaphore(len(files))  # Limits the number of pieces that wait in memory.
-        receiving = asyncio.run_coroutine_threadsafe(self._receive_all(pieces, room, stack), loop)
+        free_slots = asyncio.Semaphore(len(files))  # Limits the number of pieces that wait in memory.
+        receiving = asyncio.run_coroutine_threadsafe(self._receive_all(pieces, free_slots, stack), loop)
         row_counts = [0] * len(files)
         try:
             while (piece := wait_on_loop(pieces.get(), loop, check)) is not None:
                 position, data, row_count = piece
                 files[position].write(data)
-                loop.call_soon_threadsafe(room.release)
+                loop.call_soon_threadsafe(free_slots.release)
                 self.size_bytes += len(data)
                 self.items += row_count - row_counts[position]
                 row_counts[position] = row_count
@@ -188,7 +189,7 @@ class ShardedBackup(Backup):
             receiving.cancel()
 
     async def _receive_all(
-        self, pieces: asyncio.Queue[Any], room: asyncio.Semaphore, stack: ExitStack
+        self, pieces: asyncio.Queue[Any], free_slots: asyncio.Semaphore, stack: ExitStack
     ) -> list[Summary]:
         """Put the pieces of all shards into a queue, followed by None, and return the summaries of the parts."""
         source = self._source
@@ -199,7 +200,7 @@ class ShardedBackup(Backup):
 
         async def receive(position: int, stream: Streamed) -> Summary:
             while isinstance(item := await anext(stream.items), list):
-                await room.acquire()
+                await free_slots.acquire()
                 pieces.put_nowait((position, *item))
             return msgspec.convert(item, Summary)
 
@@ -214,7 +215,8 @@ class ShardedBackup(Backup):
 
     def _summary(self, moment: Moment, blocks: bytes, summaries: list[Summary]) -> Summary:
         """Return the summary of the manifest, which combines those of the parts."""
-        source, previous = self._source, self._previous
+        source = self._source
+        previous = self._previous
         counts: change_vectors.Counts = {}
         for summary in summaries:
             for id, count in change_vectors.read(summary.change_vector).items():
