@@ -35,7 +35,7 @@ def quick(server: Server) -> tuple[int, bytes]:
 def ready(server: Server) -> tuple[int, bytes]:
     """Return the status and body of `/readyz`. Unlike `quick`, it also fails for problems that no restart fixes."""
     server.monitor.probes.append(server.clock.monotonic_ms())
-    is_ready = all(each.is_ready() for each in server.services) and not server.cluster.is_drained
+    is_ready = all(service.is_ready() for service in server.services) and not server.cluster.is_drained
     return live(server) if is_ready else (503, b"UNAVAILABLE")
 
 
@@ -54,7 +54,7 @@ def full(server: Server, *, has_causes: bool = True) -> dict[str, Any]:
         "databases": len(server.databases.names()),
         "disk": _disk(space),
         **({} if certificate is None else {"certificate": certificate.shape()}),
-        **_lists(problems),
+        **_problem_lists(problems),
     }
 
 
@@ -65,14 +65,15 @@ def _without_cause(problem: Problem) -> Problem:
 
 def of_databases(server: Server, names: list[str]) -> dict[str, Any]:
     """Return the body of `/health` for a tenant: only what concerns these databases, and nothing of the machine."""
-    own = {ALL_DATABASES, *(name.lower() for name in names)}
-    problems = [each for each in server.problems() if plain_name(each.database or "").lower() in own]
-    return {"status": _status(server, problems), **_node(server), "databases": len(names), **_lists(problems)}
+    wanted_names = {ALL_DATABASES, *(name.lower() for name in names)}
+    problems = [problem for problem in server.problems() if plain_name(problem.database or "").lower() in wanted_names]
+    return {"status": _status(server, problems), **_node(server), "databases": len(names), **_problem_lists(problems)}
 
 
 def _shards(server: Server) -> dict[str, Any]:
-    driver, index = server.state.driver, server.state.raft_index
-    first = {
+    driver = server.state.driver
+    index = server.state.raft_index
+    cluster_group = {
         "id": 0,
         "status": "inactive" if driver.is_cut_off else "active",
         "is_leader": driver.is_leader,
@@ -81,15 +82,17 @@ def _shards(server: Server) -> dict[str, Any]:
         "applied_index": index,
     }
     if server.kv is not None:
-        return server.kv.shards_health(first)
-    return {"total_shards": limits.SHARDS_TOTAL, "active_shards": int(not driver.is_cut_off), "shards": [first]}
+        return server.kv.shards_health(cluster_group)
+    return {"total_shards": limits.SHARDS_TOTAL, "active_shards": int(not driver.is_cut_off), "shards": [cluster_group]}
 
 
 def _status(server: Server, problems: list[Problem]) -> str:
-    severities = {each.severity for each in problems}
+    severities = {problem.severity for problem in problems}
     if Severity.CRITICAL in severities or not server.is_running or server.state.driver.failure is not None:
         return "unhealthy"
-    return "degraded" if Severity.ERROR in severities else "passive" if server.state.is_passive else "healthy"
+    if Severity.ERROR in severities:
+        return "degraded"
+    return "passive" if server.state.is_passive else "healthy"
 
 
 def _node(server: Server) -> dict[str, Any]:
@@ -100,11 +103,11 @@ def _node(server: Server) -> dict[str, Any]:
     }
 
 
-def _lists(problems: list[Problem]) -> dict[str, Any]:
+def _problem_lists(problems: list[Problem]) -> dict[str, Any]:
     return {
-        "problems": [str(each) for each in problems if each.severity is not Severity.HINT],
-        "hints": [str(each) for each in problems if each.severity is Severity.HINT],
-        "details": [_shape(each) for each in problems],
+        "problems": [str(problem) for problem in problems if problem.severity is not Severity.HINT],
+        "hints": [str(problem) for problem in problems if problem.severity is Severity.HINT],
+        "details": [_shape(problem) for problem in problems],
     }
 
 

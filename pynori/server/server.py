@@ -252,15 +252,19 @@ class Server:
             self.monitor.machine,
             self.monitor,
         )
-        return [each for each in services if each is not None]
+        return [service for service in services if service is not None]
 
     def problems(self) -> list[Problem]:
         """What all services report now, each with the time since which it is known."""
         names = self.state.naming.names
-        found = [names.apply_to_problem(problem) for service in self.services for problem in service.problems()]
-        now, before = self.clock.now(), self._first_seen
-        self._first_seen = seen = {key: before.get(key, now) for key in ((each.database, each.key) for each in found)}
-        return [replace(each, since=each.since or seen[each.database, each.key]) for each in found]
+        problems = [names.apply_to_problem(problem) for service in self.services for problem in service.problems()]
+        now = self.clock.now()
+        keys = [(problem.database, problem.key) for problem in problems]
+        first_seen = {key: self._first_seen.get(key, now) for key in keys}  # Problems that have ended drop out.
+        self._first_seen = first_seen
+        return [
+            replace(problem, since=problem.since or first_seen[problem.database, problem.key]) for problem in problems
+        ]
 
     def _add_cluster_service(self) -> None:
         folder = None if self.data_directory is None else self.data_directory.path / SHARDS
@@ -417,6 +421,7 @@ class Server:
 
 
 def _tls(settings: Settings, clock: Clock) -> NodeTls | None:
+    """Return the TLS credentials of a secured server, or None for an unsecured one. Raises CannotStart."""
     if not settings.secured:
         return None
     try:

@@ -42,7 +42,7 @@ def duration_ms(field: str, value: Any) -> int:
 
     Raises InvalidArgument for a malformed duration. That includes a bare number other than 0, since it has no unit.
     """
-    if not str(value or "").strip("0:."):
+    if not str(value or "").strip("0:."):  # null, 0, or a duration such as 00:00:00
         return 0
     with contextlib.suppress(InvalidArgument):
         if isinstance(value, str) and 0 < timespan_ms(value) <= DURATION_DAYS_MAX * 86_400_000:
@@ -95,7 +95,7 @@ def expiry_of(value: ValueBody) -> int:
         text = msgspec.json.decode(value.metadata, type=ExpiringMetadata).expires
         if text is None:
             return 0
-        moment = datetime.fromisoformat(text)
-        return wire_ticks(moment if moment.tzinfo is not None else moment.replace(tzinfo=UTC))
+        expires_at = datetime.fromisoformat(text)
+        return wire_ticks(expires_at if expires_at.tzinfo is not None else expires_at.replace(tzinfo=UTC))
     except (msgspec.ValidationError, ValueError, OverflowError) as error:
         raise InvalidArgument(f"'@expires' of the value's metadata must be a timestamp: {error}") from None

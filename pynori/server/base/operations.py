@@ -222,9 +222,9 @@ class Operations(Part):
     def details(self) -> list[dict[str, Any]]:
         """Details of all operations, running ones first."""
         self._sweep()
-        return [operation.details() for operation in self._running.values()] + [
-            operation.details() for _, operation in reversed(self._ended.values())
-        ]
+        running = [operation.details() for operation in self._running.values()]
+        ended = [operation.details() for _, operation in reversed(self._ended.values())]
+        return running + ended
 
     def running(self) -> int:
         self._sweep()
@@ -249,7 +249,7 @@ class Operations(Part):
     def _find(self, id: int) -> Operation | None:
         operation = self._running.get(id)
         if operation is None and id in self._ended:
-            operation = self._ended[id][1]
+            _, operation = self._ended[id]
         return operation
 
     def _sweep(self) -> None:

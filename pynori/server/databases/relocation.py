@@ -194,8 +194,8 @@ async def replace_node(
     new_tag = _tag_at(state, url)
     moves = [
         Move(name, "", new_tag)
-        for name, each in _topologies(state).items()
-        if new_tag not in each.instances and len(each.instances) < each.replication_factor
+        for name, group in _topologies(state).items()
+        if new_tag not in group.instances and len(group.instances) < group.replication_factor
     ]
     if not is_dry_run:
         for move in moves:

@@ -168,12 +168,16 @@ class LagWatch(Service):
     def families(self) -> Iterator[Metric]:
         lags = self.measure()
         names = ("database", "index")
-        indexes = [({"database": lag.opened.name, "index": row[0].name}, row) for lag in lags for row in lag.indexes]
+        indexes = [
+            ({"database": lag.opened.name, "index": index.name}, (index, is_stale, seconds))
+            for lag in lags
+            for index, is_stale, seconds in lag.indexes
+        ]
         for name, sentence, value in _INDEX_GAUGES:
             family = GaugeMetricFamily(f"pynori_index_{name}", sentence, labels=names)
             yield filled(family, ((labels, value(*row)) for labels, row in indexes))
         mapped = CounterMetricFamily("pynori_index_documents", "Documents that the index has processed.", labels=names)
-        yield filled(mapped, ((labels, row[0].progress.map_attempts) for labels, row in indexes))
+        yield filled(mapped, ((labels, index.progress.map_attempts) for labels, (index, _, _) in indexes))
         yield from _link_families(lags)
         yield _task_family(lags)
 

@@ -30,8 +30,8 @@ class FirstCopy(Part):
 
     def follow(self, record: Record) -> None:
         is_new_shard = sharding.is_shard(record) and Shard.of(record).state is State.FILLING
-        is_running = is_new_shard or self._node_tag in Topology.of_record(record).promotables
-        rules = (record.get("Revisions"), record.get("RevisionsForConflicts")) if is_running else None
+        is_being_filled = is_new_shard or self._node_tag in Topology.of_record(record).promotables
+        rules = (record.get("Revisions"), record.get("RevisionsForConflicts")) if is_being_filled else None
         if rules != self._rules:  # new rules must not apply to the earlier writes that are still on their way
             self._rules = rules
-            self._database.exempt_versions_before(wire_ticks(self._clock.now()) if is_running else 0)
+            self._database.exempt_versions_before(wire_ticks(self._clock.now()) if is_being_filled else 0)

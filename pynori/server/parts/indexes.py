@@ -71,10 +71,11 @@ class DatabaseIndexes(Indexes, Part):
 
     def follow(self, record: Record) -> None:
         """Build, change and delete indexes when something that defines them has changed."""
-        before, self._skipped_settings = self._skipped_settings, skipped_settings(record["Settings"])
-        for each in self._skipped_settings:
-            if each not in before:
-                log.warn("indexes", each, db=self._database.name)
+        before = self._skipped_settings
+        self._skipped_settings = skipped_settings(record["Settings"])
+        for message in self._skipped_settings:
+            if message not in before:
+                log.warn("indexes", message, db=self._database.name)
         self._is_being_filled = _is_being_filled(record, self._node_tag)
         for index in self.all():
             self._note_built(index)
@@ -84,13 +85,14 @@ class DatabaseIndexes(Indexes, Part):
             self._tasks.start(f"indexes of {record['DatabaseName']}", self._reconcile_followed())
 
     def problems(self) -> list[Problem]:
-        reasons = {each.name: each.broken or each.progress.failure for each in self.all()}
-        found = [Problem(f"index-setting/{number}", each) for number, each in enumerate(self._skipped_settings)]
-        return found + [Problem(f"index/{name}", f"index {name}: {why}") for name, why in reasons.items() if why]
+        failures = {index.name: index.broken or index.progress.failure for index in self.all()}
+        problems = [Problem(f"index-setting/{number}", text) for number, text in enumerate(self._skipped_settings)]
+        problems += [Problem(f"index/{name}", f"index {name}: {reason}") for name, reason in failures.items() if reason]
+        return problems
 
     def is_busy(self) -> bool:
         """Return whether indexing is in progress or paused. A pause counts because it must last until a restart."""
-        return self.is_paused or self._turn.locked() or any(each.is_paused or each.has_work() for each in self.all())
+        return self.is_paused or self._turn.locked() or any(index.is_paused or index.has_work() for index in self.all())
 
     def remember(self) -> RememberedIndexes:
         """Return the pauses and the time of each index's last query, so that automatic indexes still become idle."""
@@ -103,7 +105,8 @@ class DatabaseIndexes(Indexes, Part):
         self.is_paused = remembered.is_paused
         for index in self.all():
             if (earlier := remembered.by_name.get(index.name)) is not None:
-                index.last_query, index.queried_ms = earlier.last_query, earlier.queried_ms
+                index.last_query = earlier.last_query
+                index.queried_ms = earlier.queried_ms
                 if earlier.is_paused:
                     self.pause(index)
 
@@ -181,12 +184,15 @@ class DatabaseIndexes(Indexes, Part):
         return current.is_map_reduce != wanted.is_map_reduce
 
     def _check_room(self, names: list[str]) -> None:
-        new = [name for name in names if self.get(name) is None]
-        if new:
-            count = open_files.needed_by(len(new), self._database.options.key is not None)
-            open_files.check_room(f"Index '{new[0]}'" if len(new) == 1 else f"A set of {len(new)} indexes", count)
+        new_names = [name for name in names if self.get(name) is None]
+        if new_names:
+            file_count = open_files.needed_by(len(new_names), self._database.options.key is not None)
+            open_files.check_room(
+                f"Index '{new_names[0]}'" if len(new_names) == 1 else f"A set of {len(new_names)} indexes", file_count
+            )
 
     def _defined_by(self, record: Record) -> tuple[Any, ...]:
+        """Return everything that defines the indexes, so that `follow` can tell whether it has changed."""
         return record["Indexes"], record["AutoIndexes"], record["Settings"], self._record.analyzers()
 
     async def _reconcile_followed(self) -> None:

@@ -70,9 +70,8 @@ class DatabaseReplication(Replication, Part):
         self._fed_by: set[str] = set()  # tags of the instances that have sent everything since this one opened
         self._has_recovered = False
         self._is_replaced = False
-        self._deletions_from: dict[
-            str, int
-        ] = {}  # by the id of a sender: the etag of its last purged tombstone when it was compared
+        # By the id of a sender: the etag of its last purged tombstone when it was compared.
+        self._deletions_from: dict[str, int] = {}
         self._comparing: set[str] = set()  # The ids of the senders whose forks or deletions are being examined.
         self._saved_forks: set[str] = set()  # ids whose forgotten writes were published again from here
         self._comparisons = Tasks()
@@ -90,9 +89,10 @@ class DatabaseReplication(Replication, Part):
 
     def follow(self, record: Record) -> None:
         """Open and close links, and change the rules that resolve conflicts."""
-        node, urls = self._state.node_tag, self._state.node_urls("")
+        node = self._state.node_tag
+        urls = self._state.node_urls("")
         group = Topology.of_record(record)
-        wanted = [
+        destinations = [
             Destination(tag, record["DatabaseName"], (urls[tag],), bytes_per_second=move_rate(record, tag))
             for tag in group.destinations(node)
             if urls.get(tag)
@@ -103,18 +103,22 @@ class DatabaseReplication(Replication, Part):
             if responsible_node(record, task.id) == node:
                 receivers.append(external_replication.destination_of(record, task).owner)
         self._runner.assign(self, external_replication.feeds(self, record))
-        wanted += [each.destination for each in self._runner.tasks() if isinstance(each, external_replication.Feed)]
+        destinations += [
+            running.destination for running in self._runner.tasks() if isinstance(running, external_replication.Feed)
+        ]
         if (shard_map := self._state.sharded.maps.get(record["DatabaseName"].lower())) is not None:
-            wanted += feeds(shard_map, record["DatabaseName"], node, self._state.node_urls(self._state.url))
+            destinations += feeds(shard_map, record["DatabaseName"], node, self._state.node_urls(self._state.url))
         self._follow_retirement(state_of(record) is State.RETIRED)
         holders = {*group.members, *group.rehabs}
         self._is_holder = node in holders
         if receivers:
             self.lineage.on_publish(self.lineage.published)
-        held = set(group.paused)
-        self.is_paused = lambda to: bool(held & {ALL_NODES, node}) or (to.is_internal and to.name in held)
-        self.link_to(wanted, ConflictRules.of_record(record), receivers, holders - {node})
-        self._end_recovery(False)
+        paused_nodes = set(group.paused)
+        self.is_paused = lambda to: (
+            bool(paused_nodes & {ALL_NODES, node}) or (to.is_internal and to.name in paused_nodes)
+        )
+        self.link_to(destinations, ConflictRules.of_record(record), receivers, holders - {node})
+        self._end_recovery(has_everything=False)
 
     def _follow_retirement(self, is_replaced: bool) -> None:
         """A shard that others have replaced takes documents only from its own instances."""
@@ -127,10 +131,10 @@ class DatabaseReplication(Replication, Part):
         return bool(self.incoming or self.outgoing)
 
     def problems(self) -> list[Problem]:
-        found = super().problems()
+        problems = super().problems()
         if self.lineage.is_set_back:
             text = "a receiver has changes of this instance that it lacks: its files were rolled back to an old copy"
-            found.append(Problem("old-copy", text, "It is about to get a new id."))
+            problems.append(Problem("old-copy", text, "It is about to get a new id."))
         elif self.lineage.recovery is not Recovery.NOT_NEEDED:
             text = f"this instance may have been rolled back to an old copy, and has the new id {self._database.id}"
             awaited = sorted(self._holders - self._fed_by)
@@ -139,15 +143,15 @@ class DatabaseReplication(Replication, Part):
                     f"It has caught up with the members that are up. Node {', '.join(awaited)} may have later changes: "
                     "start, remove or replace it."
                 )
-                found.append(Problem("old-copy", text, advice, severity=Severity.HINT))
+                problems.append(Problem("old-copy", text, advice, severity=Severity.HINT))
             elif self.lineage.is_recovering:
                 advice = "It lacks recent changes until another member has fed it. Make sure that one can reach it."
-                found.append(Problem("old-copy", text, advice))
+                problems.append(Problem("old-copy", text, advice))
             else:
                 verify_command = format_group_command("verify", self._database.name)
                 advice = f"It has caught up. To compare the members, run: {verify_command}"
-                found.append(Problem("old-copy", text, advice, severity=Severity.HINT))
-        return found
+                problems.append(Problem("old-copy", text, advice, severity=Severity.HINT))
+        return problems
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Check a sender's hello, and open the channel for its link.
@@ -178,13 +182,15 @@ class DatabaseReplication(Replication, Part):
 
     def _check_node(self, hello: Mapping[str, Any]) -> None:
         """Raise Forbidden if the sender has been removed from the cluster, perhaps unknowingly, or is a node's copy."""
-        known, node, url = self._state.topology, str(hello.get("node")), hello.get("url")
+        cluster = self._state.topology
+        node = str(hello.get("node"))
+        url = hello.get("url")
         # Its tag may be another node's by now. A node that has just started does not know its address yet.
         # One that has heard of its removal is passive, and may dial once more before its databases are closed.
-        is_removed = node == PASSIVE_TAG or any(each["tag"] == node for each in topology.removed(known))
-        if is_removed and topology.urls(known).get(node) != url:
+        is_removed = node == PASSIVE_TAG or any(removed["tag"] == node for removed in topology.removed(cluster))
+        if is_removed and topology.urls(cluster).get(node) != url:
             raise Forbidden(f"node {node} was removed from the cluster, or has not told its address yet")
-        node_id = topology.nodes(known).get(node, {}).get("id", 0)
+        node_id = topology.nodes(cluster).get(node, {}).get("id", 0)
         if (original := self._state.driver.transport.calls_from(node_id)) not in (None, url):
             raise Forbidden(f"node {node} is connected from {original}, so this sender is taken for a copy of it")
 
@@ -212,7 +218,7 @@ class DatabaseReplication(Replication, Part):
             etag = link.hello.get("etag", 0)
             if isinstance(etag, int) and link.position >= etag:
                 self._fed_by.add(link.source_node)
-                self._end_recovery(not link.hello.get("recovering"))
+                self._end_recovery(has_everything=not link.hello.get("recovering"))
 
     def _end_recovery(self, has_everything: bool) -> None:
         """End the recovery if all holders have sent everything, or if `has_everything` is set.
@@ -238,7 +244,8 @@ class DatabaseReplication(Replication, Part):
         forks = {id: etag for id, etag in forks_of(self._database, hello).items() if id not in self._saved_forks}
         if not forks:
             return
-        source, name = str(hello.get("source")), self._database.name
+        source = str(hello.get("source"))
+        name = self._database.name
         if source not in self._comparing and not self._closed:
             self._comparing.add(source)
             self._comparisons.start(f"forks of {name}", self._save_forks(source, str(hello.get("node")), forks))
@@ -263,14 +270,15 @@ class DatabaseReplication(Replication, Part):
         The first refusal starts a comparison with the sender, which applies those deletions. A sender that joined the
         group later never had the tombstones, so an instance that was set back compares itself with every sender.
         """
-        source, purged = str(hello.get("source")), hello.get("purged")
-        if not isinstance(purged, int) or not self._database.last_etag or self._closed:
+        source = str(hello.get("source"))
+        purged_etag = hello.get("purged")  # of the last tombstone that the sender has purged
+        if not isinstance(purged_etag, int) or not self._database.last_etag or self._closed:
             return
         position = start_position(self._database, hello)
         if source in self._deletions_from:
-            if max(position, self._deletions_from[source]) >= purged:
+            if max(position, self._deletions_from[source]) >= purged_etag:
                 return
-        elif position >= purged and (position or not self.lineage.is_recovering):
+        elif position >= purged_etag and (position or not self.lineage.is_recovering):
             return
         if source not in self._comparing:
             self._comparing.add(source)
@@ -283,13 +291,13 @@ class DatabaseReplication(Replication, Part):
         """Compare this instance with the one on node `tag`, and apply the deletions that were missed here."""
         name = self._database.name
         try:
-            async with _side_at(self._state, tag, name, self._group) as there:
-                standing = await there.standing()
+            async with _side_at(self._state, tag, name, self._group) as remote:
+                standing = await remote.standing()
                 if standing.first_command > 1:
                     # Cluster-wide transactions that are applied afterwards would bring deleted documents back.
                     await self._state.wait_for_index(standing.raft_index)
                     await self._transactions.catch_up()
-                count = await apply_missed_deletions(self.side(), there, standing, tag, self.lineage.ids, self._group)
+                count = await apply_missed_deletions(self.side(), remote, standing, tag, self.lineage.ids, self._group)
             self._deletions_from[standing.id] = standing.purged_etag
             if count:
                 log.warn("replication", f"deleted {count} items that node {tag} had deleted earlier", db=name)

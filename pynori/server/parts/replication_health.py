@@ -31,8 +31,8 @@ class ReplicationHealth(Part):
 
     def follow(self, record: Record) -> None:
         topology = Topology.of_record(record)
-        fallen = [tag for tag in topology.rehabs if not _is_planned(topology, tag)]
-        self._rehabs = {tag: topology.reasons.get(tag) or "it has to catch up" for tag in fallen}
+        unplanned_rehabs = [tag for tag in topology.rehabs if not _is_planned(topology, tag)]
+        self._rehabs = {tag: topology.reasons.get(tag) or "it has to catch up" for tag in unplanned_rehabs}
         now_ms = self._clock.monotonic_ms()
         self._leaving_since_ms = {tag: self._leaving_since_ms.get(tag, now_ms) for tag in topology.leaving}
         self._paused = topology.paused
@@ -40,10 +40,10 @@ class ReplicationHealth(Part):
         self._factor = topology.replication_factor
 
     def problems(self) -> list[Problem]:
-        of_group = [*self._of_copies(), *self._of_instances(), *self._of_removals()]
-        return [*of_group, *self._of_links(), *self._of_conflicts()]
+        group_problems = [*self._copy_problems(), *self._rehab_problems(), *self._removal_problems()]
+        return [*group_problems, *self._link_problems(), *self._conflict_problems()]
 
-    def _of_copies(self) -> list[Problem]:
+    def _copy_problems(self) -> list[Problem]:
         if self._copies >= self._factor:
             return []
         text = f"it has {self._copies} of the {self._factor} copies that its replication factor asks for"
@@ -53,14 +53,15 @@ class ReplicationHealth(Part):
         )
         return [Problem("copies", text, advice)]
 
-    def _of_instances(self) -> list[Problem]:
+    def _rehab_problems(self) -> list[Problem]:
         return [
             Problem(f"rehab/{tag}", f"its instance on node {tag} is in rehab: {reason}")
             for tag, reason in self._rehabs.items()
         ]
 
-    def _of_removals(self) -> list[Problem]:
-        name, now_ms = self._database.name, self._clock.monotonic_ms()
+    def _removal_problems(self) -> list[Problem]:
+        name = self._database.name
+        now_ms = self._clock.monotonic_ms()
         return [
             Problem(
                 f"hand-over/{tag}",
@@ -72,22 +73,22 @@ class ReplicationHealth(Part):
             if now_ms - since_ms >= HAND_OVER_EXPECTED_MS
         ]
 
-    def _of_links(self) -> list[Problem]:
-        found = []
+    def _link_problems(self) -> list[Problem]:
+        problems = []
         if self._paused:
             nodes = "" if groups.ALL_NODES in self._paused else f" to and from node {', '.join(self._paused)}"
             resume = format_group_command("resume-replication", self._database.name)
             advice = f"Writes are not copied meanwhile. Run: {resume}"
-            found.append(Problem("replication-paused", f"its replication{nodes} is paused", advice))
+            problems.append(Problem("replication-paused", f"its replication{nodes} is paused", advice))
         for link in self._replication.outgoing:
             if failure := link.lasting_failure:
                 to = link.destination
                 what = f"replication to node {to.name}" if to.is_internal else f"the external replication '{to.name}'"
-                found.append(Problem(f"link/{to.task_id or to.name}", f"{what} fails: {failure}"))
-        return found
+                problems.append(Problem(f"link/{to.task_id or to.name}", f"{what} fails: {failure}"))
+        return problems
 
-    def _of_conflicts(self) -> list[Problem]:
-        found = [
+    def _conflict_problems(self) -> list[Problem]:
+        problems = [
             Problem(
                 f"merge-script/{collection}",
                 f"the script that merges conflicts of '{collection}' has failed: {failure}",
@@ -98,13 +99,13 @@ class ReplicationHealth(Part):
         try:
             count = self._database.conflict_count
         except PynoriError:
-            return found  # a database that cannot be read reports itself
+            return problems  # a database that cannot be read reports itself
         if count:
             text = "1 document is" if count == 1 else f"{count:,} documents are"
             advice = "Resolve them in the Studio or with `db.resolve_conflict`, or configure a rule that does."
             text += " in conflict: loads get 409, and queries leave them out"
-            found.append(Problem("conflicts", text, advice))
-        return found
+            problems.append(Problem("conflicts", text, advice))
+        return problems
 
 
 def _is_planned(topology: Topology, tag: str) -> bool:

@@ -45,7 +45,7 @@ class DataDirectory:
         except OSError as error:
             raise CannotStart(f"data directory {path} cannot be used: {error.strerror}") from error
         try:
-            _hold(path, lock)
+            _take_lock(path, lock)
             _check_format(path)
             (path / "Databases").mkdir(exist_ok=True)
             sync_directory(path)
@@ -81,7 +81,8 @@ class DataDirectory:
         os.close(self._lock)
 
 
-def _hold(path: Path, lock: int) -> None:
+def _take_lock(path: Path, lock: int) -> None:
+    """Lock the open lock file and write this process's id into it. Raises CannotStart if another has it."""
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -101,18 +102,21 @@ def _refuse_ravendb(path: Path) -> None:
 
 
 def _check_format(path: Path) -> None:
-    about = path / "PYNORI"
-    if not about.exists():
+    """Raise CannotStart if the directory has another format. A new one gets its file `PYNORI`."""
+    format_file = path / "PYNORI"
+    if not format_file.exists():
         temporary = path / "PYNORI.new"
         with temporary.open("w") as file:
             file.write(f"format {FORMAT}\ncreated by pynori {pynori.__version__}\n")
             file.flush()
             # Synced before it gets its name: an empty file after a power cut would make the whole folder unreadable.
             os.fsync(file.fileno())
-        temporary.rename(about)
+        temporary.rename(format_file)
         return
-    found = "nothing"
+    first_line = "nothing"
     with contextlib.suppress(IndexError):
-        found = about.read_text(errors="replace").splitlines()[0]
-    if found != f"format {FORMAT}":
-        raise CannotStart(f"data directory {path} has '{found}', but this version of pynori reads 'format {FORMAT}'")
+        first_line = format_file.read_text(errors="replace").splitlines()[0]
+    if first_line != f"format {FORMAT}":
+        raise CannotStart(
+            f"data directory {path} has '{first_line}', but this version of pynori reads 'format {FORMAT}'"
+        )

@@ -21,8 +21,8 @@ LEVELS = {
     "Trace": "trace", "Debug": "debug", "Info": "info", "Warn": "warn", "Error": "error", "Fatal": "error",
     "Off": "error",
 }  # fmt: skip
-_SHOWN = {level: name for name, level in reversed(LEVELS.items())}
-_SPAN = re.compile(r"(\d+\.)?\d{2}:\d{2}:\d{2}(\.\d{1,7})?")
+_LEVEL_NAMES = {level: name for name, level in reversed(LEVELS.items())}
+_DURATION = re.compile(r"(\d+\.)?\d{2}:\d{2}:\d{2}(\.\d{1,7})?")
 RETENTION_DEFAULT = "3.00:00:00"
 
 
@@ -50,10 +50,10 @@ class LogConfiguration:
             "Compress": False,
             "Logs": {
                 "Path": self._path,
-                "CurrentMinLevel": _SHOWN[log.level()],
+                "CurrentMinLevel": _LEVEL_NAMES[log.level()],
                 "CurrentFilters": [],
                 "CurrentLogFilterDefaultAction": "Neutral",
-                "MinLevel": _SHOWN[self._level],
+                "MinLevel": _LEVEL_NAMES[self._level],
                 "ArchiveAboveSizeInMb": limits.LOG_FILE_SIZE_BYTES_MAX // limits.MIB,
                 "MaxArchiveDays": None,
                 "MaxArchiveFiles": limits.LOG_FILES_KEPT,
@@ -83,10 +83,12 @@ class LogConfiguration:
         log.set_level(level)
 
     def _change_mode(self, given: Mapping[str, Any]) -> None:
-        mode, time, size = str(given["Mode"]), given.get("RetentionTime"), given.get("RetentionSize")
+        mode = str(given["Mode"])
+        time = given.get("RetentionTime")
+        size = given.get("RetentionSize")
         if mode not in MODES:
             raise InvalidArgument(f"'Mode' must be one of {', '.join(MODES)}")
-        if time is not None and not (isinstance(time, str) and _SPAN.fullmatch(time)):
+        if time is not None and not (isinstance(time, str) and _DURATION.fullmatch(time)):
             raise InvalidArgument("'RetentionTime' must be a duration such as 3.00:00:00")
         if size is not None and (isinstance(size, bool) or not isinstance(size, int) or size < 0):
             raise InvalidArgument("'RetentionSize' must be a number of bytes")

@@ -29,8 +29,8 @@ from pynori.runtime.system import resources
 
 def budget_bytes(settings: Settings) -> int:
     """Memory.BudgetInMb, or half of what the process may have."""
-    given = settings.memory_budget_megabytes
-    return resources.memory_bytes_max() // 2 if given is None else given * limits.MIB
+    megabytes = settings.memory_budget_megabytes
+    return resources.memory_bytes_max() // 2 if megabytes is None else megabytes * limits.MIB
 
 
 class MemoryBudget:

@@ -40,11 +40,9 @@ def check_room(what: str, file_count: int) -> None:
 
 
 def problems() -> list[Problem]:
-    return (
-        []
-        if _leaves_percent(limits.FILES_WARN_PERCENT, resources.open_files())
-        else [Problem("open-files", f"the process is running out of open files: {shortage()}")]
-    )
+    if _leaves_percent(limits.FILES_WARN_PERCENT, resources.open_files()):
+        return []
+    return [Problem("open-files", f"the process is running out of open files: {shortage()}")]
 
 
 def shortage() -> str:

@@ -22,7 +22,7 @@ from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.time.clock import Clock
 from pynori.server.base.service import Service
 
-UNTOLD = (OSError, ValueError, IndexError)
+UNTOLD = (OSError, ValueError, IndexError)  # the errors of reading a counter that the system does not provide
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,14 +70,19 @@ class PressureWatch(Service):
             await asyncio.sleep(limits.PRESSURE_WATCH_MS / 1_000)
 
     def look(self) -> None:
-        known = self._hints()
-        before, self._counters = self._counters, self._read()
+        """Read the counters, compute each sign from their increases, and log the hints that are new."""
+        earlier_hints = self._hints()
+        before = self._counters
+        self._counters = self._read()
         self._values = {}
         for sign, (part, whole) in self._counters.items():
-            if sign in before and whole > before[sign][1]:
-                self._values[sign] = max(0, part - before[sign][0]) / (whole - before[sign][1])
+            if sign not in before:
+                continue
+            earlier_part, earlier_whole = before[sign]
+            if whole > earlier_whole:
+                self._values[sign] = max(0, part - earlier_part) / (whole - earlier_whole)
         for sign, hint in self._hints().items():
-            if sign not in known:
+            if sign not in earlier_hints:
                 log.warn("pressure", hint)
 
     def problems(self) -> list[Problem]:
@@ -98,13 +103,13 @@ class PressureWatch(Service):
         """Return the two counters, numerator and denominator, of each sign that the system provides."""
         counters: dict[Sign, tuple[float, float]] = {}
         with contextlib.suppress(*UNTOLD):
-            ticks = [int(each) for each in self._words("proc/stat")[1:9]]  # from user to steal
+            ticks = [int(word) for word in self._words("proc/stat")[1:9]]  # from user to steal
             counters[STEAL] = ticks[7], sum(ticks)
         if self._directory is None:
             return counters
         with contextlib.suppress(*UNTOLD):
-            number = self._directory.stat().st_dev
-            folder = f"sys/dev/block/{os.major(number)}:{os.minor(number)}"
+            device_number = self._directory.stat().st_dev
+            folder = f"sys/dev/block/{os.major(device_number)}:{os.minor(device_number)}"
             words = self._words(f"{folder}/stat")
             counters[WRITE] = int(words[7]) / 1_000, int(words[4])  # milliseconds of writes, and their number
             self._device = (self._root / folder).resolve().name

@@ -42,7 +42,7 @@ class AuditLog(Service):
         """
         self._doubt = doubt
         self._folder = folder
-        self._kept = timedelta(hours=kept_hours)
+        self._retention = timedelta(hours=kept_hours)
         self._clock = clock
         self._previous: str | None = None  # the hash of the last line; None: it has to be read from the files
         self._name = ""  # of the newest file
@@ -57,21 +57,23 @@ class AuditLog(Service):
         """Add a line. Fields without a value are left out, and long values are cut."""
         now = self._clock.now()
         line = {"time": wire_time(now), "event": event}
-        given = {**fields, "lost_lines": self._lost_count or None}
-        line |= {name: _shortened(value) for name, value in given.items() if value not in (None, "", {})}
+        all_fields = {**fields, "lost_lines": self._lost_count or None}
+        line |= {name: _shortened(value) for name, value in all_fields.items() if value not in (None, "", {})}
         try:
             if self._previous is None:
                 self._resume()
             if (name := now.strftime(FILE_NAME)) > self._name:  # a clock that goes back keeps the order of the files
                 self._name = name
-                self._remove_before((now - self._kept).strftime(FILE_NAME))
+                self._remove_before((now - self._retention).strftime(FILE_NAME))
             text = log.one_line(msgspec.json.encode({**line, "previous": self._previous}).decode()).encode()
             with open(self._folder / self._name, "ab", opener=_open_private) as file:
                 file.write(text + b"\n")
         except OSError as error:
-            self._failed(error)
+            self._note_failure(error)
         else:
-            self._previous, self._failure, self._lost_count = _hash(text), "", 0
+            self._previous = _hash(text)
+            self._failure = ""
+            self._lost_count = 0
 
     def write_frequent(self, event: str, caller: str, /, **fields: Any) -> None:
         """Add a line as `write` does, unless the caller's budget is used up.
@@ -115,14 +117,16 @@ class AuditLog(Service):
                 tail = file.read()
                 if not tail.endswith(b"\n"):
                     file.write(b"\n")
-            self._name, self._previous = newest.name, _hash(tail.removesuffix(b"\n").rpartition(b"\n")[2])
+            _, _, last_line = tail.removesuffix(b"\n").rpartition(b"\n")
+            self._name = newest.name
+            self._previous = _hash(last_line)
 
     def _remove_before(self, name: str) -> None:
         for path in self._folder.glob(FILES):
             if path.name < name and not self._doubt():
                 path.unlink(missing_ok=True)
 
-    def _failed(self, error: OSError) -> None:
+    def _note_failure(self, error: OSError) -> None:
         self._failure = f"the audit log in {self._folder} cannot be written: {error.strerror}"
         if not self._lost_count:
             log.error("audit", self._failure)

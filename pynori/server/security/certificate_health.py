@@ -26,7 +26,8 @@ def check_at_start(tls: NodeTls, settings: Settings, clock: Clock) -> list[str]:
     Raises CannotStart if no client would accept the certificate and no peer can renew it, or if it is not for the host
     of PublicServerUrl.
     """
-    certificate, warnings = tls.credential.certificate, []
+    certificate = tls.credential.certificate
+    warnings = []
     if fault := certificate.fault_as_server(clock.now()):
         message = f"the certificate '{certificate.name}' {fault}; put a new one into {settings.certificate_path}"
         if not tls.held.has_peers:
@@ -59,21 +60,22 @@ class CertificateHealth(Service):
         }
 
     def problems(self) -> list[Problem]:
-        found = [
+        problems = [
             Problem(f"certificate-renewal/{what}", f"{what}: {cause}") for what, cause in self._renewal.failures.items()
         ]
-        certificate, now = self._tls.credential.certificate, self._clock.now()
-        warning = min(self._warning, (certificate.not_after - certificate.not_before) / _LAST_PART)
+        certificate = self._tls.credential.certificate
+        now = self._clock.now()
+        warning_period = min(self._warning, (certificate.not_after - certificate.not_before) / _LAST_PART)
         if lapse := certificate.lapse(now):
-            found.append(Problem("certificate", f"the server's certificate {lapse}"))
-        elif certificate.not_after - now < warning:
+            problems.append(Problem("certificate", f"the server's certificate {lapse}"))
+        elif certificate.not_after - now < warning_period:
             text = f"the server's certificate expires on {certificate.not_after:%Y-%m-%d %H:%M} UTC"
-            found.append(Problem("certificate", text))
+            problems.append(Problem("certificate", text))
         if waiting := self._renewal.waits_for():
             until = "are back" if self._tls.held.waiting else "know the new one"
             text = f"the previous certificate stays valid until these nodes {until}: {', '.join(waiting)}"
-            found.append(Problem("certificate-renewal", text))
-        return found
+            problems.append(Problem("certificate-renewal", text))
+        return problems
 
     def families(self) -> Iterator[Metric]:
         expiry = self._tls.credential.certificate.not_after.timestamp()

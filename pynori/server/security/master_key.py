@@ -109,7 +109,9 @@ def _encrypt_state(directory: DataDirectory, key: Key) -> None:
 
 
 def _master_key(settings: Settings) -> Key | None:
-    path, program = settings.master_key_path, settings.master_key_program
+    """Return the master key from the file or the program that the settings name, or None if they name neither."""
+    path = settings.master_key_path
+    program = settings.master_key_program
     if path is None and program is None:
         if settings.master_key_arguments:
             raise CannotStart("Security.MasterKey.Exec.Arguments needs Security.MasterKey.Exec")

@@ -80,7 +80,7 @@ class Renewal:
     # ---------------------------------------------------------------- the cluster's state
 
     @property
-    def _own(self) -> topology.Node:
+    def _own_node(self) -> topology.Node:
         return {"id": self._state.driver.node_id, "url": self._state.url or self._settings.server_url}
 
     def _others(self) -> dict[str, topology.Node]:
@@ -90,7 +90,8 @@ class Renewal:
     def _entry(self, node: topology.Node) -> dict[str, Any]:
         return dict(self._state.tables["cluster"].get(KEY, {}).get(str(node["id"]), {}))
 
-    def _of_others(self) -> set[str]:
+    def _peer_fingerprints(self) -> set[str]:
+        """Return the fingerprints of the certificates that the other nodes serve or are known by."""
         entries = [self._entry(node) for node in self._others().values()]
         return {entry[name] for entry in entries for name in ("serving", "known") if entry.get(name)}
 
@@ -98,7 +99,8 @@ class Renewal:
         """The tags of the nodes that keep a renewal from its end."""
         if self._tls.held.waiting is not None:
             return self._state.away()
-        serving, is_new = self._tls.credential.certificate.fingerprint, len(self._tls.own_fingerprints) > 1
+        serving = self._tls.credential.certificate.fingerprint
+        is_new = len(self._tls.own_fingerprints) > 1
         entries = {tag: self._entry(node) for tag, node in self._others().items()}
         return [
             tag
@@ -116,9 +118,10 @@ class Renewal:
 
         A certificate stays accepted for a short time after its last use, so that work in progress can finish.
         """
-        now_ms, in_use = self._clock.monotonic_ms(), self._tls.own_fingerprints | self._of_others()
+        now_ms = self._clock.monotonic_ms()
+        in_use = self._tls.own_fingerprints | self._peer_fingerprints()
         self._retired |= dict.fromkeys(self._in_use - in_use, now_ms + limits.CERTIFICATE_GRACE_MS)
-        self._retired = {each: until_ms for each, until_ms in self._retired.items() if until_ms > now_ms}
+        self._retired = {fingerprint: until_ms for fingerprint, until_ms in self._retired.items() if until_ms > now_ms}
         self._in_use = in_use
         self._tls.set_peers(in_use.union(self._retired))
 
@@ -133,7 +136,7 @@ class Renewal:
                     await self._settle()
                     await self._serve_waiting()
                     await self._publish()
-                await self._hand_on()
+                await self._send_credential()
             except PynoriError as error:
                 log.debug("tls", f"certificate renewal is delayed: {error}")
             with contextlib.suppress(TimeoutError):
@@ -144,14 +147,14 @@ class Renewal:
         """Give up the earlier credential and the introductions when nobody needs them any more."""
         entries = [self._entry(node) for node in self._others().values()]
         held = self._tls.held
-        if self._state.is_passive or (self._entry(self._own) and all(entry.get("known") for entry in entries)):
+        if self._state.is_passive or (self._entry(self._own_node) and all(entry.get("known") for entry in entries)):
             held = replace(held, introduced=frozenset())
         serving = held.serving.certificate.fingerprint
         if not held.introduced and all(serving in entry.get("trusts", ()) for entry in entries):
             held = replace(held, known=held.serving)
         held = replace(held, has_peers=bool(entries or held.introduced))
         if held != self._tls.held or not self._is_stored:
-            with self._reported("the certificates are not stored"):
+            with self._reporting_failure("the certificates are not stored"):
                 await self._hold(held)
 
     async def _serve_waiting(self) -> None:
@@ -160,7 +163,7 @@ class Renewal:
         if waiting is None or (waiting != self._tls.credential and self._should_wait()):
             return
         await self._state.driver.read_barrier()
-        entry = self._entry(self._own)
+        entry = self._entry(self._own_node)
         if lapse := waiting.certificate.lapse(self._clock.now()):
             log.warn("tls", f"the pending certificate is discarded: it {lapse}")
         elif entry.get("wanted") == entry.get("serving"):  # else a later renewal has overtaken it
@@ -169,6 +172,7 @@ class Renewal:
         await self._hold(replace(self._tls.held, waiting=None))
 
     def _should_wait(self) -> bool:
+        """Return whether a replacement should wait for a node that is away, which it does unless expiry is near."""
         days_left = (self._tls.credential.certificate.not_after - self._clock.now()).days
         return bool(self._state.away()) and days_left >= limits.CERTIFICATE_URGENT_DAYS
 
@@ -177,14 +181,18 @@ class Renewal:
 
         With `for_all`, every other node is asked to change to this node's certificate.
         """
-        held, entry, others = self._tls.held, self._entry(self._own), self._others().values()
+        held = self._tls.held
+        entry = self._entry(self._own_node)
+        others = self._others().values()
         new = held.serving.certificate
         fields: dict[str, Any] = {
-            "serving": new.fingerprint, "known": held.known.certificate.fingerprint, "trusts": sorted(self._of_others())
+            "serving": new.fingerprint, "known": held.known.certificate.fingerprint, "trusts": sorted(self._peer_fingerprints())
         }  # fmt: skip
-        if not (others or entry) or not self._is_stored or (fields.items() <= entry.items() and not for_all):
+        is_up_to_date = fields.items() <= entry.items() and not for_all
+        if not (others or entry) or not self._is_stored or is_up_to_date:
             return
-        if for_all or (held.serving == held.of_file and entry.get("serving") not in (None, new.fingerprint)):
+        has_new_file = held.serving == held.of_file and entry.get("serving") not in (None, new.fingerprint)
+        if for_all or has_new_file:
             fitting = [node for node in others if for_all or not self._fault(new, node)]
             fields |= {"followers": [str(node["id"]) for node in fitting], "for_all": for_all}
         await self._propose(self._state.driver.node_id, fields)
@@ -192,9 +200,10 @@ class Renewal:
     async def _propose(self, node_id: int, fields: dict[str, Any]) -> None:
         await self._state.driver.propose("node_certificates.publish", {"node": str(node_id), **fields})
 
-    async def _hand_on(self) -> None:
+    async def _send_credential(self) -> None:
         """Send this node's credential to the nodes that are to have it."""
-        credential, tls = self._tls.credential, only_nodes(self._tls.client)
+        credential = self._tls.credential
+        tls = only_nodes(self._tls.client)
         for tag, node in self._others().items():
             entry = self._entry(node)
             is_due = entry.get("wanted") == credential.certificate.fingerprint != entry.get("serving")
@@ -211,7 +220,7 @@ class Renewal:
 
     async def check_replacement(self, credential: Credential) -> None:
         """Raise the error with which `replace_everywhere` would refuse a credential, if any."""
-        self._require_fit(credential.certificate, [self._own, *self._others().values()])
+        self._require_fit(credential.certificate, [self._own_node, *self._others().values()])
         new_context(credential.pem())  # a weak one is refused now, and not when it has waited
         await self._state.driver.read_barrier()
 
@@ -230,13 +239,15 @@ class Renewal:
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Open the channel on which another node delivers a new credential."""
-        return Channel(lambda _, pem: self._tasks.start("installing a certificate", self._take(pem)), lambda _: None)
+        return Channel(lambda _, pem: self._tasks.start("installing a certificate", self._install(pem)), lambda _: None)
 
-    async def _take(self, pem: bytes) -> None:
-        with self._reported("the cluster's new certificate is not used"):
+    async def _install(self, pem: bytes) -> None:
+        """Serve a credential that another node has sent, if it is the one that this node is to change to."""
+        with self._reporting_failure("the cluster's new certificate is not used"):
             credential = await asyncio.to_thread(read_credential, pem[: limits.CERTIFICATE_FILE_SIZE_BYTES_MAX])
             async with self._lock:
-                entry, serving = self._entry(self._own), self._tls.credential.certificate.fingerprint
+                entry = self._entry(self._own_node)
+                serving = self._tls.credential.certificate.fingerprint
                 # A new file of its own comes first: the cluster has yet to hear of it.
                 if entry.get("wanted") == credential.certificate.fingerprint != serving == entry["serving"]:
                     await self._hold(replace(self._tls.held, serving=credential))
@@ -247,21 +258,23 @@ class Renewal:
         A file that cannot be used is read again at each check, since it may be half written or its key may come later.
         """
         paths = [path for path in (self._settings.certificate_path, self._settings.certificate_key_path) if path]
-        taken: list[bytes] = []
+        last_contents: list[bytes] = []
         while True:
             await asyncio.sleep(limits.CERTIFICATE_WATCH_MS / 1_000)
-            with self._reported("the certificate's file has changed, but the server keeps its certificate"):
+            with self._reporting_failure("the certificate's file has changed, but the server keeps its certificate"):
                 contents = await asyncio.to_thread(lambda: [read_file(path) for path in paths])
-                if contents != taken:
+                if contents != last_contents:
                     credential = await asyncio.to_thread(self._tls.read_file)
                     if credential != self._tls.held.of_file:
-                        self._require_fit(credential.certificate, [self._own])
+                        self._require_fit(credential.certificate, [self._own_node])
                         async with self._lock:
                             await self._hold(replace(self._tls.held, of_file=credential, serving=credential))
-                    taken = contents
+                    last_contents = contents
 
     async def _hold(self, held: Held) -> None:
-        before, new = self._tls.held, held.serving.certificate
+        """Store and use a new set of credentials, and reconnect if this node is now known by another certificate."""
+        before = self._tls.held
+        new = held.serving.certificate
         if held.waiting is not None and held.serving not in (before.serving, held.waiting):
             log.info("tls", f"a later renewal cancels the change to {held.waiting.certificate.thumbprint}")
             held = replace(held, waiting=None)
@@ -283,13 +296,14 @@ class Renewal:
         """Return why a node's clients would refuse a certificate, as the end of a sentence, or "" if they would not."""
         if fault := new.fault_as_server(self._clock.now()):
             return fault
-        old, hosts = self._tls.credential.certificate, [Address.parse(node["url"]).host]
+        old = self._tls.credential.certificate
+        hosts = [Address.parse(node["url"]).host]
         if node["id"] == self._state.driver.node_id and not old.covers(hosts[0]):
             hosts = [*old.hosts, *hosts]  # its clients come by another name than its address has
         return "" if any(map(new.covers, hosts)) else f"is for {', '.join(new.hosts)}, and not for {hosts[0]}"
 
     @contextlib.contextmanager
-    def _reported(self, what: str) -> Iterator[None]:
+    def _reporting_failure(self, what: str) -> Iterator[None]:
         """Keep the failure of a block for the health check, and log it once."""
         try:
             yield
@@ -303,7 +317,7 @@ class Renewal:
     # ---------------------------------------------------------------- a node joins; see `Introductions`
 
     def fingerprints(self) -> list[str]:
-        return sorted(self._tls.own_fingerprints | self._of_others())
+        return sorted(self._tls.own_fingerprints | self._peer_fingerprints())
 
     async def meet_cluster(self, fingerprints: list[str]) -> str:
         async with self._lock:

@@ -60,7 +60,7 @@ FOR_OPERATORS = ("LockMode", REPLICATIONS, *STRING_TYPES, *ETL_KINDS)
 NO_BACKUPS = "a backup task refers to destinations and keys of its server; define it again"
 
 
-def _travels(setting: str) -> bool:
+def _is_portable(setting: str) -> bool:
     """Return whether a setting may be exported and imported: only index settings that name no path may."""
     return setting.lower() in SETTING_NAMES and "path" not in setting.lower()
 
@@ -69,7 +69,8 @@ def dumped_record(record: Record, has_conflicts: bool, options: DumpOptions, res
     """Return the parts of a record that the options ask for and the caller may export, as a dump stores them."""
     dumped: dict[str, Any] = {"DatabaseName": record["DatabaseName"], "Encrypted": False}
     for field in (*CONFIGURATIONS, SOLVER, *CODE, *FOR_OPERATORS, "Settings", *MISSING_TASKS, "PeriodicBackups"):
-        value, what = record.get(field), f"'{field}' of the record"
+        value = record.get(field)
+        what = f"'{field}' of the record"
         if not is_set(field, value) or value == DEFAULTS.get(field) or not options.has_record_part(option_of(field)):
             continue
         if not options.is_admin:
@@ -79,15 +80,15 @@ def dumped_record(record: Record, has_conflicts: bool, options: DumpOptions, res
         elif field == "PeriodicBackups" or field in MISSING_TASKS:
             result.leave_out(KIND, what, NO_BACKUPS if field == "PeriodicBackups" else "Pynori does not run such tasks")
         elif field == "Settings":
-            dumped[field] = [{name: each} for name, each in record[field].items() if _travels(name)]
-            for name in filterfalse(_travels, record[field]):
+            dumped[field] = [{name: setting} for name, setting in record[field].items() if _is_portable(name)]
+            for name in filterfalse(_is_portable, record[field]):
                 result.leave_out(KIND, f"setting '{name}'", "only index settings are exported")
         elif field in CODE:
-            for name, each in record[field].items():
-                place = field if code_checks.is_csharp(each["Code"]) else OWN_PREFIX + field
-                dumped.setdefault(place, {})[name] = each
+            for name, definition in record[field].items():
+                dump_field = field if code_checks.is_csharp(definition["Code"]) else OWN_PREFIX + field
+                dumped.setdefault(dump_field, {})[name] = definition
         else:
-            dumped[field] = [_without_steering(each) for each in record[field]] if field in ETL_KINDS else value
+            dumped[field] = [_without_steering(task) for task in record[field]] if field in ETL_KINDS else value
     if has_conflicts and options.has_record_part(SOLVER):
         dumped.setdefault(SOLVER, DEFAULTS[SOLVER])  # by default, RavenDB resolves them
     return dumped
@@ -101,7 +102,8 @@ class RecordImport:
 
     def __init__(self, server: Server, database: str, options: DumpOptions, result: DumpResult, is_empty: bool) -> None:
         self._is_empty = is_empty
-        self._state, self._scripts = server.state, server.scripts
+        self._state = server.state
+        self._scripts = server.scripts
         self._database = database
         self._options = options
         self._result = result
@@ -124,7 +126,7 @@ class RecordImport:
         elif field == "Settings":
             await self._put_settings(_typed(field, value, OBJECTS))
         elif field == REPLICATIONS or field in ETL_KINDS:
-            await self._put_each(field, [(each.get("Name"), each) for each in _typed(field, value, OBJECTS)])
+            await self._put_each(field, [(task.get("Name"), task) for task in _typed(field, value, OBJECTS)])
         elif field in (*CODE, *STRING_TYPES):
             await self._put_each(field, list(_typed(field, value, NAMED_OBJECTS).items()))
         else:
@@ -152,37 +154,38 @@ class RecordImport:
 
     def _without_other_separator(self, client: Mapping[str, Any]) -> Mapping[str, Any]:
         """Leave out a separator that would change the meaning of the ids that the target's clients send."""
-        own = self._state.records.shared(self._database).get("Client")
-        current, imported = self._state.client_configuration.id_separator(own), client.get(SEPARATOR)
-        is_unset = current == "/" and not (own or {}).get(SEPARATOR)
+        target_client = self._state.records.shared(self._database).get("Client")
+        current = self._state.client_configuration.id_separator(target_client)
+        imported = client.get(SEPARATOR)
+        is_unset = current == "/" and not (target_client or {}).get(SEPARATOR)
         if client.get("Disabled") or imported in (None, current) or (self._is_empty and is_unset):
             return client
         why = f"the database already uses {current!a}; change its client configuration if you want the dump's"
         self._result.leave_out(KIND, f"'{SEPARATOR}' {imported!a}", why)
         return {**client, SEPARATOR: None}
 
-    async def _put_settings(self, given: list[dict[str, Any]]) -> None:
-        kept = {}
-        for name, value in (pair for each in given for pair in each.items()):
-            if self._options.is_restore and _travels(name):
-                kept[name] = value
+    async def _put_settings(self, entries: list[dict[str, Any]]) -> None:
+        accepted = {}
+        for name, value in (pair for entry in entries for pair in entry.items()):
+            if self._options.is_restore and _is_portable(name):
+                accepted[name] = value
             else:
                 why = "only index settings are imported, and only by a restore"
                 self._result.leave_out(KIND, f"setting '{name}'", why)
-        if kept:
-            await self._change("Settings", lambda record: record["Settings"].update(checked_settings(kept)))
+        if accepted:
+            await self._change("Settings", lambda record: record["Settings"].update(checked_settings(accepted)))
 
-    async def _put_each(self, field: str, given: list[tuple[Any, dict[str, Any]]]) -> None:
+    async def _put_each(self, field: str, entries: list[tuple[Any, dict[str, Any]]]) -> None:
         """Import the named entries of a field one by one. An entry that is refused is left out and reported."""
-        for name, each in given:
+        for name, entry in entries:
             try:
                 if field in CODE:
-                    await self._put_code(field, code_checks.definition_of(each))
+                    await self._put_code(field, code_checks.definition_of(entry))
                 elif field in ETL_KINDS:
-                    await self._change(field, partial(self._put_etl, ETL_KINDS[field].name, each))
+                    await self._change(field, partial(self._put_etl, ETL_KINDS[field].name, entry))
                 else:
                     change = self._put_task if field == REPLICATIONS else partial(_put_string, field, name)
-                    await self._change(field, partial(change, each))
+                    await self._change(field, partial(change, entry))
             except REFUSALS as error:
                 self._result.leave_out(KIND, f"'{name}' in {field}", error)
 
@@ -194,13 +197,13 @@ class RecordImport:
         await self._state.definitions.register(field, self._database, [definition])
         self._result.updated[field + "Updated"] = True
 
-    def _put_task(self, given: Mapping[str, Any], record: Record) -> None:
+    def _put_task(self, dumped_task: Mapping[str, Any], record: Record) -> None:
         """Add a replication task, in place of any with the same name.
 
         Its mentor node is dropped, because that was a node of another cluster.
         """
         kind = task_type("Replication")
-        task = named(kind, {**given, "MentorNode": None, "PinToMentorNode": False})
+        task = named(kind, {**dumped_task, "MentorNode": None, "PinToMentorNode": False})
         earlier = find_task(record, kind, 0, task["Name"])
         task["TaskId"] = earlier.id if earlier else 0
         task["Disabled"] |= self._options.disable_tasks
@@ -209,8 +212,9 @@ class RecordImport:
 
     def _put_etl(self, kind_name: str, given: Mapping[str, Any], record: Record) -> None:
         """Add an ETL task. As in RavenDB it is disabled, since the dump's database may still feed the same target."""
-        kind, own = task_type(kind_name), {"TaskId": 0, "MentorNode": None, "PinToMentorNode": False, "Disabled": True}
-        task = named(kind, _without_steering(given) | own)
+        kind = task_type(kind_name)
+        overrides = {"TaskId": 0, "MentorNode": None, "PinToMentorNode": False, "Disabled": True}
+        task = named(kind, _without_steering(given) | overrides)
         if any(other.name.lower() == task["Name"].lower() for _, other in etl_tasks(record)):
             raise InvalidArgument("the database has an ETL task of this name")
         put_task(record, kind, task, self._state.raft_index + 1)
@@ -221,6 +225,7 @@ def _without_steering(task: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _put_string(field: str, name: str, given: Mapping[str, Any], record: Record) -> None:
+    """Add a connection string to a record. One for OLAP is refused."""
     string = {**given, "Name": name, "Type": STRING_TYPES[field]}
     if string["Type"] == "Olap":
         raise InvalidArgument("it refers to folders and programs on its server")
@@ -228,4 +233,5 @@ def _put_string(field: str, name: str, given: Mapping[str, Any], record: Record)
 
 
 def _typed(field: str, value: object, wanted: FieldType) -> Any:
+    """Return the value of a field, or raise InvalidArgument if it is not of the wanted type."""
     return typed({field: value}, **{field: wanted})[field]

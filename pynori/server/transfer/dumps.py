@@ -50,7 +50,8 @@ async def run_writes(
     work: Callable[[Writes, Callable[[], None]], None],
 ) -> None:  # fmt: skip
     """Call `work` in a thread, with the `Writes` of the database and a function that reports the progress."""
-    loop, database = asyncio.get_running_loop(), opened.database
+    loop = asyncio.get_running_loop()
+    database = opened.database
     writes = Writes(database, LoopCalls(operation), options, result)
 
     def report() -> None:
@@ -68,7 +69,9 @@ class _ClusterTarget(CatalogTarget):
         self, server: Server, opened: OpenDatabase, options: DumpOptions, result: DumpResult, is_empty: bool
     ) -> None:
         super().__init__(opened.indexes)
-        self._state, self._name, self._database = server.state, opened.name, opened.database
+        self._state = server.state
+        self._name = opened.name
+        self._database = opened.database
         self._subscriptions = opened.subscriptions
         self._record = RecordImport(server, opened.name, options, result, is_empty)
 
@@ -82,6 +85,7 @@ class _ClusterTarget(CatalogTarget):
         await self._state.identities.seed(self._name, name, last)
 
     async def put_value(self, key: str, json: str | None) -> None:
+        """Store a compare-exchange value, or delete it if `json` is None, whatever its present version is."""
         if key.lower().startswith(GUARD_PREFIX):
             return  # it belongs to a change vector of the other cluster
         values = self._state.compare_exchange
@@ -102,13 +106,15 @@ async def export_dump(
     server: Server, opened: OpenDatabase, operation: Operation, options: DumpOptions, result: DumpResult
 ) -> AsyncGenerator[bytes, None]:
     """Yield the bytes of a dump, which threads produce. Raises PynoriError. The caller ends the operation."""
-    reported_ms = 0.0
+    next_report_ms = 0.0
     write = _pieces_of_one if opened.shard.instance is None else _pieces_of_shards
     async with aclosing(write(server, opened, options, result)) as pieces:
         async for piece in pieces:
             yield piece
-            if result.elapsed_ms >= reported_ms:
-                operation.progress, reported_ms = result.progress(), result.elapsed_ms + limits.DUMP_PROGRESS_PERIOD_MS
+            if result.elapsed_ms >= next_report_ms:
+                progress = result.progress()
+                next_report_ms = result.elapsed_ms + limits.DUMP_PROGRESS_PERIOD_MS
+                operation.progress = progress
             while not operation.killed.is_set() and (pause_ms := result.ahead_ms(options.items_per_s_max)):
                 await asyncio.sleep(pause_ms / 1_000)
             operation.check_killed()
@@ -153,6 +159,6 @@ def _catalog(
 
 def _values(state: ClusterState, database: str) -> Iterator[tuple[str, bytes]]:
     after = ""
-    while found := state.compare_exchange.scan(database, "", 0, limits.DUMP_VALUES_STEP, after):
-        yield from ((each.key, each.value) for each in found if not each.key.lower().startswith(GUARD_PREFIX))
-        after = found[-1].key
+    while page := state.compare_exchange.scan(database, "", 0, limits.DUMP_VALUES_STEP, after):
+        yield from ((entry.key, entry.value) for entry in page if not entry.key.lower().startswith(GUARD_PREFIX))
+        after = page[-1].key

@@ -59,17 +59,20 @@ def tasks_in(record: Record) -> list[tuple[RestoredTask, TaskDefinition]]:
     for kind, task in etl_tasks(record):
         rows.append((kind.name, kind.address(kind.connection_string(record, task.stored)), task))
     return [
-        (RestoredTask(task.id, task.stored_name, kind, to, "it is disabled" if task.is_disabled else None), task)
-        for kind, to, task in rows
+        (
+            RestoredTask(task.id, task.stored_name, kind, destination, "it is disabled" if task.is_disabled else None),
+            task,
+        )
+        for kind, destination, task in rows
     ]
 
 
 def _backup_addresses(task: Mapping[str, Any]) -> str:
     addresses = []
     for kind in destination_kinds(task):
-        given = task[f"{kind}Settings"]
-        bucket = f"s3://{given.get('BucketName')}/{given.get('RemoteFolderName') or ''}"
-        addresses.append({LOCAL: str(given.get("FolderPath")), "S3": bucket}.get(kind, kind))
+        settings = task[f"{kind}Settings"]
+        bucket = f"s3://{settings.get('BucketName')}/{settings.get('RemoteFolderName') or ''}"
+        addresses.append({LOCAL: str(settings.get("FolderPath")), "S3": bucket}.get(kind, kind))
     return " and ".join(addresses) or "no destination"
 
 
@@ -86,19 +89,19 @@ class Original:
     async def decide(self, record: Record) -> list[RestoredTask]:
         """The tasks of the restored record, with a reason for each one that must not start."""
         tasks = tasks_in(record)
-        waiting = [(task, definition) for task, definition in tasks if not task.paused]
+        enabled = [(task, definition) for task, definition in tasks if not task.paused]
         own_urls = list(self._server.state.node_urls(self._server.url).values())
-        running = await asyncio.to_thread(self._task_types, own_urls) if waiting else None
-        for task, definition in waiting:
+        urls_by_task_type = await asyncio.to_thread(self._task_types, own_urls) if enabled else None
+        for task, definition in enabled:
             if task.type == CDC_SINK.name:
                 task.paused = "it would load all tables again, over the restored documents"
             elif twin := self._database_here_with(definition):
                 task.paused = f"database '{twin}' of this cluster has the same task"
-            elif running is not None and task.type in running:
-                task.paused = f"the original database '{self._name}' is still running at {running[task.type]}"
-            elif running is None and task.type != BACKUP:
+            elif urls_by_task_type is not None and task.type in urls_by_task_type:
+                task.paused = f"the original database '{self._name}' is still running at {urls_by_task_type[task.type]}"
+            elif urls_by_task_type is None and task.type != BACKUP:
                 task.paused = "the original database cannot be reached, and may still run this task"
-            elif running is None:
+            elif urls_by_task_type is None:
                 task.paused = await asyncio.to_thread(self._why_not_back_up, definition.stored)
         return [task for task, _ in tasks]
 
@@ -108,14 +111,15 @@ class Original:
         for key in state.tables["records"]:
             if plain_name(key) == self._copy.lower():
                 continue
-            record, is_original = state.records.shared(key), plain_name(key) == self._name.lower()
+            record = state.records.shared(key)
+            is_original = plain_name(key) == self._name.lower()
             for other in all_tasks(record):
                 is_twin = (other.id, other.name) == (restored.id, restored.name)
-                if (
-                    (is_twin or _same_destination(other.stored, restored.stored))
-                    if is_original
-                    else is_twin and not other.is_disabled
-                ):
+                if is_original:
+                    has_task = is_twin or _same_destination(other.stored, restored.stored)
+                else:
+                    has_task = is_twin and not other.is_disabled
+                if has_task:
                     return plain_name(record["DatabaseName"])
         return None
 
@@ -132,7 +136,7 @@ class Original:
                 if url in own_urls:
                     return {}
                 tasks = inquire(url, self._name, "/tasks", self._tls)["OngoingTasks"]
-                return {str(each["TaskType"]): url for each in tasks}
+                return {str(task["TaskType"]): url for task in tasks}
             except DatabaseDoesNotExist:
                 return {}
             except _NO_RESPONSE:
@@ -148,7 +152,7 @@ class Original:
             configuration = configuration_of(task)
             if list(configuration.destinations) == [LOCAL]:
                 folder = self._server.backups.places.destination(configuration, LOCAL)
-                if not any(names.is_chain_of(each.name, self._name) for each in folder.list()):
+                if not any(names.is_chain_of(entry.name, self._name) for entry in folder.list()):
                     return None
         except PynoriError:
             return None  # the task cannot write there either, and /health says why
@@ -156,6 +160,6 @@ class Original:
 
 
 def _same_destination(one: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
-    if string := other.get("ConnectionStringName"):
-        return bool(one.get("ConnectionStringName") == string)
+    if connection_string_name := other.get("ConnectionStringName"):
+        return bool(one.get("ConnectionStringName") == connection_string_name)
     return _backup_addresses(one) == _backup_addresses(other)

@@ -86,7 +86,8 @@ class Restore:
     def _check(self) -> None:
         """Raise an error if the restore has to stop. Any thread may call this."""
         self._operation.check_killed()
-        records, watch = self._state.records, self._server.disk_watch
+        records = self._state.records
+        watch = self._server.disk_watch
         if self._group and not (records.has(self._record_name) and records.group_id(self._record_name) == self._group):
             raise OperationCanceled(f"database '{self._name}' was deleted during its restore")
         if watch is not None and watch.last is not None and watch.last.refuses:
@@ -104,7 +105,7 @@ class Restore:
             return await self._rebuild_shards(restoration)
         async with self._databases.restoring(self._name, self._operation):
             await self._reserve(restoration.key)
-            await self._put_agreed(restoration)
+            await self._restore_cluster_data(restoration)
             database = await self._databases.files.make(self._name, partial(self._fill, restoration))
             try:
                 await self._finish(restoration.record, restoration.summary.database, restoration.origin)
@@ -124,7 +125,7 @@ class Restore:
             self._record_name = first.name
             self._group = first.group_id
             manifest.record.pop(RECORD_FIELD, None)  # each shard has subscriptions of its own
-            await self._put_agreed(manifest)
+            await self._restore_cluster_data(manifest)
             await shards.put_agreed(self._order.disable_tasks)
             self._operation.progress = {"Message": f"Restoring {len(parts)} shards"}
             await shards.fill(self._check)
@@ -138,7 +139,8 @@ class Restore:
         from pynori.dumps.result import DumpResult
         from pynori.server.transfer.dumps import import_dump
 
-        databases, result = self._databases, DumpResult(self._server.clock)
+        databases = self._databases
+        result = DumpResult(self._server.clock)
         imports = await in_own_thread(partial(verified_imports, self._order, files), self._check)
         async with databases.restoring(self._name, self._operation):
             await self._reserve(self._order.key)
@@ -148,9 +150,9 @@ class Restore:
                     self._check()
                     with await asyncio.to_thread(self._order.backups.read, path) as file:
                         await import_dump(self._server, opened, self._operation, file, options, result)
-                await self._finish(
-                    {}, owner_of(self._order.backups.address_of(files[0].path).rpartition("/")[0])[0], Origin()
-                )
+                folder, _, _ = self._order.backups.address_of(files[0].path).rpartition("/")
+                original_name = owner_of(folder)[0]
+                await self._finish({}, original_name, Origin())
             except BaseException:
                 await opened.close()
                 raise
@@ -158,19 +160,22 @@ class Restore:
         return result.to_json()
 
     async def _reserve(self, key: Key | None) -> None:
+        """Create the record that reserves the name, and store the key if the database is encrypted."""
         self._check_name()
         await self._state.found()  # a new server gets its tag
         if key is not None:
             await self._databases.keys.survey(self._name)  # refuses unless every node has a master key
         record = reservation(self._name, self._state.node_tag, key is not None)
-        self._group = group_id((await self._state.records.create(record, 1))[1])
+        _, stored_record = await self._state.records.create(record, 1)
+        self._group = group_id(stored_record)
         await self._databases.files.remove_indexes(self._name)
         if key is not None:
             await self._databases.keys.keep(self._name, key)
 
-    async def _put_agreed(self, restoration: Restoration) -> None:
+    async def _restore_cluster_data(self, restoration: Restoration) -> None:
         """Restore what the cluster's state holds: subscriptions, identities and compare-exchange values."""
-        state, name = self._state, self._record_name
+        state = self._state
+        name = self._record_name
         for entry in restoration.record.pop(RECORD_FIELD, ()):
             self._check()
             entry["Disabled"] |= self._order.disable_tasks
@@ -184,16 +189,16 @@ class Restore:
             for start in range(0, len(block), limits.RESTORE_IDENTITIES_STEP):
                 self._check()
                 step = block[start : start + limits.RESTORE_IDENTITIES_STEP]
-                await asyncio.gather(*(state.identities.seed(name, each.decode(), int(last)) for each, last in step))
+                await asyncio.gather(*(state.identities.seed(name, key.decode(), int(last)) for key, last in step))
         for block in restoration.entries(Piece.VALUES):
             self._check()
             changes = [
-                {"key": each.key, "index": 0, "value": each.value.decode(), "expires": each.expires}
-                for each in (read_stored(stored) for _, stored in block)
+                {"key": value.key, "index": 0, "value": value.value.decode(), "expires": value.expires}
+                for value in (read_stored(stored) for _, stored in block)
             ]
             # The last value of a block may fill a command by itself.
-            for some in filter(None, (changes[:-1], changes[-1:])):
-                await state.transactions.propose(name, some, [], guarded=False)
+            for transaction_changes in filter(None, (changes[:-1], changes[-1:])):
+                await state.transactions.propose(name, transaction_changes, [], guarded=False)
 
     async def _fill(self, restoration: Restoration, store: DocumentStore) -> None:
         def check() -> None:
@@ -210,18 +215,18 @@ class Restore:
         `restored` is the record from the backup. It is empty for RavenDB's backups, whose import has already filled the
         record. `original` and `origin` identify the database that was backed up.
         """
-        order, with_tasks = self._order, self._state.records.shared(self._record_name) | restored
+        order = self._order
+        with_tasks = self._state.records.shared(self._record_name) | restored
         if order.disable_tasks or order.start_tasks:
             self._tasks = [restored_task for restored_task, _ in tasks_in(with_tasks)]
         else:
             self._tasks = await Original(self._server, original, origin, self._name).decide(with_tasks)
-        for task in self._tasks if order.disable_tasks else ():
-            task.paused = "the restore was asked to disable tasks"
-        paused = (
-            None
-            if order.disable_tasks
-            else {restored_task.task_id for restored_task in self._tasks if restored_task.paused}
-        )
+        paused: set[int] | None = None  # the ids of the tasks to pause, or None for all
+        if order.disable_tasks:
+            for task in self._tasks:
+                task.paused = "the restore was asked to disable tasks"
+        else:
+            paused = {task.task_id for task in self._tasks if task.paused}
 
         stamp = {RESTORED_AT: wire_time(self._server.clock.now()), RESTORED_FROM: origin.group}
 

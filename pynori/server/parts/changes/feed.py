@@ -34,9 +34,10 @@ from pynori.text.filters import lower
 
 Topic = tuple[str, str]
 
-PLAIN_OF_KINDS = {each.everything for each in WATCHED_KINDS.values()}
+# The subjects for counters and time series: those that take no name, and those that take one.
+PLAIN_OF_KINDS = {kind.everything for kind in WATCHED_KINDS.values()}
 NAMED_OF_KINDS = {
-    name for each in WATCHED_KINDS.values() for name in (each.by_name, each.by_document, each.by_document_and_name)
+    name for kind in WATCHED_KINDS.values() for name in (kind.by_name, kind.by_document, kind.by_document_and_name)
 }
 NAME_SEPARATOR = "\n"  # between the id of a document and a name; no id has it
 NAMED_SUBJECTS = ("doc", "prefix", "collection", "index", "operation", *NAMED_OF_KINDS)
@@ -78,7 +79,10 @@ class ChangeFeed(Part):
         self._state = state
         self._topics: dict[Watcher, set[Topic]] = {}
         self._arrivals: dict[Watcher, Arrival] = {}  # Only for watchers that have not watched anything yet.
-        self._watchers: dict[str, dict[str, set[Watcher]]] = {each: {} for each in NAMED_SUBJECTS + PLAIN_SUBJECTS}
+        # By subject and name.
+        self._watchers: dict[str, dict[str, set[Watcher]]] = {
+            subject: {} for subject in NAMED_SUBJECTS + PLAIN_SUBJECTS
+        }
         self._prefix_lengths = Counter[int]()  # how many watches of a prefix have each length
         self._document_changes: DocumentChanges | None = None
         self._index_changes: IndexChanges | None = None
@@ -151,9 +155,9 @@ class ChangeFeed(Part):
         """
         if self._document_changes is None:
             return last_etag
-        changes, reached = self._document_changes.read_after(etag)
+        changes, reached_etag = self._document_changes.read_after(etag)
         self._report([change for change in changes if change.etag <= last_etag and is_wanted(change)], {watcher})
-        return reached
+        return reached_etag
 
     def unwatch(self, watcher: Watcher, subject: str, name: str | None) -> None:
         """Remove a topic from a watcher, if it has that topic. Raises InvalidArgument for an invalid topic."""
@@ -193,6 +197,7 @@ class ChangeFeed(Part):
             self._index_changes = None
 
     def _watching(self, *topics: Topic) -> set[Watcher]:
+        """Return the watchers that watch any of these topics."""
         return {watcher for subject, name in topics for watcher in self._watchers[subject].get(name, ())}
 
     def is_busy(self) -> bool:
@@ -232,7 +237,8 @@ class ChangeFeed(Part):
         change = kind.describe(item)
         if change is None:
             return
-        id, name = lower(item.id), lower(change["Name"])
+        id = lower(item.id)
+        name = lower(change["Name"])
         both = (kind.by_document_and_name, id + NAME_SEPARATOR + name)
         if watchers := self._watching((kind.everything, ""), (kind.by_name, name), (kind.by_document, id), both):
             change |= {"DocumentId": item.id, "CollectionName": item.collection, "ChangeVector": item.change_vector}
@@ -283,8 +289,8 @@ def topic_of(subject: str, name: str | None) -> Topic:
     if subject in PLAIN_SUBJECTS:
         return subject, ""
     if subject not in NAMED_SUBJECTS:
-        known = ", ".join(sorted(NAMED_SUBJECTS + PLAIN_SUBJECTS))
-        raise InvalidArgument(f"the subject to watch must be one of {known}, got '{subject[:40]}'")
+        subjects = ", ".join(sorted(NAMED_SUBJECTS + PLAIN_SUBJECTS))
+        raise InvalidArgument(f"the subject to watch must be one of {subjects}, got '{subject[:40]}'")
     if name is None:
         raise InvalidArgument(f"'Param' must name the {subject}")
     return subject, lower(name)

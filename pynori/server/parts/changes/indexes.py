@@ -44,34 +44,39 @@ class IndexChanges:
         self._indexes = indexes
         self._report = report
         self._states = self._read()
-        self._look: asyncio.Handle | None = None
-        indexes.watcher = self._moved
+        self._pending_comparison: asyncio.Handle | None = None
+        indexes.watcher = self._schedule_comparison
 
     def stop(self) -> None:
         self._indexes.watcher = None
-        if self._look is not None:
-            self._look.cancel()
+        if self._pending_comparison is not None:
+            self._pending_comparison.cancel()
 
     def _read(self) -> dict[Index, IndexState]:
         return {index: IndexState.of(index) for index in self._indexes.all()}
 
-    def _moved(self) -> None:
-        if self._look is None:  # Compare later, because replacing one index by another causes several calls.
-            self._look = asyncio.get_running_loop().call_soon(self._compare)
+    def _schedule_comparison(self) -> None:
+        if (
+            self._pending_comparison is None
+        ):  # Compare later, because replacing one index by another causes several calls.
+            self._pending_comparison = asyncio.get_running_loop().call_soon(self._compare)
 
     def _compare(self) -> None:
-        self._look = None
-        before, self._states = self._states, self._read()
+        self._pending_comparison = None
+        before = self._states
+        self._states = self._read()
+        # A replacement has taken over its predecessor's name, which therefore is not reported as removed.
         kept_names = {state.name for index, state in self._states.items() if index in before}
         for index, state in before.items():
             if index not in self._states and state.name not in kept_names:
                 self._report(state.name, "IndexRemoved")
         for index, state in self._states.items():
-            for change in _changes(before[index], state) if index in before else _arrival(index):
+            changes = _changes(before[index], state) if index in before else _changes_of_new_index(index)
+            for change in changes:
                 self._report(state.name, change)
 
 
-def _arrival(index: Index) -> list[str]:
+def _changes_of_new_index(index: Index) -> list[str]:
     return ["IndexAdded", "SideBySideReplace"] if index.has_replaced else ["IndexAdded"]
 
 

@@ -25,17 +25,17 @@ def feeds(shard_map: ShardMap, name: str, node: str, urls: Mapping[str, str]) ->
     them. After the switch, every instance of a retired group feeds every complete instance of its successors. That
     brings them the writes of an instance that was cut off, and proves that it may be deleted.
     """
-    own = shard_map.group(name)
-    if own is None:
+    group = shard_map.group(name)
+    if group is None:
         return []
-    if own.state is State.RETIRED:
-        receivers = [(shard, tag) for shard in successors(shard_map, own) for tag in shard.topology.complete_copies]
-        return [_destination(shard, tag, urls, 0) for shard, tag in receivers]
-    if shard_map.resharding is None or own not in shard_map.sources or own.members[0] != node:
+    if group.state is State.RETIRED:
+        receivers = [(shard, tag) for shard in successors(shard_map, group) for tag in shard.topology.complete_copies]
+        return [_destination(shard, tag, urls, bytes_per_second=0) for shard, tag in receivers]
+    if shard_map.resharding is None or group not in shard_map.sources or group.members[0] != node:
         return []
     rate = shard_map.resharding["BytesPerSecond"]
-    own_rate = max(1, rate // len(shard_map.sources)) if rate else 0
-    return [_destination(target, target.members[0], urls, own_rate) for target in targets_of(shard_map, own)]
+    rate_per_source = max(1, rate // len(shard_map.sources)) if rate else 0
+    return [_destination(target, target.members[0], urls, rate_per_source) for target in targets_of(shard_map, group)]
 
 
 def move_rate(record: Record, node: str) -> int:

@@ -48,9 +48,11 @@ class Attempts(NamedTuple):
 
     @classmethod
     def of(cls, index: Index) -> Attempts:
-        done = index.progress
-        is_behind = done.failure is None and index.is_stale()
-        return cls(done.map_attempts, done.map_errors, done.reduce_attempts, done.reduce_errors, is_behind)
+        progress = index.progress
+        is_behind = progress.failure is None and index.is_stale()
+        return cls(
+            progress.map_attempts, progress.map_errors, progress.reduce_attempts, progress.reduce_errors, is_behind
+        )
 
     @property
     def is_telling(self) -> bool:
@@ -91,6 +93,7 @@ class ShardIndexes:
         return False
 
     async def _wait_for_others(self, index: Index) -> None:
+        """Ask the other shards until all have built an index, unless it is deleted or replaced first."""
         ready: set[int] = set()
         backoff = Backoff(ASK_MS_MIN, ASK_MS_MAX)
         while not await self._have_others_built(index, ready):

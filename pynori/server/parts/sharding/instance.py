@@ -138,8 +138,8 @@ class DatabaseShard(Part):
         if self._state.node_tag in shard.topology.promotables:
             self._database.tombstones.hold_a_while(0)  # for the watches of the instance that it replaces in a move
         shard_map = self._state.sharded.maps.get(shard.name.lower())
-        others = () if shard_map is None else (group for group in shard_map.groups if not group.is_current)
-        if any(sharding.intersection(group.buckets, shard.buckets) for group in others):
+        filling_or_retired = () if shard_map is None else (group for group in shard_map.groups if not group.is_current)
+        if any(sharding.intersection(group.buckets, shard.buckets) for group in filling_or_retired):
             self._database.tombstones.hold(RESHARDING, 0)
             self._was_resharded = True
         elif self._was_resharded:

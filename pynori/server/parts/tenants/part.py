@@ -88,27 +88,30 @@ class DatabaseLimits(Part):
         if limit_bytes := self.limits[Limit.SIZE] * MIB:
             with contextlib.suppress(EngineError, OSError):  # the last size holds; a broken database reports itself
                 self._values.step()
-                own_bytes = await asyncio.to_thread(used_bytes, self._database, self._indexes.all(), limit_bytes)
-                self._size_bytes = own_bytes + self._values.size_bytes
+                file_bytes = await asyncio.to_thread(used_bytes, self._database, self._indexes.all(), limit_bytes)
+                self._size_bytes = file_bytes + self._values.size_bytes
             self._judge_size()
-        before, self._refusals = self._refusals, self.refusals()
+        before = self._refusals
+        self._refusals = self.refusals()
         for limit, count in self._refusals.items():
             if count > before[limit]:
                 if not self._has_refused(limit):
-                    log.warn("limits", f"database {self.name}: {self._refusing(limit)}", db=self.name)
+                    log.warn("limits", f"database {self.name}: {self._refusal_text(limit)}", db=self.name)
                 self._refused_ms[limit] = self._clock.monotonic_ms()
 
     def problems(self) -> list[Problem]:
         """Return a problem if the database is full, and a hint for each limit that was hit lately or is close."""
         hints = {
-            each: self._refusing(each) for each in self._refused_ms if self.limits[each] and self._has_refused(each)
+            hit_limit: self._refusal_text(hit_limit)
+            for hit_limit in self._refused_ms
+            if self.limits[hit_limit] and self._has_refused(hit_limit)
         }
         if (megabytes := self.limits[Limit.SIZE]) and not self._database.admission.size_refused:
             percent = 100 * self._size_bytes // (megabytes * MIB)
             if percent >= LIMIT_SIZE_WARN_PERCENT:
                 hints[Limit.SIZE] = f"it uses {percent} % of {Limit.SIZE} ({megabytes})"
-        found = [Problem(f"limit/{limit}", text, severity=Severity.HINT) for limit, text in hints.items()]
-        return [Problem("quota", reason), *found] if (reason := self._database.admission.size_refused) else found
+        problems = [Problem(f"limit/{limit}", text, severity=Severity.HINT) for limit, text in hints.items()]
+        return [Problem("quota", reason), *problems] if (reason := self._database.admission.size_refused) else problems
 
     def use(self) -> dict[Limit, float]:
         """Return the current use of each measured resource, in the unit of its limit."""
@@ -145,7 +148,8 @@ class DatabaseLimits(Part):
 
     def _judge_size(self) -> None:
         """Start or stop refusing documents, depending on whether the last measured size has reached the limit."""
-        megabytes, reason = self.limits[Limit.SIZE], None
+        megabytes = self.limits[Limit.SIZE]
+        reason = None
         if 0 < megabytes * MIB <= self._size_bytes:
             reason = (
                 f"the database '{self.name}' uses {self._size_bytes // MIB:,} MB and has reached {Limit.SIZE} "
@@ -162,7 +166,7 @@ class DatabaseLimits(Part):
         """Return whether a limit has refused something within the last LIMIT_HINT_MS."""
         return limit in self._refused_ms and self._clock.monotonic_ms() - self._refused_ms[limit] < LIMIT_HINT_MS
 
-    def _refusing(self, limit: Limit) -> str:
+    def _refusal_text(self, limit: Limit) -> str:
         return f"{limit} ({self.limits[limit]}) has refused requests"
 
 

@@ -32,11 +32,11 @@ class Limit(StrEnum):
 
 
 Limits = Mapping[Limit, int]  # A value of 0 means no limit.
-_OPTIONS = {each.name.lower(): each for each in OPTIONS if each.name.lower().startswith(PREFIX)}
+_OPTIONS = {option.name.lower(): option for option in OPTIONS if option.name.lower().startswith(PREFIX)}
 
 
 def default_limits(settings: Settings) -> Limits:
-    return {Limit(each.name): _number(getattr(settings, each.field)) for each in _OPTIONS.values()}
+    return {Limit(option.name): _number(getattr(settings, option.field)) for option in _OPTIONS.values()}
 
 
 def stated_limits(settings: Mapping[str, object] | None) -> dict[str, str]:

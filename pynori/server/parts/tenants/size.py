@@ -40,19 +40,23 @@ class ValuesSize:
         if not self._next_key:
             if self._raft_index == self._state.raft_index:
                 return
-            self._raft_index, self._passed_bytes = self._state.raft_index, 0
+            self._raft_index = self._state.raft_index
+            self._passed_bytes = 0
         until_bytes = self._passed_bytes + LIMIT_VALUES_STEP_SIZE_BYTES
         for count, (key, value) in enumerate(self._state.store.scan(VALUES, self._prefix, start=self._next_key)):
             if count == LIMIT_VALUES_STEP or self._passed_bytes >= until_bytes:
-                self._next_key, self.size_bytes = key, max(self.size_bytes, self._passed_bytes)
+                self._next_key = key
+                self.size_bytes = max(self.size_bytes, self._passed_bytes)  # Only a finished pass can lower it.
                 return
             self._passed_bytes += len(key) + len(value)
-        self._next_key, self.size_bytes = "", self._passed_bytes
+        self._next_key = ""
+        self.size_bytes = self._passed_bytes
 
 
 def used_bytes(database: Database, indexes: Iterable[Index], limit_bytes: int) -> int:
     """Return the bytes that a database and its indexes use. Blocks. Raises EngineError if the database is closed."""
-    size_bytes, folders = pages_bytes(database.store.environment()), [str(database.directory)]
+    size_bytes = pages_bytes(database.store.environment())
+    folders = [str(database.directory)]
     for index in indexes:
         if (store := index.store) is not None:
             with contextlib.suppress(EngineError):  # it is being replaced or deleted

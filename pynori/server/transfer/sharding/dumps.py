@@ -70,6 +70,7 @@ class JoinedSections:
                 yield text
 
     def _next_text(self, stream: Streamed) -> bytes | None:
+        """Return the next text of a shard's section, or None at its end, and repeat the shard's calls. Blocks."""
         text, calls = asyncio.run_coroutine_threadsafe(self._next_piece(stream), self._loop).result()
         for method, *arguments in calls:
             getattr(self._result, method)(*arguments)
@@ -88,7 +89,7 @@ class JoinedSections:
         await close_streams(self._streams)
 
 
-class _Recorded(DumpResult):
+class _RecordingResult(DumpResult):
     """A shard's `DumpResult`, which records the calls that it gets, to be repeated on that of the whole dump."""
 
     def __init__(self, clock: Clock) -> None:
@@ -119,7 +120,7 @@ async def serve_dump(
     """Stream this shard's pieces of the sections that the options ask for. The value says whether it has conflicts."""
     sets: dict[str, Any] = {name: frozenset(sent_options[name]) for name in ("types", "collections")}
     options = DumpOptions(**(sent_options | sets))
-    result = _Recorded(server.clock)
+    result = _RecordingResult(server.clock)
 
     def pieces(snapshot: DocumentSnapshot) -> Iterator[Piece]:
         for name, texts in ItemExport(opened.database, snapshot, options, result, collections).sections().items():

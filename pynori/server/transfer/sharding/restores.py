@@ -76,7 +76,8 @@ class ShardRestore:
 
     async def reserve(self, key: Key | None) -> Shard:
         """Create the records of the shards, each with one instance, and return the first shard."""
-        server, state = self._server, self._state
+        server = self._server
+        state = self._state
         state.records.check_creation()
         await state.found()
         await server.sharding.changes.require_upgrade()
@@ -96,8 +97,8 @@ class ShardRestore:
             await server.sharding.network.send(instance, CHECK, ())
         if key is not None:
             await server.databases.keys.survey(self._name)  # refuses unless every node has a master key
-        given = reservation(self._name, state.node_tag, key is not None)
-        record = records.new_record(given, [], (base64_id(server.rand), base64_id(server.rand)))
+        reserving = reservation(self._name, state.node_tag, key is not None)
+        record = records.new_record(reserving, [], (base64_id(server.rand), base64_id(server.rand)))
         await state.sharded.propose("create", record=record, groups=groups)
         if key is not None:
             nodes = {members[0] for members in placed}
@@ -144,8 +145,8 @@ async def _sent_pieces(restoration: Restoration, check: Check) -> AsyncIterator[
     for block in restoration.rows.blocks:
         yield block
     pieces = restoration.pieces(check)
-    while (found := await asyncio.to_thread(next, pieces, None)) is not None:
-        piece, packed, _ = found
+    while (item := await asyncio.to_thread(next, pieces, None)) is not None:
+        piece, packed, _ = item
         if piece == Piece.ROWS or (piece == Piece.INDEX and restoration.takes_images):
             yield piece, packed
 
@@ -227,8 +228,9 @@ class _Filling:
             return await anext(pieces, None)
 
         def pulled(check: Check) -> Iterator[tuple[Piece, bytes, str]]:
-            while (found := wait_on_loop(pull(), self._loop, check)) is not None:
-                yield Piece(found[0]), found[1], self._name
+            while (item := wait_on_loop(pull(), self._loop, check)) is not None:
+                piece, packed = item
+                yield Piece(piece), packed, self._name
 
         await in_own_thread(lambda check: rows.fill(store, pulled(check), indexes, key), self._check)
 
