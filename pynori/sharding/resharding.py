@@ -189,7 +189,7 @@ def _check_feeds(shard_map: ShardMap, source: Shard, report: Report, slack_etags
         name = feed_name(target, target.members[0])
         failure = report.feed_failures.get(name)
         allowed_lag = 0 if failure else slack_etags
-        fed_etag = report.fed.get(name, -1)  # -1: the feed has not connected yet
+        fed_etag = report.fed.get(name, -1)  # -1: its receiver has confirmed nothing yet
         if fed_etag < max(0, report.last_etag - allowed_lag):
             if failure:
                 raise NotReady(f"{target.title} gets no documents yet: {failure.removesuffix(' Try again.')}")

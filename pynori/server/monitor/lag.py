@@ -151,7 +151,8 @@ class LagWatch(Service):
         for link, _, seconds in database.links:
             if seconds >= self._alert_seconds and link.is_connected and not link.lasting_failure:
                 destination = link.destination
-                text = f"replication to {'node ' if destination.is_internal else ''}{destination.name} is {seconds:.0f} s behind"
+                receiver = f"node {destination.name}" if destination.is_internal else destination.name
+                text = f"replication to {receiver} is {seconds:.0f} s behind"
                 advice = "Check the network between the nodes, and the disk and the load of the destination."
                 yield Problem(f"replication-lag/{destination.task_id or destination.name}", text, advice)
 

@@ -229,12 +229,19 @@ def _storage(monitor: Monitor, question: Question) -> Report:
     for opened in monitor.databases.open_databases():
         with contextlib.suppress(PynoriError, OSError):
             statistics = opened.database.statistics()
-            databases.append({
-                "Name": opened.name, "SizeBytes": statistics.size_bytes, "Commits": statistics.commits, "Syncs": statistics.syncs,
-                "JournalBytes": statistics.journal_bytes, "Checkpoints": statistics.checkpoints,
-                "CheckpointPages": statistics.checkpoint_pages, "QueuedTransactions": statistics.queue_count,
-                "WriterWaits": statistics.writer_waits,
-            })  # fmt: skip
+            databases.append(
+                {
+                    "Name": opened.name,
+                    "SizeBytes": statistics.size_bytes,
+                    "Commits": statistics.commits,
+                    "Syncs": statistics.syncs,
+                    "JournalBytes": statistics.journal_bytes,
+                    "Checkpoints": statistics.checkpoints,
+                    "CheckpointPages": statistics.checkpoint_pages,
+                    "QueuedTransactions": statistics.queue_count,
+                    "WriterWaits": statistics.writer_waits,
+                }
+            )
     return {"Times": times, "Databases": databases}
 
 

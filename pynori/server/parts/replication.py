@@ -271,14 +271,14 @@ class DatabaseReplication(Replication, Part):
         group later never had the tombstones, so an instance that was set back compares itself with every sender.
         """
         source = str(hello.get("source"))
-        purged_etag = hello.get("purged")  # of the last tombstone that the sender has purged
-        if not isinstance(purged_etag, int) or not self._database.last_etag or self._closed:
+        purged = hello.get("purged")  # the etag of the last tombstone that the sender has purged
+        if not isinstance(purged, int) or not self._database.last_etag or self._closed:
             return
         position = start_position(self._database, hello)
         if source in self._deletions_from:
-            if max(position, self._deletions_from[source]) >= purged_etag:
+            if max(position, self._deletions_from[source]) >= purged:
                 return
-        elif position >= purged_etag and (position or not self.lineage.is_recovering):
+        elif position >= purged and (position or not self.lineage.is_recovering):
             return
         if source not in self._comparing:
             self._comparing.add(source)

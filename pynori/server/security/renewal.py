@@ -186,8 +186,10 @@ class Renewal:
         others = self._others().values()
         new = held.serving.certificate
         fields: dict[str, Any] = {
-            "serving": new.fingerprint, "known": held.known.certificate.fingerprint, "trusts": sorted(self._peer_fingerprints())
-        }  # fmt: skip
+            "serving": new.fingerprint,
+            "known": held.known.certificate.fingerprint,
+            "trusts": sorted(self._peer_fingerprints()),
+        }
         is_up_to_date = fields.items() <= entry.items() and not for_all
         if not (others or entry) or not self._is_stored or is_up_to_date:
             return

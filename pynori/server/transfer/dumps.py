@@ -112,9 +112,8 @@ async def export_dump(
         async for piece in pieces:
             yield piece
             if result.elapsed_ms >= next_report_ms:
-                progress = result.progress()
+                operation.progress = result.progress()
                 next_report_ms = result.elapsed_ms + limits.DUMP_PROGRESS_PERIOD_MS
-                operation.progress = progress
             while not operation.killed.is_set() and (pause_ms := result.ahead_ms(options.items_per_s_max)):
                 await asyncio.sleep(pause_ms / 1_000)
             operation.check_killed()

@@ -82,7 +82,7 @@ class ShardedQuery:
         # Whether a match with several results counts only once towards the size of the page.
         self._pages_by_match = has_index and 0 < plan.page.take < PAGE_SIZE_MAX
         self._result_count = 0  # How much of the page is filled.
-        self._has_gaps = False  # Whether a match has given no result, so that the page needs a further one.
+        self._has_gaps = False  # Whether the projection has made no result of some match.
 
     # ---- opening
 
