@@ -7,6 +7,10 @@ A Member that returns fetches the writes that it has missed, in calls that are n
 step it says whether it *defers*, that is, whether the stand-in should go on serving. If it does not, the stand-in
 *gives way*: it refuses requests for a short time, because the nodes notice the return at different times, and the two
 instances should not both take writes.
+
+For example, a shard has the Members A and B. A restarts, and B serves meanwhile. If A has missed little, it fetches
+that in one step, during which B already gives way. If it has missed much, A defers and B goes on serving, until a last
+step that A begins without deferring.
 """
 
 from __future__ import annotations

@@ -77,7 +77,9 @@ async def load_shop(
             picture = PICTURE.format(escape(label.format_map(document)))
             put_attachment(id, name, "image/svg+xml", Upload.of(picture.encode())).add(batch)
     await database.submit(batch)
-    if with_indexes and (missing := [each for each in INDEXES if opened.indexes.get(each["Name"]) is None]):
+    if with_indexes and (
+        missing := [definition for definition in INDEXES if opened.indexes.get(definition["Name"]) is None]
+    ):
         await opened.indexes.put(*missing)
 
 
@@ -94,37 +96,40 @@ class ShopMaker(SampleMaker):
             yield entry("Shippers", number, {"Name": name, "Phone": self._phone()})
         for number, name in enumerate(REGIONS, 1):
             yield entry("Regions", number, {"Name": name, "Territories": TERRITORIES[number - 1 :: len(REGIONS)]})
-        yield from (each for each in super().documents() if each[1]["@metadata"]["@collection"] in COUNTS)
+        for id, document in super().documents():
+            if document["@metadata"]["@collection"] in COUNTS:
+                yield id, document
 
     def _supplier(self, number: int) -> Document:
-        return _reshaped(super()._supplier(number), Fax=self._phone())
+        return _in_shop_shape(super()._supplier(number), Fax=self._phone())
 
     def _product(self, number: int) -> Document:
-        return _reshaped(super()._product(number), UnitsOnOrder=self._rand.between(0, 8) * 10)
+        return _in_shop_shape(super()._product(number), UnitsOnOrder=self._rand.between(0, 8) * 10)
 
     def _company(self, number: int) -> Document:
-        return _reshaped(super()._company(number), Fax=self._phone())
+        return _in_shop_shape(super()._company(number), Fax=self._phone())
 
     def _employee(self, number: int) -> Document:
         employee = super()._employee(number)
-        return _reshaped(
+        return _in_shop_shape(
             employee,
             HomePhone=self._phone(),
             Extension=str(400 + number),
             Notes=[f"{employee['FirstName']} is fluent in {' and '.join(employee['Languages'])}."],
-            Territories=[each["Code"] for each in TERRITORIES[number - 1 :: COUNTS["Employees"]]],
+            Territories=[territory["Code"] for territory in TERRITORIES[number - 1 :: COUNTS["Employees"]]],
         )
 
     def _order(self, number: int) -> Document:
-        return _reshaped(
+        return _in_shop_shape(
             super()._order(number),
             Employee=id_of("Employees", self._rand.between(1, COUNTS["Employees"])),
             ShipVia=id_of("Shippers", self._rand.between(1, COUNTS["Shippers"])),
         )
 
     def _address(self) -> Document:
-        return _reshaped(super()._address())
+        return _in_shop_shape(super()._address())
 
 
-def _reshaped(document: Document, **more: object) -> Document:
+def _in_shop_shape(document: Document, **more: object) -> Document:
+    """Return a document without the fields that the shop lacks, and with some `more` that it has."""
     return {name: value for name, value in document.items() if name not in SAMPLE_ONLY_FIELDS} | more

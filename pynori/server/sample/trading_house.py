@@ -136,7 +136,8 @@ class SampleMaker:
         }
 
     def _employee(self, number: int) -> Document:
-        first, last = self._rand.pick(words.FIRST_NAMES), words.LAST_NAMES[number * 3 % len(words.LAST_NAMES)]
+        first = self._rand.pick(words.FIRST_NAMES)
+        last = words.LAST_NAMES[number * 3 % len(words.LAST_NAMES)]
         hired = self.first_order - timedelta(days=self._rand.between(30, 4_000))
         return {
             "FirstName": first,
@@ -144,8 +145,8 @@ class SampleMaker:
             "Title": "Head of sales" if number == 1 else self._rand.pick(words.EMPLOYEE_TITLES),
             # The first reports to nobody, the next three to her, all others to one of the three.
             "ReportsTo": None if number == 1 else id_of("Employees", 1 if number <= 4 else 2 + number % 3),
-            "HiredAt": _moment(hired, 9, 0),
-            "Birthday": _moment(hired - timedelta(days=self._rand.between(7_500, 15_000)), 0, 0),
+            "HiredAt": _timestamp(hired, 9, 0),
+            "Birthday": _timestamp(hired - timedelta(days=self._rand.between(7_500, 15_000)), 0, 0),
             "Address": self._address(),
             "Email": f"{first}.{last}@sample.example".lower(),
             "Languages": ["English", *self._rand.sample(words.LANGUAGES, self._rand.between(0, 2))],
@@ -161,9 +162,9 @@ class SampleMaker:
         return {
             "Company": id_of("Companies", company),
             "Employee": id_of("Employees", self._rand.between(2, self.counts["Employees"])),
-            "OrderedAt": _moment(ordered, self._rand.between(8, 18), self._rand.between(0, 59)),
-            "RequireAt": _moment(ordered + timedelta(days=28), 0, 0),
-            "ShippedAt": None if is_open else _moment(shipped, self._rand.between(6, 20), 30),
+            "OrderedAt": _timestamp(ordered, self._rand.between(8, 18), self._rand.between(0, 59)),
+            "RequireAt": _timestamp(ordered + timedelta(days=28), 0, 0),
+            "ShippedAt": None if is_open else _timestamp(shipped, self._rand.between(6, 20), 30),
             "ShipTo": self._companies[company - 1]["Address"],
             "ShipVia": self._rand.pick(words.CARRIERS),
             "Freight": self._rand.between(350, 16_000) / 100,
@@ -172,12 +173,12 @@ class SampleMaker:
 
     def _product_numbers(self) -> list[int]:
         """Different products of one order; the first of the list sell best."""
-        found: list[int] = []
+        numbers: list[int] = []
         for _ in range(self._rand.between(1, 5)):
             product = min(self._rand.between(1, self.counts["Products"]) for _ in range(2))
-            if product not in found:
-                found.append(product)
-        return found
+            if product not in numbers:
+                numbers.append(product)
+        return numbers
 
     def _order_line(self, product: int) -> Document:
         return {
@@ -220,8 +221,9 @@ def id_of(collection: str, number: int) -> str:
 
 
 def entry(collection: str, number: int, document: Document) -> tuple[str, Document]:
+    """Return the id of a document, and the document with its metadata."""
     return id_of(collection, number), {**document, "@metadata": {"@collection": collection}}
 
 
-def _moment(day: date, hour: int, minute: int) -> str:
+def _timestamp(day: date, hour: int, minute: int) -> str:
     return f"{day.isoformat()}T{hour:02d}:{minute:02d}:00.0000000"

@@ -6,6 +6,10 @@ arrives. But an instance that a resharding has retired receives nothing, so the 
 
 They wait until all retired instances have sent everything. Until then, a row may belong to a later document with the
 same id that has not arrived yet. A shard's *lineage* is the ids of the instances from which it descends.
+
+For example, instance A deletes `users/1` while instance B increments one of its counters, and a resharding retires both
+before they hear of each other. The new shard gets the tombstone from A and the counter from B. B will never delete that
+counter, so the new shard does.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ tombstone that the target has not received.
 The responsible instance therefore notes its change vector and its last etag from time to time. When the target has
 accepted that etag, the instance publishes the vector as the task's status. Each other instance looks up its own entry
 in that vector, which is the etag up to which the target has its writes, and keeps all later tombstones.
+
+For example, node A runs the task and publishes the vector `A:90, B:40`. The target then has all writes of B up to its
+etag 40. So B may purge its tombstones up to that etag, and keeps the later ones.
 """
 
 from __future__ import annotations
