@@ -41,7 +41,7 @@ def test_damage_is_told_and_forgotten(tmp_path: Path, caplog: pytest.LogCaptureF
         await scrubber.scrub(opened)
         assert scrubber.problems() == [] and not health.full(server)["problems"]
         path = tmp_path / "data" / "Databases" / "shop" / "data.pynori"
-        whole = path.read_bytes()
+        sound_page = path.read_bytes()[90 * PAGE_SIZE : 91 * PAGE_SIZE]
         with path.open("r+b") as file:
             file.seek(90 * PAGE_SIZE + 200)
             file.write(b"\xee\x11")
@@ -52,7 +52,8 @@ def test_damage_is_told_and_forgotten(tmp_path: Path, caplog: pytest.LogCaptureF
         assert samples["pynori_damaged_pages"] >= 1 and samples["pynori_scrub_passes_total"] == 2
         assert samples["pynori_scrubbed_pages_total"] > 2 * limits.SCRUB_STEP_PAGES
         with path.open("r+b") as file:
-            file.write(whole)
+            file.seek(90 * PAGE_SIZE)
+            file.write(sound_page)
         await scrubber.scrub(opened)
         assert health.full(server)["status"] == "healthy"
         await server.databases.delete(["shop"], hard=True)

@@ -10,6 +10,7 @@ more time than the read itself.
 """
 
 from pynori_core.base import ForeignId
+from pynori_core.storage import check_if_overwritten
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING
@@ -252,6 +253,8 @@ cdef DocumentStore store_open(object directory, bytes database_id, str tag, bint
         raise_error(&error)
     if database_id is not None:
         id_bytes = <const uint8_t*><const char*>database_id
+    elif path and not read_only:
+        check_if_overwritten(path, key)
     with nogil:
         if id_bytes != NULL:
             code = env_create(path_text, &options, &store.env, &error)

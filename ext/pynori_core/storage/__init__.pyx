@@ -4,6 +4,7 @@ One extension module, its parts from the bottom up: a part uses those above it i
 """
 
 include "page_types.pyx"
+include "file_stamp.pyx"
 include "overwrites.pyx"
 include "disk.pyx"
 include "memory_disk.pyx"

@@ -354,7 +354,7 @@ cdef int write_record(Env* env, SealedTxn* sealed, ErrorDetail* outcome) noexcep
         record = record_encode_log(&env.encoder, sealed.log, sealed.log_size, &header)
     else:
         record = record_encode(&env.encoder, sealed.first, env.whole_limit, &header)
-    if env_confirm(env, &cause) != OK or confirm_pages_read(env, &cause) != OK:
+    if env_confirm(env, &cause) != OK or stamp_data_file(env, &cause) != OK:
         error_set(outcome, E_POISONED, "transaction %llu is not written: %.160s", <unsigned long long>sealed.txn_id,
                   cause.text)
         outcome.errno_ = cause.errno_

@@ -22,6 +22,7 @@ from libc.string cimport memset, strchr, strcmp, strerror, strlen, strncmp, strn
 from pynori_core.base cimport (
     E_BUSY, E_DISK_FULL, E_INVALID, E_IO, E_NOT_FOUND, E_NO_MEMORY, E_UNSAFE_FILESYSTEM, HANDLE_DISK, HANDLE_FILE,
     HANDLE_MAPPING, OK, ForkMark, error_set, fork_forget, fork_watch, handle_closed, handle_opened,
+    mutex_init,
 )
 
 cdef extern from "pynori_disk.h" nogil:
@@ -222,8 +223,10 @@ cdef int disk_read_cached(DiskFile* file, void* buffer, size_t size, uint64_t of
 
 
 cdef int file_write(DiskFile* file, iovec* vectors, int count, uint64_t offset) noexcept nogil:
-    if watch_of(file).kind in (WATCH_DATA, WATCH_SEALS):
-        return write_pages(watch_of(file), vectors, count, offset)
+    if watch_of(file).kind == WATCH_DATA:
+        return write_data(watch_of(file), vectors, count, offset)
+    if watch_of(file).kind == WATCH_SEALS:
+        return write_seals(watch_of(file), vectors, count, offset)
     if watch_of(file).kind == WATCH_JOURNAL:
         return write_journal(watch_of(file), vectors, count, offset)
     return write_descriptor(file.descriptor, vectors, count, offset)
@@ -408,12 +411,14 @@ cdef int real_open(Disk* disk, const char* name, int flags, DiskFile** file) noe
     if flags & DISK_READ_ONLY:
         return 0
     watch_of(file[0]).descriptor = descriptor
+    watch_of(file[0]).directory = real.directory
+    mutex_init(&watch_of(file[0]).mutex)
     if is_journal_name(name):
         watch_of(file[0]).kind = WATCH_JOURNAL
     elif strcmp(name, DATA_NAME) == 0:
-        watch_pages(watch_of(file[0]), WATCH_DATA)
+        watch_of(file[0]).kind = WATCH_DATA
     elif strcmp(name, SEALS_NAME) == 0:
-        watch_pages(watch_of(file[0]), WATCH_SEALS)
+        watch_seals(watch_of(file[0]))
     return 0
 
 

@@ -201,7 +201,7 @@ cdef int env_open(const char* directory, const EnvOptions* options, Env** env, E
     if made.disk == NULL:
         result = disk_open_real(directory, options.allow_filesystem, &made.disk, error)
     if result == OK:
-        result = take_lock(made, directory, error)
+        result = take_lock(made, directory, error) or refuse_marked_folder(made, error)
     if result == OK:
         result = open_pager(made, DISK_READ_ONLY if made.read_only else 0, options.key, error)
     if result == OK:
@@ -218,7 +218,7 @@ cdef int env_open(const char* directory, const EnvOptions* options, Env** env, E
     if result == OK:
         result = journal_open(&made.journal, made.disk, made.header.env_id, error)
     if result == OK:
-        result = recovery_run(made, options.accept_loss_after, error)
+        result = recovery_run(made, options.accept_loss_after, error) or stamp_data_file(made, error)
     if result == OK:
         result = set_state(made, error)
     if result != OK:
@@ -302,6 +302,8 @@ cdef int env_close(Env* env, ErrorDetail* error) noexcept nogil:
         result = checkpoint_run(env, 0, &closing)
         if result != OK:
             error[0] = closing
+    if confirm_not_overwritten(env, error) != OK:
+        result = error.code
     if env.poison.code == OK:      # After a failure, the current journal may already name the next one.
         draft_delete(&env.journal, &(<Member*>env).draft)
     release(env)

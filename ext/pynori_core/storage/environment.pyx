@@ -86,7 +86,8 @@ cdef class Environment:
     def close(self):
         """Writes what the journal holds to the data file and gives everything back. Twice is allowed.
 
-        Raises: Busy while transactions are open, and then stays open; DiskError when the last checkpoint failed.
+        Raises: Busy while transactions are open, and then stays open; DiskError when the last checkpoint failed, or
+        when the data file was overwritten.
         """
         cdef ErrorDetail error
         cdef Env* env = self.env
@@ -197,6 +198,8 @@ cdef Environment begin_environment(object directory, EnvOptions* options, object
     cdef int code
     if secret is not None:
         options.key = secret
+    if path and not create and not options.read_only:
+        check_if_overwritten(path, key)
     made.directory = os.fsdecode(path)
     made.disk = directory if isinstance(directory, DiskHandle) else None
     error_clear(&error)

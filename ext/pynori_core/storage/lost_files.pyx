@@ -2,15 +2,15 @@
 
 A write to such a file succeeds, but no recovery would find it. So after its sync, and before it is published, every
 commit confirms that the next opening would find the open files: that the folder's path does not lead to another folder,
-and that the names of the data file, the seals and the needed journals still lead to them, with what was written to them
-(`overwrites.pyx`). A folder that was only moved takes its commits along.
+and that the names of the data file, the seals and the needed journals still lead to them. A folder that was only moved
+takes its commits along. `overwrites.pyx` tells whether the files still hold what was written to them.
 
 - A journal that has lost its name is copied back from its descriptor, and the commit goes on. A separate folder of
   journals and its links are made again first.
 - If that is impossible, the environment takes no more writes. What was committed is still in memory, and a last
   checkpoint saves it.
 - Without its data file or seals, the environment takes no more writes and can only be read. If the data file was
-  truncated or overwritten, reads fail too.
+  truncated or overwritten, reads fail too, and so does closing.
 
 The `errno` of the failure tells the last two cases apart: ENOLINK for a journal, and EIDRM for the other files.
 `confirm_files` and what it calls belong to the journal step.
@@ -24,7 +24,8 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport strlen, strncmp, strncpy
 
 from pynori_core.base cimport (
-    OK, ErrorDetail, atomic_add64, atomic_load64, atomic_store64, error_clear, mutex_lock, mutex_unlock,
+    E_CORRUPT, OK, ErrorDetail, atomic_add64, atomic_load64, atomic_store64, error_clear, error_set, mutex_lock,
+    mutex_unlock,
 )
 
 cdef enum FileState:
@@ -49,6 +50,11 @@ cdef inline bint has_named_files(const Env* env) noexcept nogil:
     return env.disk.open == real_open and not env.read_only
 
 
+cdef inline bint is_overwritten(DiskFile* file) noexcept nogil:
+    """Whether a check has found the file truncated or overwritten."""
+    return atomic_load64(&watch_of(file).is_overwritten) != 0
+
+
 cdef FileState file_state(DiskFile* file, uint64_t size_bytes) noexcept nogil:
     """Compare an open file of at least this size with what its name leads to. Other errors are met by the writes."""
     cdef uint64_t inode = 0
@@ -57,8 +63,9 @@ cdef FileState file_state(DiskFile* file, uint64_t size_bytes) noexcept nogil:
     if result == ENOENT or (result == 0 and inode != (<RealFile*>file).inode):
         return FILE_NAMELESS
     if result == 0 and present_bytes < size_bytes:
-        atomic_store64(&watch_of(file).is_overwritten, 1)
-    return FILE_DAMAGED if is_overwritten(watch_of(file)) else FILE_IN_PLACE
+        note_overwrite(watch_of(file))
+    check_samples(watch_of(file))
+    return FILE_DAMAGED if is_overwritten(file) else FILE_IN_PLACE
 
 
 cdef bint is_folder_replaced(RealDisk* real) noexcept nogil:
@@ -118,7 +125,7 @@ cdef bint has_data_file(Env* env) noexcept nogil:
 cdef void stop_reads_of_damaged_file(Env* env) noexcept nogil:
     """Make every read fail if the data file no longer holds the pages that readers would find through the map."""
     cdef PageLoss* loss = &env.pager.loss
-    if not has_named_files(env) or not atomic_load64(&watch_of(env.pager.file).is_overwritten):
+    if not has_named_files(env) or not is_overwritten(env.pager.file):
         return
     mutex_lock(&windows_mutex)
     if not atomic_load64(&loss.happened):
@@ -173,11 +180,38 @@ cdef int confirm_journal(Env* env, JournalFile* entry, ErrorDetail* error) noexc
     return OK if state == FILE_IN_PLACE else report_loss(entry.file.name, ENOLINK, error)
 
 
-cdef int confirm_pages_read(Env* env, ErrorDetail* error) noexcept nogil:
-    """Return OK unless a transaction may have read an older copy. Its record would bring that into a recovery."""
-    if has_named_files(env) and is_overwritten(watch_of(env.pager.file)):
+cdef int stamp_data_file(Env* env, ErrorDetail* error) noexcept nogil:
+    """Move the stamp on, and return OK unless the data file was overwritten.
+
+    A commit does this before it appends its record, which could otherwise bring pages of the copy into a recovery.
+    """
+    if not has_named_files(env):
+        return OK
+    move_stamp(watch_of(env.pager.file))
+    return report_loss(DATA_NAME, EIDRM, error) if is_overwritten(env.pager.file) else OK
+
+
+cdef int confirm_not_overwritten(Env* env, ErrorDetail* error) noexcept nogil:
+    """Return OK unless the data file or the seals were overwritten. For the closing of an environment."""
+    cdef Seals* seals = <Seals*>env.pager.seals
+    if not has_named_files(env):
+        return OK
+    check_stamp(watch_of(env.pager.file))
+    if is_overwritten(env.pager.file):
         return report_loss(DATA_NAME, EIDRM, error)
-    return OK
+    if seals == NULL:
+        return OK
+    check_samples(watch_of(seals.file))
+    return report_loss(SEALS_NAME, EIDRM, error) if is_overwritten(seals.file) else OK
+
+
+cdef int refuse_marked_folder(Env* env, ErrorDetail* error) noexcept nogil:
+    """Refuse to open a folder for writing whose files were overwritten and have not been checked since."""
+    if not has_named_files(env) or inode_at((<RealDisk*>env.disk.extra).directory, OVERWRITTEN_NAME) == 0:
+        return OK
+    error_set(error, E_CORRUPT, "files were overwritten while they were open, and may mix old and new pages. Open the "
+              "folder once from Python, which checks them.")
+    return E_CORRUPT
 
 
 cdef int confirm_files(Env* env, ErrorDetail* error) noexcept nogil:
@@ -230,6 +264,7 @@ cdef void confirm_idle_files(Env* env) noexcept nogil:
     mutex_unlock(&env.mutex)
     if not is_idle:
         return
+    check_stamp(watch_of(env.pager.file))
     if confirm_files(env, &error) != OK:
         env_poison(env, &error)
     journal_give(env)

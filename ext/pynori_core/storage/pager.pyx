@@ -180,7 +180,10 @@ cdef int pager_read(Pager* pager, uint64_t page, uint32_t pages, uint8_t* buffer
 
 cdef int pager_prepare(Pager* pager, uint64_t page, ErrorDetail* error) noexcept nogil:
     """After OK the page, and of a run all of it, may be read through the map."""
-    return pager_verify(pager, page, error) if pager.cipher == NULL else pager_lend(pager, page, error)
+    cdef int result = pager_verify(pager, page, error) if pager.cipher == NULL else pager_lend(pager, page, error)
+    if result == E_CORRUPT and pager.disk.open == real_open and watch_of(pager.file).kind == WATCH_DATA:
+        check_stamp(watch_of(pager.file))      # If a copy is the cause, the next opening must know.
+    return result
 
 
 cdef int pager_verify(Pager* pager, uint64_t page, ErrorDetail* error) noexcept nogil:

@@ -16,6 +16,7 @@ from pynori_core.storage cimport (
     pager_seals_whole, txn_page,
 )
 from pynori_core.base import CorruptError
+from pynori_core.storage import OVERWRITTEN_MARKER
 
 
 def check(directory, key=None):
@@ -34,6 +35,8 @@ def check(directory, key=None):
         findings += check_seals(env) + check_environment(env)
         if has_stores(env):
             findings += importlib.import_module("pynori_core.lsm").check(env)
+        if not findings and OVERWRITTEN_MARKER in disk.names():
+            findings = check_one_state(disk, env)
     return findings[:FINDINGS_MAX]
 
 

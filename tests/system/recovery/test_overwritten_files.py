@@ -5,14 +5,16 @@ import itertools
 import os
 import shutil
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from pynori_core.storage import check_open_files
+from pynori_core.tools import check
 
 import pynori
 from pynori import limits
-from pynori.errors import PynoriError, StorageFailed, WritesStopped
+from pynori.errors import DatabaseInUse, PynoriError, StorageFailed, WritesStopped
 from pynori.server import health
 from pynori.server.services import file_watch
 from tests.backup.test_tasks import ask
@@ -57,6 +59,26 @@ def test_a_checkpoint_saves_what_an_overwritten_journal_held(tmp_path, has_rolle
         assert {document.id for document in db.scan()} == ids
 
 
+@contextlib.contextmanager
+def open_to_overwrite(folder: Path, **options) -> Iterator[pynori.Database]:
+    """Open a database whose data file or seals the caller overwrites, so that closing it must fail."""
+    db = pynori.open(folder, **options)
+    try:
+        yield db
+    except BaseException:
+        with contextlib.suppress(StorageFailed):
+            db.close()
+        raise
+    with pytest.raises(StorageFailed, match=LOSS):
+        db.close()
+    assert (folder / "overwritten").exists()
+
+
+def change_by_commit(db) -> None:
+    """It reaches only the journal."""
+    db.put("overwritten", {}, collection="Notes")
+
+
 def change_by_checkpoint(db) -> None:
     db.put("overwritten", {}, collection="Notes")
     db.checkpoint()
@@ -70,7 +92,7 @@ def change_by_large_commit(db) -> None:
 
 @pytest.mark.parametrize("change", [change_by_checkpoint, change_by_large_commit])
 def test_an_overwritten_data_file_takes_no_write_and_gives_no_wrong_result(tmp_path, change):
-    with pynori.open(tmp_path / "db") as db:
+    with open_to_overwrite(tmp_path / "db") as db:
         db.put("early", {}, collection="Notes")
         db.checkpoint()
         older = read_files([tmp_path / "db/data.pynori"])
@@ -83,11 +105,11 @@ def test_an_overwritten_data_file_takes_no_write_and_gives_no_wrong_result(tmp_p
         assert check_open_files(tmp_path) == [(str(tmp_path / "db"), 0, True)]
 
 
-@pytest.mark.parametrize("change", [change_by_checkpoint, change_by_large_commit])
+@pytest.mark.parametrize("change", [change_by_commit, change_by_checkpoint, change_by_large_commit])
 def test_a_copy_that_has_replaced_only_the_first_page_is_noticed(tmp_path, change):
     """So is one that is still running, or that ends before the last write."""
     data_file = tmp_path / "db/data.pynori"
-    with pynori.open(tmp_path / "db") as db:
+    with open_to_overwrite(tmp_path / "db") as db:
         db.put("early", {}, collection="Notes")
         db.checkpoint()
         first_page = data_file.read_bytes()[:PAGE_BYTES]
@@ -100,7 +122,7 @@ def test_a_copy_that_has_replaced_only_the_first_page_is_noticed(tmp_path, chang
 
 def test_a_refused_write_brings_no_page_of_the_older_copy_into_the_journal(tmp_path):
     folder = tmp_path / "db"
-    with pynori.open(folder) as db:
+    with open_to_overwrite(folder) as db:
         db.put("changed", {"version": 1}, collection="Notes")
         db.checkpoint()
         older = read_files([folder / "data.pynori"])
@@ -120,7 +142,7 @@ def test_a_copy_from_an_earlier_run_is_noticed_before_the_first_checkpoint(tmp_p
     older = read_files([tmp_path / "db/data.pynori"])
     with pynori.open(tmp_path / "db") as db:
         db.put("overwritten", {}, collection="Notes")
-    with pynori.open(tmp_path / "db") as db:
+    with open_to_overwrite(tmp_path / "db") as db:
         overwrite(older)
         with pytest.raises(WritesStopped, match=LOSS):
             db.put("refused", {}, collection="Notes")
@@ -128,7 +150,7 @@ def test_a_copy_from_an_earlier_run_is_noticed_before_the_first_checkpoint(tmp_p
 
 def test_a_checkpoint_does_not_hide_that_the_data_file_was_overwritten(tmp_path):
     data_file = tmp_path / "db/data.pynori"
-    with pynori.open(tmp_path / "db") as db:
+    with open_to_overwrite(tmp_path / "db") as db:
         older = read_files([data_file])
         change_by_checkpoint(db)
         db.put("pending", {}, collection="Notes")
@@ -144,13 +166,87 @@ def test_a_checkpoint_does_not_hide_that_the_data_file_was_overwritten(tmp_path)
 @pytest.mark.parametrize("name", ["data.pynori", "seals.pynori"])
 def test_an_encrypted_database_notices_an_overwritten_file(tmp_path, name):
     """A put that has to decrypt a page of the older copy fails there, before it reaches its commit."""
-    with pynori.open(tmp_path / "db", key=os.urandom(32)) as db:
+    with open_to_overwrite(tmp_path / "db", key=os.urandom(32)) as db:
         older = read_files([tmp_path / "db" / name])
         change_by_checkpoint(db)
         overwrite(older)
         with pytest.raises(StorageFailed, match=f"{LOSS}|fails authentication"):
             db.put("refused", {}, collection="Notes")
         assert check_open_files(tmp_path) == [(str(tmp_path / "db"), 0, True)]
+
+
+def write_notes(db, version: int) -> None:
+    with db.batch() as batch:
+        for number in range(300):
+            batch.put(f"notes/{number}", {"version": version, "noise": os.urandom(150).hex()})
+
+
+def versions_in(folder: Path, **options) -> list[int]:
+    with pynori.open(folder, **options) as db:
+        return [document["version"] for document in db.scan()]
+
+
+@pytest.mark.parametrize("options", [{}, {"key": bytes(range(32))}], ids=["plain", "encrypted"])
+def test_a_checkpoint_does_not_overtake_a_slow_copy_taken_since_the_last_one(tmp_path, options):
+    folder = tmp_path / "db"
+    with contextlib.ExitStack() as copying:
+        with open_to_overwrite(folder, **options) as db:
+            write_notes(db, 1)
+            db.checkpoint()
+            older = (folder / "data.pynori").read_bytes()
+            write_notes(db, 2)
+            target = copying.enter_context((folder / "data.pynori").open("r+b", buffering=0))
+            target.write(older[:PAGE_BYTES])
+            with pytest.raises(StorageFailed, match=LOSS):
+                db.checkpoint()
+        with pytest.raises(DatabaseInUse, match=r"still has data\.pynori open for writing"):
+            pynori.open(folder, **options)
+        target.write(older[PAGE_BYTES:])
+    assert versions_in(folder, **options) == [2] * 300
+    assert not (folder / "overwritten").exists()
+
+
+@pytest.mark.parametrize("copied_pages", [1, 8, 9, 20])
+def test_an_interrupted_copy_is_not_served_after_the_next_opening(tmp_path, copied_pages):
+    """The journal is put back too, so nothing can make up for the pages. Completing the copy restores the folder."""
+    folder = tmp_path / "db"
+    with open_to_overwrite(folder) as db:
+        write_notes(db, 1)
+        db.checkpoint()
+        older = read_files([folder / "data.pynori", *journals(folder)])
+        db.put("notes/299", {"version": 2})
+        db.checkpoint()
+        with (folder / "data.pynori").open("r+b") as target:
+            target.write(older[folder / "data.pynori"][: copied_pages * PAGE_BYTES])
+    overwrite({journal: older[journal] for journal in journals(folder)})
+    for _attempt in range(2):
+        with pytest.raises(StorageFailed, match=r"mixture of old and new.*restore a backup"):
+            pynori.open(folder)
+    assert check(folder)
+    overwrite(older)
+    assert versions_in(folder) == [1] * 300
+    assert not (folder / "overwritten").exists()
+
+
+def test_a_read_that_meets_a_page_of_the_copy_leaves_the_marker(tmp_path):
+    """The program may end with that error, before it commits or closes."""
+    with open_to_overwrite(tmp_path / "db") as db:
+        first_page = (tmp_path / "db/data.pynori").read_bytes()[:PAGE_BYTES]
+        write_notes(db, 1)
+        db.checkpoint()
+        overwrite({tmp_path / "db/data.pynori": first_page})
+        with pytest.raises(StorageFailed):
+            db.get("notes/299")
+        assert (tmp_path / "db/overwritten").exists()
+
+
+def test_the_data_file_of_an_idle_database_does_not_change(tmp_path):
+    with pynori.open(tmp_path / "db") as db:
+        change_by_checkpoint(db)
+        before = read_files([tmp_path / "db/data.pynori"])
+        assert check_open_files(tmp_path) == [(str(tmp_path / "db"), 0, False)]
+        assert db.get("overwritten") is not None
+        assert read_files([tmp_path / "db/data.pynori"]) == before
 
 
 def test_copying_the_files_of_an_open_database_elsewhere_disturbs_nothing(tmp_path):
@@ -178,10 +274,27 @@ def test_an_idle_server_reports_an_overwritten_database_and_can_delete_it(tmp_pa
         await command(node, "database", "checkpoint", "db")
         overwrite({file: (tmp_path / "older" / file.name).read_bytes() for file in [folder / "data.pynori"]})
         await until(lambda: "vanished-files" in keys_of_problems(node))
+        assert any(problem.advice.endswith(": pynori database repair db A") for problem in node.server.problems())
         assert LOSS in (await ask(node, "GET", f"{DB}/docs?id=a", None, 500))["Message"]
         await ask(node, "PUT", "/databases/other/docs?id=b", {}, 201)
         await command(node, "database", "delete", "db")
         await until(lambda: not keys_of_problems(node))
+
+    in_process.run(tmp_path, steps)
+
+
+def test_an_overwritten_database_does_not_break_the_stop_of_its_server(tmp_path):
+    async def steps(cluster):
+        (node,) = await cluster.of(1)
+        await create(node, "A")
+        folder = node.directory / "Databases/db"
+        older = read_files([folder / "data.pynori"])
+        await ask(node, "PUT", f"{DB}/docs?id=a", {}, 201)
+        overwrite(older)
+        assert check_open_files(folder) == [(str(folder), 0, True)]
+        await node.server.hand_over(1)
+        await cluster.stop(node)
+        assert (folder / "overwritten").exists()
 
     in_process.run(tmp_path, steps)
 
