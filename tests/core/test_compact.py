@@ -33,10 +33,10 @@ class Database:
         self.writer = DocumentWriter(self.store)
         self.dice = random.Random(11)
 
-    def put(self, ids: list[str], body: bytes | None = None) -> None:
-        for start in range(0, len(ids), 500):
+    def put(self, ids: list[str], body: bytes | None = None, batch_size: int = 500) -> None:
+        for start in range(0, len(ids), batch_size):
             batch = Batch()
-            for id in ids[start : start + 500]:
+            for id in ids[start : start + batch_size]:
                 batch.put(id, body or self.dice.choice(BODIES))
             self.writer.execute(batch)
 
@@ -89,17 +89,22 @@ def test_refilling_after_deletion_grows_the_file_by_less_than_a_tenth(tmp_path: 
 
 
 def test_overwriting_keeps_the_file_below_a_factor(tmp_path: Path) -> None:
-    """The same documents written 24 times over: the file stays below twice its first size.
+    """The same documents written 12 times over: the file stays below twice its first size, and stops growing.
 
-    It comes close to that at once under a steady writer, and later if pauses let the writer clean in idle time.
+    The batches are small enough to be written by the caller. So the writer's thread never starts, and the sizes do not
+    depend on whether pauses let it clean in idle time.
     """
     database = Database(tmp_path / "db")
     ids = [f"c/{number}" for number in range(6_000)]
-    database.put(ids)
+    database.put(ids, batch_size=250)
     filled = database.file_bytes
-    for _ in range(24):
-        database.put([database.dice.choice(ids) for _ in ids])
-    assert database.file_bytes < 2 * filled
+    sizes = []
+    for _ in range(12):
+        database.put([database.dice.choice(ids) for _ in ids], batch_size=250)
+        sizes.append(database.file_bytes)
+    assert database.writer.counters()["threads_started"] == 0
+    assert sizes[-1] < 2 * filled
+    assert sizes[-1] == sizes[5]
     database.close()
 
 
