@@ -7,10 +7,12 @@ this node stopped at once, that node would serve without those writes until this
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Iterable, Mapping
 
 from pynori import limits
 from pynori.cluster.state import ClusterState
+from pynori.errors import StorageFailed
 from pynori.runtime.reporting import log
 from pynori.server.databases.open_database import OpenDatabase
 
@@ -19,7 +21,10 @@ LOOK_S = 0.02
 
 async def send_last_writes(databases: Iterable[OpenDatabase], state: ClusterState, grace_s: float) -> None:
     """Wait, for a while, until the instances on the nodes that respond have all that is stored here now."""
-    last_etags = {opened: opened.database.last_etag for opened in databases}
+    last_etags = {}
+    for opened in databases:
+        with contextlib.suppress(StorageFailed):  # A database that cannot be read has nothing to send.
+            last_etags[opened] = opened.database.last_etag
     loop = asyncio.get_running_loop()
     deadline = loop.time() + min(grace_s, limits.SHUTDOWN_REPLICATION_MS / 1_000)
     while (behind := _behind(state, last_etags)) and loop.time() < deadline:
