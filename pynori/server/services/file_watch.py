@@ -30,6 +30,7 @@ from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError, StorageFailed
 from pynori.runtime.files.journal_folders import journal_folder
 from pynori.runtime.reporting import log
+from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.time.clock import Clock
 from pynori.server.base.service import Service
@@ -119,12 +120,13 @@ class FileWatch(Service):
             if writer.lost_indexes and not writer.has_vanished:
                 text = f"the files in {writer.lost_indexes[0]} were deleted, truncated or replaced while they were open"
                 problems.append(Problem("vanished-files/index", text, "Reset the index.", database=opened.name))
-        advice = "If it can still be read, back it up at once. Then run `pynori database repair`, or restore a backup."
-        return problems + [
-            Problem("vanished-files", _vanish_text(writer), advice, severity=Severity.CRITICAL, database=opened.name)
-            for opened, writer in self._writers.items()
-            if writer.has_vanished
-        ]
+        for opened, writer in self._writers.items():
+            if writer.has_vanished:
+                repair = format_group_command("repair", opened.name, self._state.node_tag)
+                advice = f"If it can still be read, back it up at once. Then restore a backup, or run: {repair}"
+                text = _vanish_text(writer)
+                problems.append(Problem("vanished-files", text, advice, severity=Severity.CRITICAL).of(opened.name))
+        return problems
 
     async def run(self) -> None:
         """Watch until cancelled. Reading a folder may hang too, so the two looks do not wait for each other."""

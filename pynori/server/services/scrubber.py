@@ -125,7 +125,7 @@ class Scrubber(Service):
                 async with self._databases.loading.borrowed(name) as opened:
                     await self.scrub(opened)
             except PynoriError as error:
-                log.warn("scrub", f"the scrub skips {name}: {error}", database=name)
+                log.warn("scrub", f"the scrub skips {name}: {error}", db=name)
 
     async def scrub(self, opened: OpenDatabase) -> None:
         """Make one pass over one database. It ends early when the database closes."""
@@ -136,7 +136,7 @@ class Scrubber(Service):
             try:
                 page, pages, findings = await asyncio.to_thread(opened.database.scrub, page, limits.SCRUB_STEP_PAGES)
             except PynoriError as error:
-                log.warn("scrub", f"the scrub of {opened.name} stopped: {error}", database=opened.name)
+                log.warn("scrub", f"the scrub of {opened.name} stopped: {error}", db=opened.name)
                 return
             state.pages_read += pages
             for first, count, why in findings:
@@ -158,7 +158,7 @@ class Scrubber(Service):
             return
         if len(found) < limits.SCRUB_FINDINGS_MAX:
             found.append((first, count, why))
-            log.error("scrub", f"{name}: {why}", database=name, page=first, pages=count)
+            log.error("scrub", f"{name}: {why}", db=name, page=first, pages=count)
 
     # ------------------------------------------------------------ for health and metrics
 
