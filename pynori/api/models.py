@@ -222,9 +222,9 @@ class ClassModel(Model[T]):
     def __init__(self, kind: Any) -> None:
         self.kind = kind
         try:
-            found = [shape_of(each) for each in shapes.options_of(kind)]
-            self.shapes = tuple(filter(None, found))
-            if len(self.shapes) < len(found):
+            option_shapes = [shape_of(option) for option in shapes.options_of(kind)]
+            self.shapes = tuple(filter(None, option_shapes))
+            if len(self.shapes) < len(option_shapes):
                 raise InvalidArgument(
                     "the class must be a dataclass, a TypedDict, or an attrs, msgspec or pydantic model, "
                     f"got {getattr(kind, '__name__', kind)}"
@@ -237,16 +237,17 @@ class ClassModel(Model[T]):
         for shape in self.shapes:
             relatives.note_unions_beside(shape.of)
         self._is_tagged = all(map(relatives.tag_of, self.shapes))
-        self._title = " | ".join(each.of.__name__ for each in self.shapes)
-        self._classes = tuple(each.of for each in self.shapes if each.library != "typed dict")
+        self._title = " | ".join(shape.of.__name__ for shape in self.shapes)  # for error messages
+        self._classes = tuple(shape.of for shape in self.shapes if shape.library != "typed dict")
         self._has_good_aliases = False  # Checked at the first write, because a class with bad aliases may still read.
-        self.collection = "And".join(sorted(plural(each.of.__name__) for each in self.shapes))
-        self.is_passive = all(each.is_passive for each in self.shapes)
-        first = self.shapes[0].by_attribute
-        self._id = next((first[each] for each in ID_FIELDS if each in first), None)
+        self.collection = "And".join(sorted(plural(shape.of.__name__) for shape in self.shapes))
+        self.is_passive = all(shape.is_passive for shape in self.shapes)
+        first_class_fields = self.shapes[0].by_attribute
+        self._id = next((first_class_fields[name] for name in ID_FIELDS if name in first_class_fields), None)
         self.has_id = self._id is not None
         id_kinds = shapes.options_of(self._id.kind) if self._id else []
-        self._id_is_text = any(shapes.bare(each) in (str, Any) for each in id_kinds)
+        # A string field receives the document's whole id. A number or a UUID is stored as the program has set it.
+        self._id_is_text = any(shapes.bare(id_kind) in (str, Any) for id_kind in id_kinds)
         self.id_attribute = self._id.attribute if self._id and self._id_is_text else None
         config = getattr(kind, "model_config", {})
         # The class, if it can be loaded from a document's whole JSON because it ignores `@metadata`. Otherwise None.
@@ -254,26 +255,29 @@ class ClassModel(Model[T]):
             kind if kind in self._classes and self.is_passive and config.get("extra") in (None, "ignore") else None
         )
         # The class, if the JSON that pydantic writes for it can be stored as it is. Otherwise None.
-        self._writes_itself = kind if is_pydantic(kind) and all(map(_is_simple, shapes.types_within(kind))) else None
+        self._self_serializing_class = (
+            kind if is_pydantic(kind) and all(map(_is_simple, shapes.types_within(kind))) else None
+        )
 
     def read(self, stored: Stored) -> T:
         if self._reads_whole is not None:
             try:
-                made: T = self._load(stored.json)
+                loaded: T = self._load(stored.json)
             except codec.MISFITS:
                 self._reads_whole = None  # it may forbid unknown fields
             else:
                 has_id = (
-                    self._id is None or not self._id_is_text or getattr(made, self._id.attribute, None) == stored.id
+                    self._id is None or not self._id_is_text or getattr(loaded, self._id.attribute, None) == stored.id
                 )
-                if has_id and type(made) is self._reads_whole:
-                    return made
+                if has_id and type(loaded) is self._reads_whole:
+                    return loaded
         members = members_of(stored.json)
         members.pop(METADATA, None)
-        return self._made_of(members, stored.id, f"document '{stored.id}'" if stored.id else "a result")
+        return self._build_object(members, stored.id, f"document '{stored.id}'" if stored.id else "a result")
 
     def salvage(self, stored: Stored) -> dict[str, Any]:
-        members, values = members_of(stored.json), {}
+        members = members_of(stored.json)
+        values = {}
         for field in (field for declared in self.shapes for shape in declared.family() for field in shape.fields):
             if field.attribute in values:
                 continue
@@ -287,7 +291,7 @@ class ClassModel(Model[T]):
         return values if self.id_attribute is None else values | {self.id_attribute: stored.id}
 
     def is_foreign(self, stored: Stored) -> bool:
-        mark = self._other_mark(stored)
+        mark = self._other_class_name(stored)
         if mark is not None and mark in self.relatives():
             return True
         is_marked = mark is not None or bool(self.library_tags())
@@ -299,10 +303,10 @@ class ClassModel(Model[T]):
     def belongs_to_other_class(self, stored: Stored) -> bool:
         if self.is_foreign(stored):
             return True
-        mark = self._other_mark(stored)
+        mark = self._other_class_name(stored)
         return mark is not None and relatives.has_class_named(mark, self.shapes[0].of)
 
-    def _other_mark(self, stored: Stored) -> str | None:
+    def _other_class_name(self, stored: Stored) -> str | None:
         """Return the name in a document's `@class`, or None if there is none or it is one of this model's classes."""
         if stored.json.find(b'"@class"') < 0:
             return None
@@ -333,7 +337,7 @@ class ClassModel(Model[T]):
             return []
         return list(filter(None, (relatives.tag_of(shape) for base in self.shapes for shape in base.family())))
 
-    def _made_of(self, members: Members, id: str, what: str = "the value") -> T:
+    def _build_object(self, members: Members, id: str, what: str = "the value") -> T:
         """Build an object from properties, with `id` in its id field unless that is "".
 
         Raises DocumentDoesNotFit, whose message begins with `what`.
@@ -341,21 +345,21 @@ class ClassModel(Model[T]):
         if id and self._id is not None and self._id_is_text:
             members = {**members, self._id.name: id}
         try:
-            made: T = self._load(to_json(members))
+            loaded: T = self._load(to_json(members))
         except codec.MISFITS as error:
             refusal = DocumentDoesNotFit(f"{what} is not a valid {self._title}: {error}")
             vars(refusal)["document_id"] = id
             raise refusal from error
-        return made
+        return loaded
 
-    def _lossy(self, loss: object) -> DocumentDoesNotFit:
+    def _loss_error(self, loss: object) -> DocumentDoesNotFit:
         return DocumentDoesNotFit(f"the {self._title} cannot be stored exactly: {loss}")
 
     def dump(self, value: Any) -> Members:
         if not self._has_good_aliases:
             _check_aliases(self.kind)
             self._has_good_aliases = True
-        return members_of(_object_text(value, self._dump, type(value) is self._writes_itself))
+        return members_of(_object_text(value, self._dump, type(value) is self._self_serializing_class))
 
     def members(self, value: Any) -> Members:
         """Return the properties to store, after checking that they are read back as the value. Raises
@@ -365,24 +369,25 @@ class ClassModel(Model[T]):
         """
         if (usual := self.usual_text(value)) is not None:
             return members_of(usual)
-        is_own = isinstance(value, self._classes)
-        value = value if is_own else self._converted(value)
+        is_instance = isinstance(value, self._classes)
+        value = value if is_instance else self._converted(value)
         members = super().members(value)
         metadata = {METADATA: members.pop(METADATA)} if METADATA in members else {}
         try:
-            made = self._made_of(members, "")
+            read_value = self._build_object(members, "")
         except DocumentDoesNotFit:
             if not self._id_is_text or self.key_of(value, ""):
                 raise
-            made = self._made_of(members, "new")  # stands for the id that it will get
-        if not is_own and self._classes:
-            return self.members(made) | metadata
-        if loss := loss_of(value, made, self.kind, not is_own, self.id_attribute):
-            raise self._lossy(loss)
-        members = members if is_own else members | self.dump(made)
+            read_value = self._build_object(members, "new")  # stands for the id that it will get
+        if not is_instance and self._classes:  # Store the object that the mapping was read as.
+            return self.members(read_value) | metadata
+        if loss := loss_of(value, read_value, self.kind, converts=not is_instance, skipped=self.id_attribute):
+            raise self._loss_error(loss)
+        members = members if is_instance else members | self.dump(read_value)
         return members | metadata if metadata else members
 
     def _converted(self, value: Any) -> Any:
+        """Convert a value that is not an instance of the class. A `Document` keeps its metadata."""
         result = converted(self.kind, value)
         if result is value or not isinstance(value, Document):
             return result
@@ -394,13 +399,13 @@ class ClassModel(Model[T]):
         """Return the JSON of an object of exactly this class if it is read back equal, and otherwise None."""
         if type(value) is not self._reads_whole or not self._has_good_aliases:
             return None
-        text = _object_text(value, self._dump, type(value) is self._writes_itself)
+        text = _object_text(value, self._dump, type(value) is self._self_serializing_class)
         try:
-            made = self._load(text)
+            read_value = self._load(text)
         except codec.MISFITS:
             return None
         is_usual = len(text) > len(b"{}") and text.find(b'"@metadata"') < 0
-        return text if is_usual and loss_of(value, made, self.kind) is None else None
+        return text if is_usual and loss_of(value, read_value, self.kind) is None else None
 
     def usual_texts(self, values: Sequence[Any]) -> list[bytes] | None:
         return None if self._vector_batch is None else self._vector_batch.texts(values)
@@ -417,10 +422,10 @@ class ClassModel(Model[T]):
         return VectorBatch.of(self.shapes[0]) if len(self.shapes) == 1 else None
 
     def reread(self, members: Members, id: str) -> Members:
-        return self.dump(self._made_of(members, id, _updated(id)))
+        return self.dump(self._build_object(members, id, _describe_updated(id)))
 
     def refresh(self, value: T, members: Members, id: str) -> None:
-        read = self._made_of(members, id, _updated(id))
+        read = self._build_object(members, id, _describe_updated(id))
         if type(read) is not type(value) or (shape := shape_of(type(read))) is None:
             return
         for field in (field for field in shape.fields if field.is_stored and field != self._id):
@@ -444,6 +449,10 @@ class ClassModel(Model[T]):
     def checked(
         self, baseline: Baseline, merged: Members, after: Members, value: T, id: str, is_new: bool = False
     ) -> Members:
+        """Read the merged properties back, correct the fields that come out wrong, and add the derived ones.
+
+        Raises DocumentDoesNotFit if a changed field would not be read as the program has set it.
+        """
         stored, before = baseline.stored, baseline.before
         shape = shape_of(type(value)) or self.shapes[0]
         changed = [
@@ -455,28 +464,37 @@ class ClassModel(Model[T]):
         if changed:
             merged = with_upgraded_fields(shape, stored, merged, changed, partial(self.reread, id=id))
         written = (field for field in changed if field.name in after and field != self._id)
-        if mixed := [field for field in written if merged.get(field.name) != after[field.name]]:
-            merged, made = read_back(shape, mixed, merged, Reading(value, after), partial(self._reading, id))
+        # The merge has kept parts of the stored JSON in these fields, which might alter how they are read.
+        fields_with_stored_parts = [field for field in written if merged.get(field.name) != after[field.name]]
+        if fields_with_stored_parts:
+            merged, read_value = read_back(
+                shape, fields_with_stored_parts, merged, Reading(value, after), partial(self._reading, id)
+            )
         else:
-            made = self._made_of(merged, id, _updated(id))
-        for field in (each for each in changed if each != self._id):
-            if loss := loss_of(shape.value_of(value, field), shape.value_of(made, field), field.kind, True):
-                # A field that the class renews whenever it makes an object was not changed by the program.
-                if is_new and field.name in stored and self._is_renewed(stored, before, field, id):
-                    merged[field.name] = stored[field.name]
-                    continue
-                # A validator may bring a string into its normal form, as it would have in the constructor.
-                merged[field.name] = normal = self.dump(made).get(field.name, after.get(field.name))
-                if not isinstance(loss.given, str) or self._is_renewed(merged, {field.name: normal}, field, id):
-                    raise self._lossy(loss._replace(path=field.attribute + loss.path))
+            read_value = self._build_object(merged, id, _describe_updated(id))
+        for field in changed:
+            if field == self._id:
+                continue
+            loss = loss_of(shape.value_of(value, field), shape.value_of(read_value, field), field.kind, converts=True)
+            if loss is None:
+                continue
+            # A field that the class renews whenever it makes an object was not changed by the program.
+            if is_new and field.name in stored and self._is_renewed(stored, before, field, id):
+                merged[field.name] = stored[field.name]
+                continue
+            # A validator may bring a string into its normal form, as it would have in the constructor.
+            merged[field.name] = normal = self.dump(read_value).get(field.name, after.get(field.name))
+            if not isinstance(loss.given, str) or self._is_renewed(merged, {field.name: normal}, field, id):
+                raise self._loss_error(loss._replace(path=field.attribute + loss.path))
         if shape.is_passive or not changed:
             return merged
-        derived = self._derived(stored, self.dump(made), self.dump(self._made_of(merged, id)), id)
-        others = (field.name for field in shape.fields if field not in changed)
-        return merged | {name: derived[name] for name in others if name in derived}
+        # Code of the class may compute other fields from the changed ones, such as a total. Store those too.
+        derived = self._derived(stored, self.dump(read_value), self.dump(self._build_object(merged, id)), id)
+        unchanged_names = (field.name for field in shape.fields if field not in changed)
+        return merged | {name: derived[name] for name in unchanged_names if name in derived}
 
     def _reading(self, id: str, members: Members) -> Reading:
-        value = self._made_of(members, id, _updated(id))
+        value = self._build_object(members, id, _describe_updated(id))
         return Reading(value, self.dump(value))
 
     def _derived(self, stored: Members, after: Members, again: Members, id: str) -> Members:
@@ -486,53 +504,56 @@ class ClassModel(Model[T]):
         renewed at each read, and is left out.
         """
         try:
-            before = self.dump(self._made_of(stored, id))
+            before = self.dump(self._build_object(stored, id))
         except DocumentDoesNotFit:
             return {}
-        return {name: text for name, text in after.items() if before.get(name) != text == again.get(name)}
+        return {name: text for name, text in after.items() if before.get(name) != text and text == again.get(name)}
 
     def _is_renewed(self, stored: Members, before: Members, field: FieldShape, id: str) -> bool:
         """Return whether reading `stored` once more gives a field another value than it has in `before`."""
-        return bool(self.dump(self._made_of(stored, id)).get(field.name) != before.get(field.name))
+        return bool(self.dump(self._build_object(stored, id)).get(field.name) != before.get(field.name))
 
     def with_fields(self, stored: Members, fields: Mapping[str, Any], id: str) -> Members:
         """Set fields, and validate the result. The document need not be valid before, so that an update can
         repair it.
         """
-        owner = self._own_shape(stored, fields, id)
-        own_fields = {} if owner is None else owner.by_attribute
-        named = [own_fields.get(attribute) or self.field(attribute) for attribute in fields]
-        fields = {field.attribute: converted_field(field, fields[field.attribute]) for field in named}
-        given = {field.name: self.field_text(field, fields[field.attribute]) for field in named}
-        if self._id and self._id.name in given:
-            own = to_json(id) if self._id_is_text else bytes(stored.get(self._id.name, b""))
-            if bytes(given[self._id.name]) != own:
+        document_shape = self._own_shape(stored, fields, id)
+        document_fields = {} if document_shape is None else document_shape.by_attribute
+        target_fields = [document_fields.get(attribute) or self.field(attribute) for attribute in fields]
+        fields = {field.attribute: converted_field(field, fields[field.attribute]) for field in target_fields}
+        new_members = {field.name: self.field_text(field, fields[field.attribute]) for field in target_fields}
+        if self._id and self._id.name in new_members:
+            current_id = to_json(id) if self._id_is_text else bytes(stored.get(self._id.name, b""))
+            if bytes(new_members[self._id.name]) != current_id:
                 raise InvalidArgument(
                     "an update cannot change the id. Put the object under a new id and delete the old."
                 )
-        merged = stored | given
-        _drop_other_names(merged, named, owner or self.shapes[0])
-        for field in named:
+        merged = stored | new_members
+        _drop_other_names(merged, target_fields, document_shape or self.shapes[0])
+        for field in target_fields:  # `NAME@class` has the dtype of an array, and must describe the new value.
             merged.pop(field.name + codec.CLASS, None)
             merged |= members_of(to_json(codec.dtype_member(field, fields[field.attribute])))
         if not all(member.is_passive for member in self._family()):
-            merged = self._upgraded(stored, merged, named, id)
-        made = self._made_of(merged, id, _updated(id))
-        shape = shape_of(type(made)) or self.shapes[0]
+            merged = self._upgraded(stored, merged, target_fields, id)
+        read_value = self._build_object(merged, id, _describe_updated(id))
+        shape = shape_of(type(read_value)) or self.shapes[0]
         if unknown := fields.keys() - shape.by_attribute.keys():
             raise InvalidArgument(f"document '{id}' is a {shape.of.__name__}, which has no field '{min(unknown)}'")
-        after = self.dump(made)
-        merged |= {name: after[name] for name in given if name in after}
-        if shape.is_passive and not any(each.is_constrained for each in named):
+        after = self.dump(read_value)
+        merged |= {name: after[name] for name in new_members if name in after}
+        if shape.is_passive and not any(field.is_constrained for field in target_fields):
             return merged
-        again = self.dump(self._made_of(merged, id))
-        for field in (each for each in named if again.get(each.name) != after.get(each.name)):
-            raise self._lossy(f"`{field.attribute}` changes each time that it is read")
+        # Code of the class may have altered the new values. They must at least stay the same at the next read.
+        again = self.dump(self._build_object(merged, id))
+        for field in target_fields:
+            if again.get(field.name) != after.get(field.name):
+                raise self._loss_error(f"`{field.attribute}` changes each time that it is read")
         return merged | self._derived(stored, after, again, id)
 
     def _upgraded(self, stored: Members, updated: Members, changed: Sequence[FieldShape], id: str) -> Members:
+        """Apply `with_upgraded_fields` for the document's own class, unless the stored document cannot be read."""
         try:
-            shape = shape_of(type(self._made_of(stored, id))) or self.shapes[0]
+            shape = shape_of(type(self._build_object(stored, id))) or self.shapes[0]
         except (DocumentDoesNotFit, LookupError):  # the update repairs it
             return updated
         return with_upgraded_fields(shape, stored, updated, changed, partial(self.reread, id=id))
@@ -543,18 +564,21 @@ class ClassModel(Model[T]):
         """
         if not all(map(self._is_declared_alike, attributes)):
             with contextlib.suppress(DocumentDoesNotFit):
-                return shape_of(type(self._made_of(stored, id)))
+                return shape_of(type(self._build_object(stored, id)))
         return None
 
     def _family(self) -> list[Shape]:
+        """Return the shapes of the declared classes and of all their subclasses."""
         return [shape for declared in self.shapes for shape in declared.family()]
 
     def _is_declared_alike(self, attribute: str) -> bool:
+        """Return whether all classes and subclasses have the same definition of a field, or all lack it."""
         first, *others = (shape.by_attribute.get(attribute) for shape in self._family())
         return all(field == first for field in others)
 
     def is_plain(self, attribute: str) -> bool:
-        field, (shape, *others) = self.field(attribute), self._family()
+        field = self.field(attribute)
+        shape, *others = self._family()
         if others or not shape.is_passive or self.relatives() or field == self._id:
             return False
         has_one_name = not field.other_names and (shape.library != "pydantic" or field.name == attribute)
@@ -580,9 +604,10 @@ class ClassModel(Model[T]):
                 raise DocumentDoesNotFit(f"{self._title}.{attribute} cannot take the value: {error}") from error
 
     def field(self, attribute: str) -> FieldShape:
-        for shape in (each for declared in self.shapes for each in declared.family()):
-            if attribute in shape.by_attribute:
-                return shape.by_attribute[attribute]
+        for declared in self.shapes:
+            for shape in declared.family():
+                if attribute in shape.by_attribute:
+                    return shape.by_attribute[attribute]
         raise InvalidArgument(no_such_field(self._title, attribute, self.shapes[0].by_attribute))
 
     def field_text(self, field: FieldShape, value: Any) -> msgspec.Raw:
@@ -598,8 +623,8 @@ class ClassModel(Model[T]):
         has_bytes = self.shapes[0].library == "pydantic" and bytes in shapes.types_within(field.kind)
         if type(value) not in (str, int, bool) and not field.is_custom and not has_bytes:
             with contextlib.suppress(*codec.MISFITS):  # Whether the value fits is left to the class.
-                if loss := loss_of(value, field_loader(field)(text), field.kind, True):
-                    raise self._lossy(loss._replace(path=field.attribute + loss.path))
+                if loss := loss_of(value, field_loader(field)(text), field.kind, converts=True):
+                    raise self._loss_error(loss._replace(path=field.attribute + loss.path))
         return msgspec.Raw(text)
 
     def key_of(self, value: Any, collection: str) -> Key | None:
@@ -675,22 +700,25 @@ def no_such_field(owner: str, name: str, known: Iterable[str]) -> str:
     """Return the error message for an unknown field, with a suggestion if a known name is similar."""
     import difflib
 
-    close = difflib.get_close_matches(name, known := list(known), 1)
+    known = list(known)
+    close = difflib.get_close_matches(name, known, n=1)
     advice = f"Did you mean '{close[0]}'?" if close else f"Its fields are {', '.join(known)}."
     if not known:
         return f"{owner} has no field '{name}' that queries can use"
     return f"{owner} has no field '{name}'. {advice}"
 
 
-# By the id of the field, whose type may have no hash.
+# The key is the `id()` of the field, whose type may have no hash. The entry keeps the field alive, so that no other
+# object can get that id.
 _field_loaders: LruCache[int, tuple[FieldShape, codec.Loader]] = LruCache(shapes.CLASSES_CACHED)
 
 
 def field_loader(field: FieldShape) -> codec.Loader:
-    if (found := _field_loaders.get(id(field))) is None:
-        found = field, codec.loader_of(field.kind)
-        _field_loaders.put(id(field), found)
-    return found[1]
+    """Return the cached function that parses JSON into a value of this field."""
+    if (entry := _field_loaders.get(id(field))) is None:
+        entry = field, codec.loader_of(field.kind)
+        _field_loaders.put(id(field), entry)
+    return entry[1]
 
 
 @lru_cache(shapes.CLASSES_CACHED)
@@ -701,7 +729,8 @@ def _has_factory(shape: Shape) -> bool:
     return any(factory not in (None, list, dict, set, frozenset, tuple) for factory in factories)
 
 
-def _updated(id: str) -> str:
+def _describe_updated(id: str) -> str:
+    """Return how an error message refers to the result of an update."""
     return f"the updated document '{id}'" if id else "the updated value"
 
 
@@ -715,7 +744,7 @@ def _is_simple(kind: Any) -> bool:
             is_pydantic(kind)
             and kind.model_config.get("extra") != "allow"
             and "ser_json_inf_nan" not in kind.model_config
-            and not any(each.is_custom for each in getattr(shape_of(kind), "fields", ()))
+            and not any(field.is_custom for field in getattr(shape_of(kind), "fields", ()))
         )
     )
 
@@ -723,25 +752,29 @@ def _is_simple(kind: Any) -> bool:
 def _object_text(value: Any, dump: codec.Dumper | None, writes_itself: bool = False) -> bytes:
     """Return the JSON of a value, which must be an object. With `writes_itself`, pydantic's serializer may be used."""
     try:
-        made = value if dump is None else dump(value)
-        is_own = writes_itself and made is value
-        text: bytes = value.model_dump_json(by_alias=True, round_trip=True).encode() if is_own else to_json(made)
+        prepared = value if dump is None else dump(value)
+        uses_pydantic = writes_itself and prepared is value
+        text: bytes = (
+            value.model_dump_json(by_alias=True, round_trip=True).encode() if uses_pydantic else to_json(prepared)
+        )
     except (TypeError, ValueError, RecursionError) as error:
-        raise unwritable(f"{error}{_culprit(value, error)}") from error
+        raise unwritable(f"{error}{_unwritable_field_hint(value, error)}") from error
     if not text.startswith(b"{"):
         raise InvalidArgument(f"a document must be a JSON object, got a {type(value).__name__}")
     return text
 
 
-def _culprit(value: Any, error: Exception) -> str:
+def _unwritable_field_hint(value: Any, error: Exception) -> str:
     """Return a suffix for an error message that names the first field which cannot be written, or ""."""
     if " - in `" in str(error) or isinstance(error, RecursionError):
         return ""
     shape = shape_of(type(value))
-    fields = {each.attribute: shape.value_of(value, each) for each in shape.fields} if shape else value
-    for name, each in fields.items() if isinstance(fields, Mapping) else ():
+    fields = {field.attribute: shape.value_of(value, field) for field in shape.fields} if shape else value
+    if not isinstance(fields, Mapping):
+        return ""
+    for name, field_value in fields.items():
         try:
-            to_json({"": each} if each is not msgspec.UNSET else None)
+            to_json({"": field_value} if field_value is not msgspec.UNSET else None)
         except (TypeError, ValueError, RecursionError):
             return f" - in `{name}`"
     return ""
@@ -753,7 +786,7 @@ def _drop_other_names(members: Members, fields: Iterable[FieldShape], shape: Sha
     An alias that is the name of another field is kept.
     """
     own_names = {field.name for field in shape.fields}
-    for name in (name for each in fields for name in each.other_names):
+    for name in (name for alias_owner in fields for name in alias_owner.other_names):
         if name not in own_names:
             members.pop(name, None)
 
@@ -761,10 +794,13 @@ def _drop_other_names(members: Members, fields: Iterable[FieldShape], shape: Sha
 def _check_aliases(kind: Any) -> None:
     """Raise InvalidArgument if a pydantic field, at any depth, is written under a name from which it is not read."""
     for shape in filter(None, map(shape_of, shapes.types_within(kind))):
+        if shape.library != "pydantic":
+            continue
         config = getattr(shape.of, "model_config", {})
         by_name = config.get("populate_by_name") or config.get("validate_by_name")
-        for name, field in shape.of.model_fields.items() if shape.library == "pydantic" else ():
-            written, alias = field.serialization_alias or name, field.validation_alias or name
+        for name, field in shape.of.model_fields.items():
+            written = field.serialization_alias or name
+            alias = field.validation_alias or name
             if not (field.exclude or written in getattr(alias, "choices", [alias]) or (by_name and written == name)):
                 raise InvalidArgument(
                     f"{shape.of.__name__}.{name} is written as '{written}' but read as {alias!r}, so its value would "

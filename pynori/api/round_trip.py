@@ -48,13 +48,15 @@ class RoundTrip:
         """
         model = self._documents.model
         members, metadata = stored_members(stored.json)
-        fields = {each.name: each for shape in model.shapes for one in shape.family() for each in one.fields}
-        kept = {name: each for name, each in members.items() if name in row or name.endswith(codec.CLASS)}
+        fields = {field.name: field for base in model.shapes for shape in base.family() for field in shape.fields}
+        new_members = {name: raw for name, raw in members.items() if name in row or name.endswith(codec.CLASS)}
         changed = {}
         for name, cell in row.items():
             field, text = fields.get(name), members.get(name)
-            if name == METADATA or (name in ("id", "@id") and text is None and folded(str(cell)) == folded(stored.id)):
+            is_added_id = name in ("id", "@id") and text is None and folded(str(cell)) == folded(stored.id)
+            if name == METADATA or is_added_id:
                 continue
+            # The table shows the default for a missing field, so compare the cell with that.
             if text is None and field is not None and field.default is not None:
                 with contextlib.suppress(*codec.MISFITS):
                     text = msgspec.Raw(codec.field_text(model.shapes[0], field, field.default()))
@@ -65,15 +67,15 @@ class RoundTrip:
                     or as_vector(decode(bytes(text)), None).tolist() != list(cell)
                 ):
                     changed[name] = cell
-            elif (made := self._cell_over(text, cell, name)) is not text:
-                changed[name] = made
-        own = {fields[name].attribute: changed.pop(name) for name in list(changed) if name in fields}
-        kept |= changed
+            elif (new_value := self._merge_cell(text, cell, name)) is not text:
+                changed[name] = new_value
+        changed_fields = {fields[name].attribute: changed.pop(name) for name in list(changed) if name in fields}
+        new_members |= changed
         if model.shapes:
-            kept = model.with_fields(kept, own, stored.id)
-        return body_of(kept | {METADATA: metadata}, stored.collection)
+            new_members = model.with_fields(new_members, changed_fields, stored.id)
+        return body_of(new_members | {METADATA: metadata}, stored.collection)
 
-    def _cell_over(self, text: msgspec.Raw | None, cell: Any, column: str) -> Any:
+    def _merge_cell(self, text: msgspec.Raw | None, cell: Any, column: str) -> Any:
         """Return the very object `text` if the cell is unchanged, and otherwise the new value.
 
         In a changed object or list, the unchanged parts keep their stored JSON. `cell != cell` is true for NaN.
@@ -85,25 +87,24 @@ class RoundTrip:
             return text if json_text(value) == cell else msgspec.Raw(cell.encode())
         if text is not None and isinstance(cell, dict) and isinstance(value, dict):
             members = members_of(text)
-            made = {name: self._cell_over(members.get(name), each, f"{column}.{name}") for name, each in cell.items()}
-            if members.keys() <= made.keys() and all(each is members.get(name) for name, each in made.items()):
+            new_members = {
+                name: self._merge_cell(members.get(name), inner, f"{column}.{name}") for name, inner in cell.items()
+            }
+            if members.keys() <= new_members.keys() and all(
+                inner is members.get(name) for name, inner in new_members.items()
+            ):
                 return text
-            return msgspec.Raw(to_json({name: each for name, each in made.items() if each is not None}))
+            return msgspec.Raw(to_json({name: inner for name, inner in new_members.items() if inner is not None}))
         if text is not None and isinstance(cell, list) and isinstance(value, list) and len(cell) == len(value):
             items = _items(text)
-            parts = [self._cell_over(item, each, f"{column}[]") for item, each in zip(items, cell, strict=True)]
-            return (
-                text
-                if all(each is item for each, item in zip(parts, items, strict=True))
-                else msgspec.Raw(to_json(parts))
-            )
+            parts = [self._merge_cell(item, inner, f"{column}[]") for item, inner in zip(items, cell, strict=True)]
+            is_unchanged = all(part is item for part, item in zip(parts, items, strict=True))
+            return text if is_unchanged else msgspec.Raw(to_json(parts))
         if text is not None and _shows(cell, value, text):
             return text
-        return (
-            int(cell)
-            if type(value) is int and type(cell) is float and cell.is_integer() and abs(cell) < 2**53
-            else cell
-        )
+        # A table may show integers as floats. An edited one is stored as an integer again, if that is exact.
+        is_integer_as_float = type(value) is int and type(cell) is float and cell.is_integer() and abs(cell) < 2**53
+        return int(cell) if is_integer_as_float else cell
 
     def _column_is_mixed(self, column: str) -> bool:
         """Return whether a table of the collection shows the values at a path as JSON text. This queries the
@@ -111,15 +112,15 @@ class RoundTrip:
         """
         from pynori.api.arrow import shows_as_json
 
-        path = ".".join(quoted(each) if "[" not in each else each for each in column.split("."))
+        path = ".".join(quoted(step) if "[" not in step else step for step in column.split("."))
         rows = (
             Documents(self._documents.database, "", DICTS)
             .query(f"from {quoted(self._documents.name)} as d select d.{path} as v", {})
             .texts()
         )
-        values = [decode(bytes(each)).get("v") for each in rows]
+        values = [decode(bytes(row)).get("v") for row in rows]
         for _ in range(column.count("[]")):
-            values = [one for each in values for one in (each if isinstance(each, list) else [each])]
+            values = [item for value in values for item in (value if isinstance(value, list) else [value])]
         return shows_as_json(values)
 
 

@@ -70,6 +70,7 @@ class CallLowering(Scope):
         self.note_instances(text)
 
     def note_instances(self, text: str) -> None:
+        """Record the classes of which this C# text may create instances."""
         self.instance_classes |= {match[1] or match[2] for match in MAKES_INSTANCE.finditer(text)}
 
     def property_of(self, target: Value, name: str, place: Place) -> Value:
@@ -77,11 +78,11 @@ class CallLowering(Scope):
         may_be_hosted = any(name in host.STRING_MEMBERS.get(class_, ()) for class_ in self.instance_classes)
         if not may_be_hosted or isinstance(target, Known) or is_document_path(target):
             return self.member(target, name, place)
-        owner = Variable(self.fresh("owner"))
+        owner = Variable(self.unique_name("owner"))
         is_string = tree.Call("starts_with", (owner, Literal("")), terms=True)
         hosted = tree.Call("host", (Literal("string_member"), owner, Literal(name)), position=place.position)
         either = tree.Conditional(is_string, hosted, Member(owner, name, position=place.position))
-        return self.once({owner.name: self.force(target)}, either, place)
+        return self.with_bindings({owner.name: self.force(target)}, either, place)
 
     # ---- the library
 
@@ -97,46 +98,51 @@ class CallLowering(Scope):
 
     def expand(self, method: library.Method, arguments: Sequence[Value], place: Place) -> Value:
         """Inline a library method. An argument that its body reads several times is first stored in a variable."""
-        given: dict[str, Value] = {"Native": NATIVE}
+        environment: dict[str, Value] = {"Native": NATIVE}
         computed: dict[str, Expression] = {}
         for parameter, argument in zip(method.parameters, arguments, strict=True):
             if isinstance(argument, Closure | Option):
-                given[parameter] = argument
+                environment[parameter] = argument
             elif isinstance(argument, Literal | Variable) or method.reads_once(parameter):
-                given[parameter] = self.force(argument)
+                environment[parameter] = self.force(argument)
             else:
-                name = self.fresh(parameter)
-                given[parameter], computed[name] = Variable(name), self.force(argument)
-        return self.once(computed, self.lower(parse_at(method.body, place), given), place)
+                name = self.unique_name(parameter)
+                environment[parameter] = Variable(name)
+                computed[name] = self.force(argument)
+        return self.with_bindings(computed, self.lower(parse_at(method.body, place), environment), place)
 
-    def once(self, computed: dict[str, Expression], body: Value, place: Place) -> Value:
+    def with_bindings(self, computed: dict[str, Expression], body: Value, place: Place) -> Value:
         """Return `body` wrapped so that each value of `computed` is evaluated once, and bound to its name.
 
         Expressions have no `let`, so this is written as `new[] { value }.Select(name => body)[0]`.
         """
-        made = body
+        wrapped = body
         for name, value in computed.items():
-            once = tree.Sequence("select", tree.Array((value,)), (name, "", ""), self.force(made), None, place.position)
-            made = tree.Index(once, Literal(0), place.position)
-        return made
+            selection = tree.Sequence(
+                "select", tree.Array((value,)), (name, "", ""), self.force(wrapped), None, place.position
+            )
+            wrapped = tree.Index(selection, Literal(0), place.position)
+        return wrapped
 
     def plain_arguments(self, name: str, arguments: Sequence[Value], place: Place) -> tuple[Expression, ...]:
+        """Convert the arguments of the method `name` to expressions. A lambda or an option is an error."""
         for argument in arguments:
             if isinstance(argument, Closure | Option):
                 what = "a lambda" if isinstance(argument, Closure) else argument.kind
                 self.fail(f"'{name}' with {what} is not supported", place)
         return tuple(map(self.force, arguments))
 
-    def found(self, made: Expression | str, name: str, place: Place) -> Expression:
+    def require_supported(self, result: Expression | str, name: str, place: Place) -> Expression:
         """Return the result of a look-up in `functions`. A string means that it failed, and is raised as an error."""
-        if isinstance(made, str):
+        if isinstance(result, str):
             how = " with these arguments" if name in library.NAMES else ""
-            self.fail(made or f"the method '{name}' is not supported{how}", place)
-        return made
+            self.fail(result or f"the method '{name}' is not supported{how}", place)
+        return result
 
     # ---- methods
 
     def static_method(self, class_: str, name: str, arguments: Sequence[Value], place: Place) -> Value:
+        """Lower `Class.name(arguments)`. `Enumerable.Select(items, f)` and the like become `items.Select(f)`."""
         is_extension = class_ in functions.EXTENSION_CLASSES
         path = f"{'Enumerable' if is_extension else class_}.{name}"
         if path in ("CultureInfo.GetCultureInfo", "CultureInfo.CreateSpecificCulture"):
@@ -145,8 +151,8 @@ class CallLowering(Scope):
             arguments = arguments[:-1]
         if class_ == "Regex":
             return self.regex_method(name, arguments, place)
-        if made := self.from_library(path, arguments, place):
-            return made
+        if expanded := self.from_library(path, arguments, place):
+            return expanded
         if is_extension and arguments and path not in functions.STATIC:
             return self.method(name, arguments[0], arguments[1:], place)
         values = self.plain_arguments(path, arguments, place)
@@ -162,13 +168,14 @@ class CallLowering(Scope):
                         "the format of ParseExact must be o, s, or yyyy MM dd HH mm ss fff with separators", place
                     )
                 return self.expand(parser, values, place)
-        return self.found(functions.static_call(path, values, place.position), path, place)
+        return self.require_supported(functions.static_call(path, values, place.position), path, place)
 
     def method(self, name: str, target: Value, arguments: Sequence[Value], place: Place) -> Value:
-        """A method of a value."""
+        """Lower `target.name(arguments)`: as a method of the library, a loop, or a function of the engine."""
         if target is NATIVE:
-            values = tuple(self.force(each) for each in arguments if _kind(each) != "IgnoreCase")
-            return tree.Call(name, values, len(values) < len(arguments), position=place.position)
+            values = tuple(self.force(argument) for argument in arguments if _kind(argument) != "IgnoreCase")
+            ignores_case = len(values) < len(arguments)
+            return tree.Call(name, values, ignores_case, position=place.position)
         if name == "Boost" and isinstance(target, Known) and len(arguments) == 1:
             return self.boosted(target, self.force(arguments[0]), place)
         match name, arguments:
@@ -177,12 +184,12 @@ class CallLowering(Scope):
         source = self.force(target)
         if source == self.group and name in ("Count", "LongCount") and not arguments:
             return self.count_of_group(place.position)
-        if made := self.from_library(name, (source, *arguments), place) or self.loop(name, source, arguments, place):
-            return made
+        if lowered := self.from_library(name, (source, *arguments), place) or self.loop(name, source, arguments, place):
+            return lowered
         values = self.plain_arguments(name, arguments, place)
         if name == "ToString" and values and isinstance(values[0], Literal) and not _is_format(values[0]):
             self.fail(f"the format '{values[0].value}' is not supported", place)
-        return self.found(functions.plain_call(name, source, values, place.position), name, place)
+        return self.require_supported(functions.plain_call(name, source, values, place.position), name, place)
 
     # ---- regular expressions
 
@@ -211,12 +218,12 @@ class CallLowering(Scope):
             if isinstance(text, Literal) and isinstance(text.value, str):
                 return Literal(regex.escaped(text.value), place.position)
             return tree.Call("host", (Literal("escaped"), self.force(arguments[0])), position=place.position)
-        count = 3 if name == "Replace" else 2
-        made = None
-        if len(arguments) >= count:
-            code = self.regex([arguments[1], *arguments[count:]], place)
-            made = self.from_library(f"regex {name}", [code, arguments[0], *arguments[2:count]], place)
-        return made or self.found("", f"Regex.{name}", place)
+        required_count = 3 if name == "Replace" else 2
+        expanded = None
+        if len(arguments) >= required_count:
+            code = self.regex([arguments[1], *arguments[required_count:]], place)
+            expanded = self.from_library(f"regex {name}", [code, arguments[0], *arguments[2:required_count]], place)
+        return expanded or self.require_supported("", f"Regex.{name}", place)
 
     def culture(self, arguments: Sequence[Value], place: Place) -> Option:
         if list(arguments) not in ([Literal("en-US")], [Literal("en")]):
@@ -225,16 +232,16 @@ class CallLowering(Scope):
 
     def boosted(self, target: Known, factor: Expression, place: Place) -> Known:
         """Return an index entry with the boost `factor` applied to each of its fields."""
-        return Known(
-            {name: tree.Mark("boost", self.force(value), factor, place.position)
-             for name, value in target.members.items()},
-            place,
-        )  # fmt: skip
+        members = {
+            name: tree.Mark("boost", self.force(value), factor, place.position)
+            for name, value in target.members.items()
+        }
+        return Known(members, place)
 
     def count_of_group(self, position: int) -> Expression:
         """Return the number of mapped rows in the group. A partial result counts as its COUNT_FIELD, and a row as 1."""
         assert self.group is not None
-        name = self.fresh("row")
+        name = self.unique_name("row")
         rows = tree.Coalesce(Member(Variable(name), COUNT_FIELD), Literal(1))
         self.count = tree.Sequence("sum", self.group, (name, "", ""), rows, position=position)
         return self.count
@@ -242,11 +249,11 @@ class CallLowering(Scope):
     # ---- methods with lambdas
 
     def loop(self, name: str, source: Expression, arguments: Sequence[Value], place: Place) -> Expression | None:
-        """A method that the engine runs as a loop; None for any other."""
+        """Lower a method that the engine runs as a loop, such as Where or Sum. Return None for any other."""
         match name, arguments:
             case _, () if name in functions.LAMBDAS:
-                function, is_needed = functions.LAMBDAS[name]
-                if is_needed:
+                function, needs_lambda = functions.LAMBDAS[name]
+                if needs_lambda:
                     self.fail(f"'{name}' requires a lambda", place)
                 return tree.Sequence(function, source, position=place.position)
             case _, (body,) if name in functions.LAMBDAS:
@@ -256,26 +263,29 @@ class CallLowering(Scope):
             case "SelectMany" | "GroupBy", (body,):
                 return self.sequence("group" if name == "GroupBy" else "select_many", source, body, place)
             case "GroupBy", (key, Closure() as part):
-                made = self.sequence("group", source, key, place)
-                item = Variable(made.parameters[0])
+                loop = self.sequence("group", source, key, place)
+                item = Variable(loop.parameters[0])
                 element = self.force(self.apply(part, place, item))
-                return made if element == item else replace(made, second=element)
+                return loop if element == item else replace(loop, second=element)
             case "SelectMany", (body, result):
-                made, inner = self.sequence("select_many", source, body, place), self.fresh("inner")
-                second = self.force(self.apply(result, place, Variable(made.parameters[0]), Variable(inner)))
-                return replace(made, parameters=(*made.parameters[:2], inner), second=second)
+                loop = self.sequence("select_many", source, body, place)
+                inner = self.unique_name("inner")
+                second = self.force(self.apply(result, place, Variable(loop.parameters[0]), Variable(inner)))
+                return replace(loop, parameters=(*loop.parameters[:2], inner), second=second)
             case "Aggregate", (step,) | (_, step):
-                each, so_far = self.fresh("item"), self.fresh("so_far")
-                following = self.force(self.apply(step, place, Variable(so_far), Variable(each)))
+                item_name, so_far = self.unique_name("item"), self.unique_name("so_far")
+                next_value = self.force(self.apply(step, place, Variable(so_far), Variable(item_name)))
                 seed = self.force(arguments[0]) if len(arguments) == 2 else None
-                return tree.Sequence("fold", source, (each, "", so_far), following, seed, place.position)
+                return tree.Sequence("fold", source, (item_name, "", so_far), next_value, seed, place.position)
         return None
 
     def sequence(self, function: str, source: Expression, body: Value, place: Place) -> tree.Sequence:
-        """A loop whose lambda takes the item, and perhaps its position."""
-        names = [self.fresh(name) for name in self.closure(body, (1, 2), place).node.parameters]
-        made = self.force(self.apply(body, place, *map(Variable, names)))
-        return tree.Sequence(function, source, (names[0], "".join(names[1:]), ""), made, position=place.position)
+        """Return the loop `function` over `source`. `body` is a lambda that takes the item, and perhaps its index."""
+        names = [self.unique_name(name) for name in self.closure(body, (1, 2), place).node.parameters]
+        lowered_body = self.force(self.apply(body, place, *map(Variable, names)))
+        return tree.Sequence(
+            function, source, (names[0], "".join(names[1:]), ""), lowered_body, position=place.position
+        )
 
     def then_by(self, function: str, ordered: Expression, key: Value, place: Place) -> Expression:
         """Lower ThenBy by inserting its sort before the preceding ones.
@@ -287,16 +297,16 @@ class CallLowering(Scope):
         inner = ordered.source
         if isinstance(inner, tree.Sequence) and inner.parameters[0] in self.later_keys:
             return replace(ordered, source=self.then_by(function, inner, key, place))
-        made = self.sequence(function, inner, key, place)
-        self.later_keys.add(made.parameters[0])
-        return replace(ordered, source=made)
+        sort = self.sequence(function, inner, key, place)
+        self.later_keys.add(sort.parameters[0])
+        return replace(ordered, source=sort)
 
     # ---- functions of the base class of indexes
 
     def index_function(self, name: str, arguments: Sequence[Value], type_argument: str, place: Place) -> Value:
         """Lower a function of RavenDB's base class for indexes, such as Id, LoadDocument or CreateSpatialField."""
-        if made := self.from_library(f"this.{name}", arguments, place):
-            return made
+        if expanded := self.from_library(f"this.{name}", arguments, place):
+            return expanded
         if name == "Recurse" and len(arguments) == 2:
             step = self.closure(arguments[1], (1,), place)
             return self.sequence("recurse", tree.Array((self.force(arguments[0]),)), step, place)
@@ -313,8 +323,10 @@ class CallLowering(Scope):
                     self.loaded[collection.value] = None
                 return tree.Load(id, collection, position)
             case "LoadCompareExchangeValue", (key,):
-                each = Variable(self.fresh("key"))
-                values = tree.Sequence("select", key, (each.name, "", ""), compare_exchange_value(each, position))
+                listed_key = Variable(self.unique_name("key"))
+                values = tree.Sequence(
+                    "select", key, (listed_key.name, "", ""), compare_exchange_value(listed_key, position)
+                )
                 is_list = tree.Compare("==", tree.Call("terms", (key,)), key)
                 return tree.Conditional(is_list, values, compare_exchange_value(key, position), position)
             case "CreateSpatialField" | "SpatialGenerate", (shape,):
@@ -337,8 +349,8 @@ class CallLowering(Scope):
         """
         if not options:
             return field
-        given = options[0] if len(options) == 1 else self.force(self.expand(FIELD_FLAGS, options, place))
-        return tree.Mark("options", field, given, place.position)
+        options_value = options[0] if len(options) == 1 else self.force(self.expand(FIELD_FLAGS, options, place))
+        return tree.Mark("options", field, options_value, place.position)
 
 
 def compare_exchange_value(key: Expression, position: int) -> Expression:
@@ -348,9 +360,9 @@ def compare_exchange_value(key: Expression, position: int) -> Expression:
     collection requests it. The result of that Load is discarded, since a document may happen to have the key as its id.
     """
     null = Literal(None)
-    asked = tree.Compare("==", tree.Load(key, Literal(tree.COMPARE_EXCHANGE), position), null)
+    request = tree.Compare("==", tree.Load(key, Literal(tree.COMPARE_EXCHANGE), position), null)
     return tree.Coalesce(
-        tree.Index(Variable(tree.PARAMETERS), key, position), tree.Conditional(asked, null, null), position
+        tree.Index(Variable(tree.PARAMETERS), key, position), tree.Conditional(request, null, null), position
     )
 
 

@@ -89,15 +89,16 @@ class ChainLowering(HelperLowering):
         return current
 
     def stage(self, step: Step, current: Value) -> Value:
+        """Add the stages of one Select, Where, SelectMany or Boost, and return the new current item."""
         if step.method == "Boost":
             return self.method("Boost", current, step.arguments, step.place)
-        made = self.apply(step.arguments[0], step.place, current)
+        lambda_result = self.apply(step.arguments[0], step.place, current)
         if step.method == "Select":
-            return made
+            return lambda_result
         if step.method == "Where":
-            self.filter(self.force(made), step.place)
+            self.filter(self.force(lambda_result), step.place)
             return current
-        item = self.each("item", self.force(made), step.place)
+        item = self.add_each_stage("item", self.force(lambda_result), step.place)
         return self.apply(step.arguments[1], step.place, current, item) if step.arguments[1:] else item
 
     def let(self, name: str, value: Value) -> Value:
@@ -106,23 +107,25 @@ class ChainLowering(HelperLowering):
         A known object gets one for each member.
         """
         if isinstance(value, Known):
-            self.spend(value.place)
+            self.count_node(value.place)
             return Known({member: self.let(member, inner) for member, inner in value.members.items()}, value.place)
         if isinstance(value, Variable | Option):
             return value
-        made, computed = self.fresh(name), self.force(value)
+        variable_name = self.unique_name(name)
+        computed = self.force(value)
         if self.is_string(computed):
-            self.strings.add(made)
-        self.stages.append(lambda following: tree.Let(made, computed, following, computed.position))
-        return Variable(made, computed.position)
+            self.strings.add(variable_name)
+        self.stages.append(lambda following: tree.Let(variable_name, computed, following, computed.position))
+        return Variable(variable_name, computed.position)
 
     def filter(self, condition: Expression, place: ast.Place) -> None:
         self.stages.append(lambda following: tree.Filter(condition, following, place.position))
 
-    def each(self, name: str, source: Expression, place: ast.Place) -> Variable:
-        made = self.fresh(name)
-        self.stages.append(lambda following: tree.Each(made, source, following, "", place.position))
-        return Variable(made, place.position)
+    def add_each_stage(self, name: str, source: Expression, place: ast.Place) -> Variable:
+        """Add an Each stage, which runs the following stages for every item of `source`. Return the item's variable."""
+        variable_name = self.unique_name(name)
+        self.stages.append(lambda following: tree.Each(variable_name, source, following, "", place.position))
+        return Variable(variable_name, place.position)
 
     def finish(self, value: Value, place: ast.Place) -> tuple[tuple[str, ...], Stage]:
         """End the stages with the output of `value` as an entry.
@@ -136,25 +139,27 @@ class ChainLowering(HelperLowering):
         if not value.members:
             self.fail("an index must have at least one field, got an empty 'new { }'", place)
         output = tuple((name, self.force(inner)) for name, inner in value.members.items())
-        return tuple(value.members), self.staged(tree.Output(output, place.position), place)
+        return tuple(value.members), self.link_stages(tree.Output(output, place.position), place)
 
     def fields_of(self, entry: Expression, place: ast.Place) -> tuple[str, ...]:
-        shapes = shapes_of(entry, self.staged(tree.Output((("", entry),)), place))
-        known = sorted(each for each in shapes if each)
-        if not known or len(known) < len(shapes):
+        """Return the field names of an entry, from the `new { }` expressions that may have created it."""
+        shapes = shapes_of(entry, self.link_stages(tree.Output((("", entry),)), place))
+        object_shapes = sorted(shape for shape in shapes if shape)
+        if not object_shapes or len(object_shapes) < len(shapes):
             self.fail("a map or reduce must end with 'new { }', which lists the fields of the index", place)
-        if len({frozenset(each) for each in known}) > 1:
+        if len({frozenset(shape) for shape in object_shapes}) > 1:
             self.fail("all entries of an index must have the same fields", place)
-        return known[0]
+        return object_shapes[0]
 
-    def staged(self, stage: Stage, place: ast.Place) -> Stage:
-        """The stages so far, with this one last."""
+    def link_stages(self, stage: Stage, place: ast.Place) -> Stage:
+        """Link the stages so far into a pipeline that ends with this one, and return its first stage."""
         for wrap in reversed(self.stages):
             stage = wrap(stage)
         self.check_size(stage, place)
         return stage
 
     def check_size(self, node: tree.Node, place: ast.Place) -> None:
+        """Raise CompilationError if a tree has more than LINQ_NODES_MAX nodes."""
         if any(islice(tree.walk(node), LINQ_NODES_MAX, None)):
             self.too_large(place)
 

@@ -167,6 +167,7 @@ OPTIONS: Final[dict[str, tuple[str, int | str]]] = {
 
 
 def _moment(ticks: int) -> Expression:
+    """Return the expression for a timestamp, given in .NET's ticks of 100 nanoseconds."""
     return Call("moment", (Literal(ticks), Literal(False)))
 
 
@@ -274,10 +275,10 @@ def plain_call(name: str, target: Expression, arguments: tuple[Expression, ...],
         return Coalesce(target, arguments[0] if arguments else Literal(0), position)
     if name == "Boost" and len(arguments) == 1:
         return Mark("boost", target, arguments[0], position)
-    found = PLAIN.get(name)
-    if found is None:
+    signature = PLAIN.get(name)
+    if signature is None:
         return ""
-    function, least, most = found
+    function, least, most = signature
     if not least <= len(arguments) <= most:
         return f"'{name}' is not supported with {len(arguments)} arguments"
     return Call(function, (target, *arguments), position=position)
@@ -285,10 +286,10 @@ def plain_call(name: str, target: Expression, arguments: tuple[Expression, ...],
 
 def static_call(name: str, arguments: tuple[Expression, ...], position: int) -> Expression | str:
     """As plain_call for "Class.Method"."""
-    found = STATIC.get(name)
-    if found is None:
+    signature = STATIC.get(name)
+    if signature is None:
         return ""
-    function, least, most = found
+    function, least, most = signature
     if not least <= len(arguments) <= most:
         return f"'{name}' is not supported with {len(arguments)} arguments"
     if function.startswith("cast:"):

@@ -1,6 +1,10 @@
 """The entry points of the C# compiler: `parse_map` and `parse_reduce` turn a definition's text into programs.
 
 This module also lowers what is particular to a map: its source, such as `docs.Orders`, and the methods allowed on it.
+
+To *lower* is to translate the C# syntax tree into a tree of `pynori.expr` (see scope.py). For example,
+`docs.Orders.Where(o => o.Total > 5).Select(o => new { o.Company })` has the source `docs.Orders` and two steps. They
+become a Filter stage and an Output stage with the field Company.
 """
 
 from __future__ import annotations
@@ -88,7 +92,7 @@ def parse_map(
     assemblies: the names of the index's AdditionalAssemblies. `typeof` may name the types in their namespaces.
     sources: the index's AdditionalSources, by name.
     """
-    with _bounded(text, property_name):
+    with _reporting_deep_nesting(text, property_name):
         define = partial(_MapLowering.definition, node=parse(text, property_name))
         return _lower(partial(_MapLowering, text, property_name, assemblies, sources or {}), define)
 
@@ -102,7 +106,7 @@ def parse_reduce(
     nested: Collection[str] = (),
 ) -> ReduceDefinition:
     """Compile a reduce. `nested` names the fields whose nested lists are not flattened. Raises: CompilationError."""
-    with _bounded(text, property_name):
+    with _reporting_deep_nesting(text, property_name):
         define = partial(ReduceLowering.definition, node=parse(text, property_name), nested=nested)
         return _lower(partial(ReduceLowering, text, property_name, assemblies, sources or {}), define)
 
@@ -127,7 +131,7 @@ def is_linq(text: str) -> bool:
 
 
 @contextmanager
-def _bounded(text: str, property_name: str) -> Iterator[None]:
+def _reporting_deep_nesting(text: str, property_name: str) -> Iterator[None]:
     """Report a RecursionError as a CompilationError.
 
     A long chain of methods gives a deep tree, which may exhaust Python's stack before its depth is checked.
@@ -140,7 +144,7 @@ def _bounded(text: str, property_name: str) -> Iterator[None]:
 
 
 class _MapLowering(ChainLowering):
-    """One map."""
+    """Lowers one map."""
 
     def definition(self, node: ast.Expression) -> MapDefinition:
         root, steps = self.chain(node)
@@ -151,38 +155,59 @@ class _MapLowering(ChainLowering):
         for step in steps:
             if step.method not in STEPS:
                 self.fail(f"'{step.method}' cannot be used on the documents of a map", step.place)
-        listed = max((number for number, step in enumerate(steps, 1) if not step.is_stage), default=0)
-        item = self.each("item", self.over_list(tree.Array((INPUT,)), steps[:listed]), node.place) if listed else INPUT
-        entry = self.over_item(item, steps[listed:])
+        # A step such as GroupBy needs a whole list. The steps up to the last such one work on a list that holds the one
+        # document, and the rest take the items of the result one by one.
+        list_step_count = max((number for number, step in enumerate(steps, 1) if not step.is_stage), default=0)
+        item = INPUT
+        if list_step_count:
+            items = self.over_list(tree.Array((INPUT,)), steps[:list_step_count])
+            item = self.add_each_stage("item", items, node.place)
+        entry = self.over_item(item, steps[list_step_count:])
         fields, stages = self.finish(entry, steps[-1].result_place if steps else node.place)
         return MapDefinition(
-            kind, collections[0] if collections else None, names[1] if names[1:] else None, fields, stages,
-            self.compile(stages, node.place), tuple(self.loaded), tuple(collections[1:]),
-        )  # fmt: skip
+            kind,
+            collection=collections[0] if collections else None,
+            name=names[1] if len(names) > 1 else None,
+            fields=fields,
+            stages=stages,
+            program=self.compile(stages, node.place),
+            loaded_collections=tuple(self.loaded),
+            more_collections=tuple(collections[1:]),
+        )
 
     def collections(self, step: Step) -> list[str]:
-        given = functions.spread(tuple(map(self.force, step.arguments)))
-        names = [each.value for each in given if isinstance(each, Literal) and isinstance(each.value, str)]
-        if not names or len(names) < len(given):
+        """Return the collection names that are the arguments of a WhereEntityIs."""
+        arguments = functions.spread(tuple(map(self.force, step.arguments)))
+        names = [
+            argument.value
+            for argument in arguments
+            if isinstance(argument, Literal) and isinstance(argument.value, str)
+        ]
+        if not names or len(names) < len(arguments):
             self.fail("'WhereEntityIs' requires collection names in quotes", step.place)
         return names
 
     def source(self, node: ast.Expression) -> tuple[MapSource, list[str]]:
         """Parse the start of a map, such as `docs.Orders`. Return what it runs over, and the names after the first."""
         names: list[str] = []
-        here = node
-        while not isinstance(here, ast.Name):
-            if isinstance(here, ast.Access):
-                names.append(here.name)
-                here = here.target
-            elif isinstance(here, ast.Item) and isinstance(here.key, ast.Constant) and isinstance(here.key.value, str):
-                names.append(here.key.value)
-                here = here.target
+        current = node
+        while not isinstance(current, ast.Name):
+            if isinstance(current, ast.Access):
+                names.append(current.name)
+                current = current.target
+            elif (
+                isinstance(current, ast.Item)
+                and isinstance(current.key, ast.Constant)
+                and isinstance(current.key.value, str)
+            ):
+                names.append(current.key.value)
+                current = current.target
             else:
-                self.fail("a map must begin with docs, counters or timeSeries", here.place)
-        kind = ROOTS.get(here.name) or (ROOTS.get(here.name.lower()) if here.name.lower() != "docs" else None)
+                self.fail("a map must begin with docs, counters or timeSeries", current.place)
+        # `docs` is case-sensitive, and the other roots are not.
+        kind = ROOTS.get(current.name) or (ROOTS.get(current.name.lower()) if current.name.lower() != "docs" else None)
         if kind is None:
-            self.fail(f"a map must begin with docs, counters or timeSeries, got '{here.name}'", here.place)
+            self.fail(f"a map must begin with docs, counters or timeSeries, got '{current.name}'", current.place)
         names.reverse()
         if len(names) > (1 if kind is MapSource.DOCUMENTS else 2):
             self.fail(f"the source of the map has too many parts: remove '{names[-1]}'", node.place)

@@ -29,41 +29,44 @@ def with_marks(fields: dict[str, Any], json: bytes) -> tuple[dict[str, Any], byt
 
     Return its fields for the index, and its JSON without boosts, geospatial values and created fields.
     """
-    marked = {name: _marked(value) for name, value in fields.items()}
+    marked = {name: _decode_marks(value) for name, value in fields.items()}
     texts = msgspec.json.decode(json, type=dict[str, msgspec.Raw])
     shown = {
-        name: texts[name] if value == fields[name] else _unboosted(value)
-        for name, value in marked.items() if _is_shown(_unboosted(value))
-    }  # fmt: skip
+        name: texts[name] if value == fields[name] else _without_boosts(value)
+        for name, value in marked.items()
+        if _is_shown(_without_boosts(value))
+    }
     return marked, msgspec.json.encode(shown)
 
 
-def _marked(value: Any) -> Any:
+def _decode_marks(value: Any) -> Any:
+    """Replace each encoded mark within a value by the engine's object for it."""
     match value:
         case list():
-            return [_marked(each) for each in value]
+            return [_decode_marks(item) for item in value]
         case {"@mark": ["boost", inner, int(factor) | float(factor)]}:
-            return Boosted(_marked(inner), float(factor))
+            return Boosted(_decode_marks(inner), float(factor))
         case {"@mark": ["point", latitude, longitude]}:
             return Point(latitude, longitude)
         case {"@mark": ["shape", wkt, _]}:
             return Shape(wkt)
         case {"@mark": ["field", inner, str(name)]} if name:
-            return DynamicField(name, _marked(inner))
+            return DynamicField(name, _decode_marks(inner))
         case {"@mark": ["options", {"@mark": ["field", _, _]} as inner, options]}:
-            return WithOptions(_marked(inner), options)
+            return WithOptions(_decode_marks(inner), options)
         case {"@mark": ["boost" | "field", _, _]}:
             raise ValueError("Boost requires a number, and CreateField requires a field name")
     return value
 
 
-def _unboosted(value: Any) -> Any:
+def _without_boosts(value: Any) -> Any:
     if isinstance(value, list):
-        return [_unboosted(each) for each in value]
-    return _unboosted(value.value) if isinstance(value, Boosted) else value
+        return [_without_boosts(item) for item in value]
+    return _without_boosts(value.value) if isinstance(value, Boosted) else value
 
 
 def _is_shown(value: Any) -> bool:
+    """Return whether a value belongs in the result's JSON. Geospatial values and created fields do not."""
     if isinstance(value, list):
         return all(map(_is_shown, value))
     return not isinstance(value, Point | Shape | DynamicField | WithOptions)

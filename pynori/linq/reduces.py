@@ -82,7 +82,7 @@ class ReduceDefinition:
 
 
 class ReduceLowering(ChainLowering):
-    """One reduce."""
+    """Lowers one reduce."""
 
     def definition(self, node: ast.Expression, nested: Collection[str]) -> ReduceDefinition:
         root, steps = self.chain(node)
@@ -91,14 +91,22 @@ class ReduceLowering(ChainLowering):
         key = self.key_of(steps, node.place)
         in_parts = self.in_parts(steps)
         names, stages, partial = in_parts or self.keeping_rows(steps)
-        whole = tree.rewrite(stages, mark_as_object)
-        program = self.compile(self.flattened(whole, names, nested), node.place)
+        with_encoded_marks = tree.rewrite(stages, mark_as_object)
+        program = self.compile(self.flattened(with_encoded_marks, names, nested), node.place)
         if program.loads:
             self.fail("a reduce cannot load documents", node.place)
         return ReduceDefinition(
-            key, _key_fields(key), names, stages, _aggregates(stages), program, self.compile(partial, node.place),
-            self.compile(key, node.place), keeps_rows=in_parts is None, has_marks=whole != stages,
-        )  # fmt: skip
+            key=key,
+            key_fields=_key_fields(key),
+            fields=names,
+            stages=stages,
+            aggregates=_aggregates(stages),
+            program=program,
+            partial=self.compile(partial, node.place),
+            key_program=self.compile(key, node.place),
+            keeps_rows=in_parts is None,
+            has_marks=with_encoded_marks != stages,
+        )
 
     def flattened(self, stages: tree.Node, names: Sequence[str], nested: Collection[str]) -> tree.Node:
         """Rewrite the output so that nested lists are flattened, as in RavenDB, except in the fields `nested`."""
@@ -110,12 +118,14 @@ class ReduceLowering(ChainLowering):
         def change(node: tree.Node) -> tree.Node:
             if not isinstance(node, tree.Output):
                 return node
-            if node.fields[0][0] != RESULTS_FIELD:
-                return replace(node, fields=tuple(flat(*each) for each in node.fields))
-            result = Variable(self.fresh("result"))
-            made = tree.Record(tuple(flat(name, Member(result, name)) for name in names))
-            each = tree.Conditional(tree.Compare("==", result, Literal(None)), result, made)
-            results = tree.Sequence("select", node.fields[0][1], (result.name, "", ""), each)
+            first_name, first_value = node.fields[0]
+            if first_name != RESULTS_FIELD:
+                return replace(node, fields=tuple(flat(*field) for field in node.fields))
+            # A reduce that keeps its rows outputs a list of results. Flatten the fields of each.
+            result = Variable(self.unique_name("result"))
+            record = tree.Record(tuple(flat(name, Member(result, name)) for name in names))
+            record_or_null = tree.Conditional(tree.Compare("==", result, Literal(None)), result, record)
+            results = tree.Sequence("select", first_value, (result.name, "", ""), record_or_null)
             return replace(node, fields=((RESULTS_FIELD, results),))
 
         return tree.rewrite(stages, change)
@@ -140,12 +150,12 @@ class ReduceLowering(ChainLowering):
 
         Return the names of the fields, the stages for the final result, and those for a partial result.
         """
-        if steps[0].method != "GroupBy" or not all(each.is_stage and each.method in ONE_TO_ONE for each in steps[1:]):
+        if steps[0].method != "GroupBy" or not all(step.is_stage and step.method in ONE_TO_ONE for step in steps[1:]):
             return None
         groups = self.over_list(INPUT, steps[:1])
         if not (isinstance(groups, tree.Sequence) and groups.function == "group"):
             return None
-        self.group = self.each("g", groups, steps[0].place)
+        self.group = self.add_each_stage("g", groups, steps[0].place)
         entry = self.over_item(self.group, steps[1:])
         names, stages = self.finish(entry, steps[-1].result_place)
         if not isinstance(entry, Known) or _needs_all_rows(stages, self.group) or (self.count and groups.second):
@@ -162,10 +172,12 @@ class ReduceLowering(ChainLowering):
 
     def keeping_rows(self, steps: Sequence[Step]) -> tuple[tuple[str, ...], Stage, Stage]:
         """Lower a reduce that keeps its rows. The result has the same form as that of `in_parts`."""
-        self.stages, self.group = [], None
-        part = Variable(self.fresh("part"))
-        own_rows = tree.Coalesce(Member(part, ROWS_FIELD), tree.Array((part,)))
-        rows = tree.Sequence("select_many", INPUT, (part.name, "", ""), own_rows)
+        self.stages = []  # Discard what the attempt of `in_parts` has left.
+        self.group = None
+        part = Variable(self.unique_name("part"))
+        # An input is either a partial result with its list of rows, or a single row.
+        rows_of_part = tree.Coalesce(Member(part, ROWS_FIELD), tree.Array((part,)))
+        rows = tree.Sequence("select_many", INPUT, (part.name, "", ""), rows_of_part)
         results = self.over_list(rows, steps)
         names = self.fields_of(tree.Index(results, Literal(0)), steps[-1].result_place)
         return names, tree.Output(((RESULTS_FIELD, results),)), tree.Output(((ROWS_FIELD, rows),))
@@ -173,7 +185,7 @@ class ReduceLowering(ChainLowering):
 
 def _needs_all_rows(stages: Stage, group: Variable) -> bool:
     """Return whether the stages count, average or test the group's items, which would be wrong for partial results."""
-    outputs = [each for node in tree.walk(stages) if isinstance(node, tree.Output) for each in node.fields]
+    outputs = [field for node in tree.walk(stages) if isinstance(node, tree.Output) for field in node.fields]
     for node in tree.walk(stages):
         match node:
             case tree.Sequence("count" | "average", source) | Member(source, "Count" | "Length"):
@@ -213,6 +225,7 @@ def _aggregates(stages: Stage) -> tuple[Aggregate, ...]:
 
 
 def _aggregate(name: str, value: Expression, group: Variable) -> Aggregate:
+    """Classify one output field as the group's key or a part of it, the sum of one field, or anything else."""
     key = Member(group, "Key")
     if value == key:
         return Aggregate(name, "key")

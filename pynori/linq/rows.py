@@ -41,14 +41,19 @@ class MapReduce:
         self._reduce = reduce
 
     def rows(
-        self, map_: MapDefinition, document: Document, id: str, last_modified: int, snapshot: DocumentSnapshot | None,
+        self,
+        map_: MapDefinition,
+        document: Document,
+        id: str,
+        last_modified: int,
+        snapshot: DocumentSnapshot | None,
         references: list[tuple[str, str | None]] | None = None,
-    ) -> list[Row]:  # fmt: skip
+    ) -> list[Row]:
         """Run a map on one document, and return its rows with their keys. Raises: ExpressionError."""
-        made = map_.program.documents(
+        mapped_rows = map_.program.documents(
             document, id=id, last_modified=last_modified, snapshot=snapshot, references=references
         )
-        return [(self.key(row), row) for row in made]
+        return [(self.key(row), row) for row in mapped_rows]
 
     def key(self, row: bytes) -> bytes:
         """The key of a row as canonical JSON. Raises: ExpressionError."""
@@ -61,14 +66,14 @@ class MapReduce:
 
     def _reduced(self, rows: list[bytes]) -> bytes | BaseException:
         try:
-            made = self._reduce.partial.documents([Document.from_bytes(row) for row in rows])
+            results = self._reduce.partial.documents([Document.from_bytes(row) for row in rows])
         except ExpressionError as error:
             return error
-        if len(made) != 1:
+        if len(results) != 1:
             return ExpressionError(
-                f"the reduce must return one entry per group, got {len(made)}. Keep the fields of the key."
+                f"the reduce must return one entry per group, got {len(results)}. Keep the fields of the key."
             )
-        return made[0]
+        return results[0]
 
     def entry(self, row: bytes) -> dict[str, Any]:
         """Return the fields of a fully reduced row. For a reduce that keeps its rows, the only one is RESULTS_FIELD."""

@@ -7,6 +7,10 @@ Lowering a node gives a `Value`. That is an expression, or one of three things t
 - `Option`: a member of an enumeration or a culture, which selects a variant of a method.
 
 `force` converts a value to an expression. An `Environment` maps the C# names that are in scope to their values.
+
+The lowering is one object, whose class is built up in layers. Each inherits from the one before it: `Scope`,
+`CallLowering` (calls.py), `ValueLowering` (values.py), `BodyLowering` (bodies.py), `HelperLowering` (helpers.py) and
+`ChainLowering` (chains.py). A `place` is a location in the C# text, for error messages.
 """
 
 from __future__ import annotations
@@ -43,7 +47,7 @@ class Closure:
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """One of `functions.OPTIONS`."""
+    """A member of an enumeration or a culture (`functions.OPTIONS`), or another fact known only at compile time."""
 
     kind: str
     value: int | str
@@ -59,7 +63,7 @@ class Scope(ABC):
     def __init__(self, text: str, property_name: str) -> None:
         self.text = text
         self.property_name = property_name
-        self.origin = ""  # as in `failure`
+        self.origin = ""  # The name of the additional source that `text` is, or "" for the definition itself.
         self.names: Counter[str] = Counter()
         self.node_count = 0
 
@@ -68,6 +72,7 @@ class Scope(ABC):
         """Translate a node of the syntax tree to a value."""
 
     def value(self, node: ast.Expression, environment: Environment) -> Expression:
+        """Lower a node that must give a run-time expression."""
         return self.force(self.lower(node, environment))
 
     def error(self, message: str, place: ast.Place) -> CompilationError:
@@ -76,12 +81,12 @@ class Scope(ABC):
     def fail(self, message: str, place: ast.Place) -> NoReturn:
         raise self.error(message, place)
 
-    def fresh(self, name: str) -> str:
-        """A name that no other variable of this definition has."""
+    def unique_name(self, name: str) -> str:
+        """Return a variable name that is not used yet in this definition: `name`, then `name#2`, and so on."""
         self.names[name] += 1
         return name if self.names[name] == 1 else f"{name}#{self.names[name]}"
 
-    def spend(self, place: ast.Place) -> None:
+    def count_node(self, place: ast.Place) -> None:
         """Count a piece of work. A short text can stand for a huge tree, since it may use a value many times."""
         self.node_count += 1
         if self.node_count > LINQ_NODES_MAX:
@@ -93,7 +98,7 @@ class Scope(ABC):
     def force(self, value: Value) -> Expression:
         """Convert a value to an expression. A known object becomes a record, and a lambda is an error."""
         if isinstance(value, Known):
-            self.spend(value.place)
+            self.count_node(value.place)
             members = tuple((name, self.force(inner)) for name, inner in value.members.items())
             return tree.Record(members, value.place.position)
         if isinstance(value, Closure):
@@ -101,6 +106,7 @@ class Scope(ABC):
         return Literal(value.value) if isinstance(value, Option) else value
 
     def member(self, target: Value, name: str, place: ast.Place) -> Value:
+        """Lower `target.name`. The member of a known object is looked up now, and any other at run time."""
         if not isinstance(target, Known):
             return Member(self.force(target), name, position=place.position)
         if name not in target.members:
@@ -108,7 +114,7 @@ class Scope(ABC):
         return target.members[name]
 
     def closure(self, value: Value, counts: tuple[int, ...], place: ast.Place) -> Closure:
-        """The value, which has to be a lambda with one of these numbers of parameters."""
+        """Return the value, after checking that it is a lambda whose number of parameters is among `counts`."""
         if not isinstance(value, Closure):
             self.fail("expected a lambda: x => ...", place)
         parameters = value.node.parameters

@@ -56,11 +56,12 @@ class Member:
     @property
     def is_field(self) -> bool:
         """Whether it has one value, and no code that runs for each use."""
-        texts = [each.text for each in self.parser.tokens[self.start : self.start + 3]]
+        texts = [token.text for token in self.parser.tokens[self.start : self.start + 3]]
         return texts[0] in ("=", ";", ",") or texts == ["{", "get", ";"]
 
     @cached_property
     def _opening(self) -> int:
+        """The index of the `(` that opens a method's parameters, after any type parameters."""
         return self.parser.arguments_end(self.start) if self.parser.tokens[self.start].text == "<" else self.start
 
     @property
@@ -69,27 +70,30 @@ class Member:
 
     @cached_property
     def parameters(self) -> tuple[Parameter, ...]:
-        """Raises: CompilationError."""
+        """The parsed parameters of a method, or () for any other member. Raises CompilationError."""
         if not self.is_method:
             return ()
         parser = self.parser
         parser.at = self._opening
         parser.expect("(")
-        found: list[Parameter] = []
+        parameters: list[Parameter] = []
         while not parser.take(")"):
-            if found:
+            if parameters:
                 parser.expect(",")
             if parser.token.text in ("out", "ref"):
                 parser.fail(f"'{parser.token.text}' parameters of helper methods are not supported")
             modifier = parser.next().text if parser.token.text in ("this", "params", "in") else ""
             type_, name = parser.spelt_type(), parser.name()
-            found.append(Parameter(modifier, type_, name, parser.expression() if parser.take("=") else None))
-        return tuple(found)
+            parameters.append(Parameter(modifier, type_, name, parser.expression() if parser.take("=") else None))
+        return tuple(parameters)
 
     def takes(self, count: int) -> bool:
-        is_open = any(each.modifier == "params" for each in self.parameters)
-        least = sum(each.default is None and each.modifier != "params" for each in self.parameters)
-        return least <= count and (is_open or count <= len(self.parameters))
+        """Return whether the method can be called with this number of arguments."""
+        is_variadic = any(parameter.modifier == "params" for parameter in self.parameters)
+        required_count = sum(
+            parameter.default is None and parameter.modifier != "params" for parameter in self.parameters
+        )
+        return required_count <= count and (is_variadic or count <= len(self.parameters))
 
     def body(self) -> tuple[ast.Expression, set[str]]:
         """Parse the member's block or expression, and return it with the names that it assigns to.
@@ -97,23 +101,26 @@ class Member:
         Raises: CompilationError.
         """
         parser = self.parser
-        parser.at, parser.assigned = self.start, set()
-        made: ast.Expression
+        parser.at = self.start
+        parser.assigned = set()
+        node: ast.Expression
         if self.is_field:
-            parser.at = parser.closers.get(self.start, self.start - 1) + 1
-            made = parser.initial(self.type) if parser.take("=") else ast.Default(self.type, parser.place())
-            if not (parser.is_symbol(";") or parser.is_symbol(",") or isinstance(made, ast.Default)):
+            parser.at = parser.closers.get(self.start, self.start - 1) + 1  # Skip the `{ get; }` of a property.
+            node = (
+                parser.variable_initializer(self.type) if parser.take("=") else ast.Default(self.type, parser.place())
+            )
+            if not (parser.is_symbol(";") or parser.is_symbol(",") or isinstance(node, ast.Default)):
                 parser.expect(";")
-            return made, parser.assigned
+            return node, parser.assigned
         if self.is_method:
-            parser.at = parser.closers.get(self._opening, self._opening) + 1
+            parser.at = parser.closers.get(self._opening, self._opening) + 1  # Skip the parameters.
             if parser.take_word("where"):
                 while parser.token.kind != END and parser.token.text not in ("{", "=>"):
                     parser.next()
         elif parser.take("{") and not parser.take_word("get"):
             parser.fail(f"expected 'get', got {parser.shown()}")
-        made = parser.ended(parser.expression()) if parser.take("=>") else parser.block()
-        return made, parser.assigned
+        node = parser.end_statement(parser.expression()) if parser.take("=>") else parser.block()
+        return node, parser.assigned
 
 
 class Sources:
@@ -123,11 +130,12 @@ class Sources:
         self._texts = texts
         self._read: dict[str, _Classes] = {}
 
-    def _having(self, word: str) -> Iterator[_Classes]:
+    def _sources_with_word(self, word: str) -> Iterator[_Classes]:
+        """Yield the declarations of each source in which a word occurs, scanning the source on first use."""
         for name, text in self._texts.items():
             if re.search(rf"\b{re.escape(word)}\b", text):
                 if name not in self._read:
-                    blanked = _BLANK.sub(lambda found: " " * len(found[0]), text)
+                    blanked = _BLANK.sub(lambda match: " " * len(match[0]), text)
                     self._read[name] = _Classes(StatementParser(blanked, name))
                 yield self._read[name]
 
@@ -135,21 +143,23 @@ class Sources:
         return any(word in text for text in self._texts.values())
 
     def has_class(self, name: str) -> bool:
-        """Raises: CompilationError."""
-        return any(name in each.names for each in self._having(name))
+        """Return whether a source declares a class of this name. Raises CompilationError."""
+        return any(name in source.names for source in self._sources_with_word(name))
 
     def of_class(self, class_: str) -> list[Member]:
-        return [member for each in self._having(class_) for member in each.members if member.class_ == class_]
+        return [
+            member for source in self._sources_with_word(class_) for member in source.members if member.class_ == class_
+        ]
 
     def named(self, name: str) -> list[Member]:
         """The members of this name in all classes. Raises: CompilationError."""
-        return [member for each in self._having(name) for member in each.members if member.name == name]
+        return [member for source in self._sources_with_word(name) for member in source.members if member.name == name]
 
     def check_no_constructor(self, class_: str) -> None:
         """Raises CompilationError when a static constructor may set the fields of a class."""
-        for each in self._having(class_):
-            if class_ in each.constructors:
-                each.parser.fail("a static constructor is not supported", each.constructors[class_])
+        for source in self._sources_with_word(class_):
+            if class_ in source.constructors:
+                source.parser.fail("a static constructor is not supported", source.constructors[class_])
 
 
 class _Classes:
@@ -174,7 +184,8 @@ class _Classes:
 
         For a class or a namespace, stop inside its braces instead, and return its name ("" for a namespace).
         """
-        parser, is_static = self.parser, False
+        parser = self.parser
+        is_static = False
         while parser.token.kind == NAME and parser.token.text in _MODIFIERS:
             is_static |= parser.next().text in ("static", "const")
         if parser.token.text in ("namespace", "class", "struct", "record"):
@@ -188,14 +199,15 @@ class _Classes:
         elif is_static and class_ and parser.declares():
             type_ = parser.spelt_type()
             self.members.append(Member(parser, class_, parser.name(), type_, parser.at))
-            self._pass_over(self.members[-1])
+            self._skip_rest(self.members[-1])
             return None
-        self._pass_over(None)
+        self._skip_rest(None)
         return None
 
-    def _pass_over(self, first: Member | None) -> None:
+    def _skip_rest(self, first: Member | None) -> None:
         """Move behind the rest of a declaration, and note the further fields of `const int A = 1, B = 2;`."""
-        parser, has_value = self.parser, False
+        parser = self.parser
+        has_value = False
         while parser.token.kind != END and not parser.is_symbol("}") and not parser.take(";"):
             has_value |= parser.is_symbol("=") or parser.is_symbol("=>")
             is_block = parser.is_symbol("{")

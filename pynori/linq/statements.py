@@ -21,7 +21,7 @@ from pynori.linq.tokens import NAME, NUMBER, SYMBOL, TEXT, Token
 
 SUBJECT: Final = "$subject"
 ASSIGNMENTS: Final = frozenset(("=", "+=", "-=", "*=", "/=", "%=", "&=", "|=", "^=", "<<=", ">>=", "??="))
-_JOINED: Final = ASSIGNMENTS | {"++", "--"}  # of two tokens that touch
+_JOINED: Final = ASSIGNMENTS | {"++", "--"}  # The tokenizer splits these into two tokens.
 _REFUSED: Final = frozenset(("try", "using", "lock", "goto", "unsafe", "fixed", "checked", "await", "ref", "static"))
 _ITEM_TYPE: Final = re.compile(r"(?:^|[<,])([\w.]+\??)(?:>|\[\])\??$")
 
@@ -33,8 +33,8 @@ def plain_type(type_: str) -> str:
 
 def item_type(type_: str) -> str:
     """The type of the items of a collection, or of the values of a dictionary, if that is a plain one; else ""."""
-    found = _ITEM_TYPE.search(type_)
-    return short_name(found[1]) if found else ""
+    match = _ITEM_TYPE.search(type_)
+    return short_name(match[1]) if match else ""
 
 
 class StatementParser(Parser):
@@ -43,6 +43,7 @@ class StatementParser(Parser):
     def __init__(self, text: str, name: str) -> None:
         super().__init__(text, "AdditionalSources", name)
         self.assigned: set[str] = set()  # names that get another value anywhere in what was read
+        # Join adjacent symbols into the operators that only statements have, such as `+=`.
         tokens = self.tokens[:1]
         for token in self.tokens[1:]:
             last = tokens[-1]
@@ -54,6 +55,7 @@ class StatementParser(Parser):
         self.tokens = tokens
 
     def spelt_type(self) -> str:
+        """Parse a type, and return it as the source spells it, without spaces."""
         start = self.at
         self.type_name()
         return "".join(token.text for token in self.tokens[start : self.at])
@@ -65,13 +67,14 @@ class StatementParser(Parser):
 
     def in_parentheses(self) -> Expression:
         self.expect("(")
-        made = self.expression()
+        inner = self.expression()
         self.expect(")")
-        return made
+        return inner
 
-    def ended(self, made: Expression) -> Expression:
+    def end_statement(self, statement: Expression) -> Expression:
+        """Consume the `;` after a statement that has just been parsed, and return the statement."""
         self.expect(";")
-        return made
+        return statement
 
     # ---- statements
 
@@ -91,16 +94,16 @@ class StatementParser(Parser):
         if token.kind == NAME and token.text in _REFUSED:
             self.fail(f"'{token.text}' is not supported in a helper method")
         if token.kind == NAME and token.text in _STATEMENTS:
-            made = _STATEMENTS[self.next().text](self, place)
+            node = _STATEMENTS[self.next().text](self, place)
         elif self.is_symbol("{"):
-            made = self.block()
+            node = self.block()
         else:
-            made = ast.Block((), place) if self.take(";") else self.ended(self.simple())
+            node = ast.Block((), place) if self.take(";") else self.end_statement(self.simple_statement())
         self.depth -= 1
-        return made
+        return node
 
-    def simple(self) -> Expression:
-        """A declaration, or an expression that is computed for what it does."""
+    def simple_statement(self) -> Expression:
+        """Parse a declaration, or an expression that is evaluated only for its effect."""
         place = self.place()
         if self.is_word("throw") or not (self.take_word("const") or self.declares()):
             return ast.Discard(self.expression(), place)
@@ -112,33 +115,34 @@ class StatementParser(Parser):
                 self.fail("a local function is not supported; declare a static method")
             if type_ == "var" and self.ahead().text == "new" and self.ahead(2).kind == NAME:
                 type_ = self.created_type() or type_
-            variables.append((name, self.initial(type_) if self.take("=") else None))
+            variables.append((name, self.variable_initializer(type_) if self.take("=") else None))
         return ast.Declaration(type_, tuple(variables), place)
 
     def created_type(self) -> str:
         """Look ahead at `= new Type...;` and return the type, or "" if the statement does more with the new value."""
         start = self.at
         end = self.type_end(start + 2)
-        behind = end
-        while behind in self.closers:
-            behind = self.closers[behind] + 1
-        if end < 0 or not self.is_symbol(";", self.tokens[behind]):
+        after_brackets = end
+        while after_brackets in self.closers:
+            after_brackets = self.closers[after_brackets] + 1
+        if end < 0 or not self.is_symbol(";", self.tokens[after_brackets]):
             return ""
-        return "".join(token.text for token in self.tokens[start + 2 : end]) + "[]" * (self.tokens[end].text == "[")
+        type_ = "".join(token.text for token in self.tokens[start + 2 : end])
+        return type_ + "[]" if self.tokens[end].text == "[" else type_
 
-    def initial(self, type_: str) -> Expression:
+    def variable_initializer(self, type_: str) -> Expression:
         """Parse the initializer of a variable or field, which may omit its type: `{ 1, 2 }`, `[1, 2]` or `new()`."""
         place, name = self.place(), plain_type(type_).removesuffix("?")
-        made: Expression
+        node: Expression
         if self.is_symbol("{") or self.is_symbol("["):
-            made = ast.NewArray(self.arguments("}" if self.next().text == "{" else "]"), place)
-            made = made if name.endswith("[]") else ast.NewInstance(_created(name), (), place, made)
+            node = ast.NewArray(self.arguments("}" if self.next().text == "{" else "]"), place)
+            node = node if name.endswith("[]") else ast.NewInstance(_collection_class_for(name), (), place, node)
         elif self.is_word("new") and self.is_symbol("(", self.ahead()):
             self.at += 2
-            made = ast.NewInstance(name, self.arguments(")"), place, self.initializer())
+            node = ast.NewInstance(name, self.arguments(")"), place, self.initializer())
         else:
             return self.expression()
-        return _with_item_type(made, type_)
+        return _with_item_type(node, type_)
 
     def if_(self, place: Place) -> Expression:
         branches = [(self.in_parentheses(), self.statement())]
@@ -155,17 +159,19 @@ class StatementParser(Parser):
         body = self.statement()
         if not self.take_word("while"):
             self.fail(f"expected 'while', got {self.shown()}")
-        return self.ended(ast.Loop((), self.in_parentheses(), (), body, place, tests_first=False))
+        return self.end_statement(ast.Loop((), self.in_parentheses(), (), body, place, tests_first=False))
 
     def for_(self, place: Place) -> Expression:
         self.expect("(")
         first = self.arguments(";", self.simple)
-        condition = ast.Constant(True, place) if self.take(";") else self.ended(self.expression())
+        condition = ast.Constant(True, place) if self.take(";") else self.end_statement(self.expression())
         return ast.Loop(first, condition, self.arguments(")", self.simple), self.statement(), place)
 
     def foreach(self, place: Place) -> Expression:
         self.expect("(")
-        type_, name, source = self.spelt_type(), self.name(), self.behind("in")
+        type_ = self.spelt_type()
+        name = self.name()
+        source = self.behind("in")
         self.expect(")")
         return ast.ForEach(type_, name, source, self.statement(), place)
 
@@ -175,7 +181,9 @@ class StatementParser(Parser):
         cases: list[tuple[Expression, Expression]] = []
         otherwise = ast.Block((), place)
         while not self.take("}"):
-            conditions, is_default, start = [], False, self.place()
+            conditions = []
+            is_default = False
+            start = self.place()
             while self.is_label():
                 if self.next().text == "case":
                     conditions.append(self.guarded_pattern())
@@ -197,21 +205,23 @@ class StatementParser(Parser):
         return self.is_word("case") or (self.is_word("default") and self.is_symbol(":", self.ahead()))
 
     def return_(self, place: Place) -> Expression:
-        return self.ended(ast.Leave("return", None if self.is_symbol(";") else self.expression(), place))
+        return self.end_statement(ast.Leave("return", None if self.is_symbol(";") else self.expression(), place))
 
     def yield_(self, place: Place) -> Expression:
         if self.take_word("break"):
-            return self.ended(ast.Leave("return", None, place))
-        return self.ended(ast.Leave("yield", self.behind("return"), place))
+            return self.end_statement(ast.Leave("return", None, place))
+        return self.end_statement(ast.Leave("yield", self.behind("return"), place))
 
     def leave(self, place: Place) -> Expression:
-        return self.ended(ast.Leave(self.tokens[self.at - 1].text, None, place))
+        """Parse the rest of `break;` or `continue;`."""
+        return self.end_statement(ast.Leave(self.tokens[self.at - 1].text, None, place))
 
     # ---- patterns
 
     def guarded_pattern(self) -> Expression:
-        made = self.pattern()
-        return ast.Binary("&&", made, self.binary(1), made.place) if self.take_word("when") else made
+        """Parse a pattern with an optional `when` clause, and return the condition that it stands for."""
+        condition = self.pattern()
+        return ast.Binary("&&", condition, self.binary(1), condition.place) if self.take_word("when") else condition
 
     def pattern(self) -> Expression:
         options: list[Expression] = []
@@ -228,9 +238,9 @@ class StatementParser(Parser):
         if self.take_word("not"):
             return ast.Unary("!", self.plain_pattern(), place)
         if self.take("("):
-            made = self.pattern()
+            inner = self.pattern()
             self.expect(")")
-            return made
+            return inner
         operator = self.next().text if self.token.text in ("<", "<=", ">", ">=") else "=="
         if self.token.text in CASTS and not self.is_symbol(".", self.ahead()):
             self.fail("a pattern with a type is not supported; use a cast")
@@ -239,11 +249,12 @@ class StatementParser(Parser):
     # ---- expressions
 
     def ternary(self) -> Expression:
-        made, token = super().ternary(), self.token
+        left = super().ternary()
+        token = self.token
         if token.kind != SYMBOL or token.text not in ASSIGNMENTS:
-            return made
+            return left
         self.next()
-        return self.assignment(made, token.text[:-1], self.expression(), token)
+        return self.assignment(left, token.text[:-1], self.expression(), token)
 
     def assignment(self, target: Expression, operator: str, value: Expression, token: Token) -> ast.Assignment:
         if isinstance(target, ast.Name):
@@ -251,20 +262,22 @@ class StatementParser(Parser):
         return ast.Assignment(target, operator, value, self.place(token))
 
     def type_test(self, subject: Expression) -> Expression:
+        """Parse an optional `is PATTERN` after `subject`. It becomes a switch that yields true or false."""
         if not self.take_word("is"):
             return super().type_test(subject)
-        yes, no = (ast.Constant(each, subject.place) for each in (True, False))
+        yes, no = (ast.Constant(outcome, subject.place) for outcome in (True, False))
         return ast.Switch(subject, ((self.pattern(), yes),), no, subject.place)
 
     def unary(self) -> Expression:
-        token, one = self.token, ast.Constant(1, self.place())
+        token = self.token
+        one = ast.Constant(1, self.place())
         if self.take("++") or self.take("--"):
             return self.assignment(self.nested_unary(), token.text[0], one, token)
-        made = super().unary()
+        operand = super().unary()
         token = self.token
         if self.take("++") or self.take("--"):
-            return replace(self.assignment(made, token.text[0], one, token), gives_old=True)
-        return self.switch_expression(made, self.place(token)) if self.take_word("switch") else made
+            return replace(self.assignment(operand, token.text[0], one, token), gives_old=True)
+        return self.switch_expression(operand, self.place(token)) if self.take_word("switch") else operand
 
     def switch_expression(self, subject: Expression, place: Place) -> Expression:
         self.expect("{")
@@ -289,7 +302,8 @@ class StatementParser(Parser):
             if not isinstance(thrown, ast.NewInstance):
                 self.fail("expected 'throw new ...Exception(message)'", token)
             name = ast.Constant(short_name(thrown.type), place)
-            parts = (name, *[ast.Constant(": ", place), *thrown.arguments[:1]] * bool(thrown.arguments))
+            # The error's text is "Name: message", or just the name of the exception.
+            parts = (name, ast.Constant(": ", place), thrown.arguments[0]) if thrown.arguments else (name,)
             concat = ast.Access(ast.Name("string", place), "Concat", place)
             return ast.Leave("throw", ast.Invocation(concat, parts, place), place)
         if self.is_word("unchecked") and self.is_symbol("(", self.ahead()):
@@ -298,8 +312,8 @@ class StatementParser(Parser):
 
     def new(self, place: Place) -> Expression:
         start, end = self.at, self.type_end(self.at)
-        made = super().new(place)
-        return _with_item_type(made, "".join(token.text for token in self.tokens[start : max(start, end)]))
+        node = super().new(place)
+        return _with_item_type(node, "".join(token.text for token in self.tokens[start : max(start, end)]))
 
     def argument(self) -> Expression:
         place = self.place()
@@ -316,31 +330,34 @@ class StatementParser(Parser):
 
 
 def _any_of(conditions: list[Expression]) -> Expression:
+    """Join conditions with `||`, as a balanced tree so that many cases do not nest deeply."""
     if len(conditions) == 1:
         return conditions[0]
     half = len(conditions) // 2
     return ast.Binary("||", _any_of(conditions[:half]), _any_of(conditions[half:]), conditions[0].place)
 
 
-def _created(name: str) -> str:
+def _collection_class_for(name: str) -> str:
     """The class that `[...]` makes for a declared type."""
-    return "HashSet" if name.endswith("Set") else "Dictionary" if name.endswith("Dictionary") else "List"
+    if name.endswith("Set"):
+        return "HashSet"
+    return "Dictionary" if name.endswith("Dictionary") else "List"
 
 
-def _with_item_type(made: Expression, type_: str) -> Expression:
+def _with_item_type(node: Expression, type_: str) -> Expression:
     """Cast the items of a new collection of doubles or decimals, so that integer literals get that type."""
     name = item_type(type_).removesuffix("?")
     if CASTS.get(name) not in ("double", "decimal"):
-        return made
+        return node
 
     def cast(item: Expression) -> Expression:
         if isinstance(item, ast.NewInstance) and item.type == "KeyValuePair":
             return replace(item, arguments=(*item.arguments[:-1], *map(cast, item.arguments[-1:])))
         return ast.CastTo(name, item, item.place, is_nullable=True)
 
-    if isinstance(made, ast.NewInstance) and isinstance(made.initializer, ast.NewArray):
-        return replace(made, initializer=replace(made.initializer, items=tuple(map(cast, made.initializer.items))))
-    return replace(made, items=tuple(map(cast, made.items))) if isinstance(made, ast.NewArray) else made
+    if isinstance(node, ast.NewInstance) and isinstance(node.initializer, ast.NewArray):
+        return replace(node, initializer=replace(node.initializer, items=tuple(map(cast, node.initializer.items))))
+    return replace(node, items=tuple(map(cast, node.items))) if isinstance(node, ast.NewArray) else node
 
 
 # By the word that begins them.

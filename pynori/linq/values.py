@@ -38,7 +38,7 @@ def method_as_lambda(method: ast.Access) -> Closure:
 
 
 class ValueLowering(CallLowering):
-    """The expressions of one definition."""
+    """Adds operators, names, casts and `new` to the lowering."""
 
     def __init__(self, text: str, property_name: str, assemblies: Collection[str]) -> None:
         super().__init__(text, property_name)
@@ -61,26 +61,27 @@ class ValueLowering(CallLowering):
         return isinstance(value, Variable) and value.name in self.strings
 
     def lower(self, node: ast.Expression, environment: Environment) -> Value:
-        self.spend(node.place)
+        self.count_node(node.place)
         self.depth += 1
         if self.depth > EXPRESSION_DEPTH_MAX:
             self.fail(f"the expression is nested deeper than {EXPRESSION_DEPTH_MAX} levels", node.place)
-        made: Value = getattr(self, _LOWER[type(node)])(node, environment)
+        lowered: Value = getattr(self, _LOWER[type(node)])(node, environment)
         self.depth -= 1
-        return made
+        return lowered
 
     def name(self, node: ast.Name, environment: Environment) -> Value:
-        found = environment.get(node.name)
-        if found is None and node.name == "docs":
+        binding = environment.get(node.name)
+        if binding is None and node.name == "docs":
             self.fail("a map reads one document at a time; use LoadDocument to reach another", node.place)
-        if found is None:
+        if binding is None:
             self.fail(f"the name '{node.name}' does not exist here", node.place)
-        return Variable(found.name, node.place.position) if isinstance(found, Variable) else found
+        return Variable(binding.name, node.place.position) if isinstance(binding, Variable) else binding
 
     def constant(self, node: ast.Constant, environment: Environment) -> Value:
         return Literal(node.value, node.place.position)
 
     def access(self, node: ast.Access, environment: Environment) -> Value:
+        """Lower `a.b`: a property of a value, or an option, constant or method of a class."""
         class_ = class_of(node.target, environment)
         if class_ is None:
             return self.property_of(self.lower(node.target, environment), node.name, node.place)
@@ -118,23 +119,25 @@ class ValueLowering(CallLowering):
             case Option(kind, int(flags)), Option(other, int(more)) if node.operator == "|" and kind == other:
                 return Option(kind, flags | more)
         left, right = map(self.force, sides)
-        position, is_typed = node.place.position, self.is_typed(environment)
+        position = node.place.position
+        is_typed = self.is_typed(environment)
         if node.operator in tree.ARITHMETIC:
             if node.operator in ("/", "%") and isinstance(left, Literal) and type(left.value) is int:
                 # Dividing an integer literal by a missing value has to fail, as in C#, which converts that value to the
                 # int 0.
                 right = tree.Coalesce(right, Literal(0), position)
             # As in RavenDB, `Price - Discount` is the price where a document has no discount.
-            is_zero = node.operator in "+-*" and isinstance(right, tree.Member) and not in_library(environment)
-            return tree.Arithmetic(node.operator, left, right, position, is_zero and not is_typed, is_typed)
+            missing_is_zero = node.operator in "+-*" and isinstance(right, tree.Member) and not in_library(environment)
+            return tree.Arithmetic(node.operator, left, right, position, missing_is_zero and not is_typed, is_typed)
         if node.operator in tree.COMPARISONS:
             return tree.Compare(node.operator, left, right, position=position, is_typed=is_typed)
-        joined: dict[str, type[tree.And] | type[tree.Or] | type[tree.Coalesce]]
-        joined = {"&&": tree.And, "||": tree.Or, "??": tree.Coalesce}
-        return joined[node.operator](left, right, position)
+        node_classes: dict[str, type[tree.And] | type[tree.Or] | type[tree.Coalesce]]
+        node_classes = {"&&": tree.And, "||": tree.Or, "??": tree.Coalesce}
+        return node_classes[node.operator](left, right, position)
 
     def ternary(self, node: ast.Ternary, environment: Environment) -> Value:
-        cases, rest = [], cast("ast.Expression", node)
+        cases = []
+        rest = cast("ast.Expression", node)
         while isinstance(rest, ast.Ternary):
             cases.append((self.value(rest.test, environment), self.value(rest.yes, environment)))
             rest = rest.no
@@ -152,7 +155,7 @@ class ValueLowering(CallLowering):
         More than `nested_max` cases become a flat block with jumps, to keep the tree shallow.
         """
         if len(cases) > nested_max:
-            label = self.fresh("$chosen")
+            label = self.unique_name("$chosen")
             tests = (tree.Conditional(test, tree.Jump(label, value), Literal(None)) for test, value in cases)
             return tree.Label(label, tree.Block((*tests, otherwise)), place.position)
         for test, value in reversed(cases):
@@ -183,10 +186,11 @@ class ValueLowering(CallLowering):
         name = functions.short_name(node.type)
         arguments = self.arguments(node.arguments, environment)
         if name in functions.COLLECTIONS and len(arguments) <= 1 and not isinstance(node.initializer, ast.NewObject):
-            given = self.plain_arguments(f"new {name}", arguments, node.place)
+            values = self.plain_arguments(f"new {name}", arguments, node.place)
             items: Expression = self.value(node.initializer, environment) if node.initializer else tree.Array(())
-            if given and not (isinstance(given[0], Literal) and isinstance(given[0].value, int)):  # no capacity
-                items = tree.Call("concat", (given[0], items), position=node.place.position)
+            # The argument is the initial items, unless it is an integer. That is a capacity, which is ignored.
+            if values and not (isinstance(values[0], Literal) and isinstance(values[0].value, int)):
+                items = tree.Call("concat", (values[0], items), position=node.place.position)
             return self.method(functions.COLLECTIONS[name], items, (), node.place)
         if name == "CreateFieldOptions" and not arguments:
             members = node.initializer.members if isinstance(node.initializer, ast.NewObject) else ()
@@ -205,14 +209,14 @@ class ValueLowering(CallLowering):
             return arguments[0] if arguments else Literal(None)
         if name in functions.DEFAULTS and not arguments:
             return functions.DEFAULTS[name]
-        made = self.from_library(f"new {functions.CLASSES.get(name, name)}", arguments, node.place)
-        if made is None:
+        expanded = self.from_library(f"new {functions.CLASSES.get(name, name)}", arguments, node.place)
+        if expanded is None:
             self.fail(f"'new {node.type}' with {len(arguments)} arguments is not supported", node.place)
-        return made
+        return expanded
 
     def type_of(self, node: ast.TypeOf, environment: Environment) -> Value:
-        space, _, name = node.type.rpartition(".")
-        if not any(space == assembly or space.startswith(assembly + ".") for assembly in self.assemblies):
+        namespace, _, name = node.type.rpartition(".")
+        if not any(namespace == assembly or namespace.startswith(assembly + ".") for assembly in self.assemblies):
             self.fail(f"the type '{node.type}' is unknown: AdditionalAssemblies lacks its namespace", node.place)
         names = {"Name": Literal(name), "FullName": Literal(node.type)}
         return Known(dict(names), node.place)
@@ -231,17 +235,18 @@ class ValueLowering(CallLowering):
     def arguments(self, nodes: tuple[ast.Expression, ...], environment: Environment) -> list[Value]:
         """Lower the arguments of a call, and drop those that have no effect, such as the invariant culture."""
         values = [self.lower(node, environment) for node in nodes]
-        return [each for each in values if not (isinstance(each, Option) and each.kind == functions.IGNORED)]
+        return [value for value in values if not (isinstance(value, Option) and value.kind == functions.IGNORED)]
 
     def invocation(self, node: ast.Invocation, environment: Environment) -> Value:
+        """Lower a call, which is of a function, of a static method, or of a method of a value."""
         function = node.function
         assert isinstance(function, ast.Name | ast.Access), "the parser lets nothing else be called"
         if isinstance(function, ast.Name) or path_of(function.target) == ["this"]:
             return self.function_call(function.name, node, environment)
         class_ = class_of(function.target, environment)
         if (class_, function.name) == ("String", "Compare") and node.arguments[2:]:
-            how = self.lower(node.arguments[-1], environment)
-            if isinstance(how, Option) and str(how.value).startswith("Ordinal"):
+            comparison = self.lower(node.arguments[-1], environment)
+            if isinstance(comparison, Option) and str(comparison.value).startswith("Ordinal"):
                 function = replace(function, name="CompareOrdinal")
         if class_ is not None:
             return self.static_method(class_, function.name, self.arguments(node.arguments, environment), node.place)
@@ -274,20 +279,22 @@ class ValueLowering(CallLowering):
         if not self.has_regex or not isinstance(target, tree.NODES):
             return None
         is_code = isinstance(target, Literal) and str(target.value).endswith(regex.END)
-        if is_code or name not in ("Replace", "Split") or any(isinstance(each, Closure) for each in arguments):
+        if is_code or name not in ("Replace", "Split") or any(isinstance(operand, Closure) for operand in arguments):
             return self.from_library(f"regex {name}", [target, *arguments], place)
-        if len(arguments) != (2 if name == "Replace" else 1) or not all(
-            isinstance(each, tree.NODES) for each in arguments
-        ):
+        expected_count = 2 if name == "Replace" else 1
+        if len(arguments) != expected_count or not all(isinstance(operand, tree.NODES) for operand in arguments):
             return None
-        computed = {self.fresh("given"): self.force(each) for each in (target, *arguments)}
-        first, *rest = map(Variable, computed)
-        test = tree.Call("ends_with", (first, Literal(regex.END)), terms=True)
-        as_regex = self.force(self.from_library(f"regex {name}", [first, *rest], place) or Literal(None))
-        otherwise = self.from_library(f"helper {name}", [first, *rest], place) or self.method(name, first, rest, place)
-        return self.once(computed, tree.Conditional(test, as_regex, self.force(otherwise)), place)
+        computed = {self.unique_name("given"): self.force(operand) for operand in (target, *arguments)}
+        receiver, *rest = map(Variable, computed)
+        is_regex = tree.Call("ends_with", (receiver, Literal(regex.END)), terms=True)
+        as_regex = self.force(self.from_library(f"regex {name}", [receiver, *rest], place) or Literal(None))
+        otherwise = self.from_library(f"helper {name}", [receiver, *rest], place) or self.method(
+            name, receiver, rest, place
+        )
+        return self.with_bindings(computed, tree.Conditional(is_regex, as_regex, self.force(otherwise)), place)
 
     def function_call(self, name: str, node: ast.Invocation, environment: Environment) -> Value:
+        """Lower a call without a class: `nameof`, a lambda in a variable, or an index function."""
         nodes = _by_position(node) if name == "CreateField" else node.arguments
         if name == "nameof" and len(nodes) == 1 and isinstance(nodes[0], ast.Name | ast.Access):
             return Literal(nodes[0].name, node.place.position)
@@ -303,20 +310,23 @@ def _is_format(argument: Value) -> bool:
 
 
 def _by_position(call: ast.Invocation) -> tuple[ast.Expression, ...]:
-    """The arguments of CreateField, with null for those that named ones pass over."""
-    given: dict[int, ast.Expression] = {}
-    for position, each in enumerate(call.arguments):
-        if isinstance(each, ast.Named) and each.name in FIELD_PARAMETERS:
-            given[FIELD_PARAMETERS[each.name]] = each.value
+    """Return the arguments of CreateField in the order of its parameters, with null for any that is skipped."""
+    by_position: dict[int, ast.Expression] = {}
+    for position, argument in enumerate(call.arguments):
+        if isinstance(argument, ast.Named) and argument.name in FIELD_PARAMETERS:
+            by_position[FIELD_PARAMETERS[argument.name]] = argument.value
         else:
-            given[position] = each
-    if len(given) < len(call.arguments):
+            by_position[position] = argument
+    if len(by_position) < len(call.arguments):
         return call.arguments
-    return tuple(given.get(position, ast.Constant(None, call.place)) for position in range(max(given, default=-1) + 1))
+    return tuple(
+        by_position.get(position, ast.Constant(None, call.place))
+        for position in range(max(by_position, default=-1) + 1)
+    )
 
 
 def path_of(node: ast.Expression) -> list[str]:
-    """The names of `a.b.c`; none for any other expression."""
+    """Return ["a", "b", "c"] for the expression `a.b.c`, and [] for any other kind of expression."""
     names: list[str] = []
     while isinstance(node, ast.Access):
         names.append(node.name)

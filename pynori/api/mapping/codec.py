@@ -42,7 +42,8 @@ CLASS = "@class"
 MISFITS = (ValueError, TypeError, msgspec.DecodeError)
 Dumper = Callable[[Any], Any]
 Loader = Callable[[bytes], Any]
-_MARK = b'@class"'
+_CLASS_SUFFIX = b'@class"'  # Searching JSON for this finds both `@class` and `NAME@class`.
+_CONCRETE_SEQUENCES = shapes.SEQUENCES[:5]  # list, set, frozenset, tuple and deque, without the abstract classes
 _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _items = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
@@ -56,41 +57,48 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
     `parent` is the pydantic model that contains the value, and would otherwise write it.
     """
     options = options_of(kind)
-    records = [shape for each in options if not registered(origin_of(each)) and (shape := shape_of(each))]
-    others = [
-        (each, dumper)
-        for each in options
-        if shape_of(each) not in records and (dumper := _dumper(each, parent)) is not None
+    records = _record_shapes(options)
+    other_dumpers = [
+        (member, dumper)
+        for member in options
+        if shape_of(member) not in records and (dumper := _dumper(member, parent)) is not None
     ]
-    if not records and not others:
+    if not records and not other_dumpers:
         return None
-    classes = tuple(each.of for each in records if each.library != "typed dict")
-    typed_dicts = [each for each in records if each.library == "typed dict"]
-    untagged = {each.of for each in records if len(records) == 1 or _names_itself(each, parent)}
+    classes = tuple(shape.of for shape in records if shape.library != "typed dict")
+    typed_dicts = [shape for shape in records if shape.library == "typed dict"]
+    untagged = {shape.of for shape in records if len(records) == 1 or _names_itself(shape, parent)}
 
     # The codecs of the classes that need no `@class`. They are created at their first use, since a class may contain
     # itself.
-    known: dict[type, RecordCodec] = {}
+    untagged_codecs: dict[type, RecordCodec] = {}
 
     def dump(value: Any) -> Any:
-        if (record := known.get(type(value))) is not None:
+        if (record := untagged_codecs.get(type(value))) is not None:
             return record.dump(value)
         if isinstance(value, classes):
             shape = shape_of(type(value))
             assert shape is not None
             if type(value) in untagged:
-                return known.setdefault(type(value), _record_codec(shape)).dump(value)
+                return untagged_codecs.setdefault(type(value), _record_codec(shape)).dump(value)
             return {CLASS: type(value).__name__, **_record_codec(shape).members(value)}
         if len(typed_dicts) == 1 and isinstance(value, dict):
             return _record_codec(typed_dicts[0]).dump(value)
         if len(records) == 1 and records[0].library == "pydantic" and isinstance(value, Mapping):
             return _record_codec(records[0]).dump_mapping(value)
-        for option, dumper in others if value is not None else ():
+        if value is None:
+            return None
+        for option, dumper in other_dumpers:
             if len(options) == 1 or shapes.is_vector(option) or isinstance(value, origin_of(option)):
                 return dumper(value)
         return value
 
     return dump
+
+
+def _record_shapes(options: list[Any]) -> list[Shape]:
+    """Return the shapes of the members of a union that are records. A registered type is not one."""
+    return [shape for option in options if not registered(origin_of(option)) and (shape := shape_of(option))]
 
 
 def _names_itself(shape: Shape, parent: Shape | None) -> bool:
@@ -99,7 +107,7 @@ def _names_itself(shape: Shape, parent: Shape | None) -> bool:
     """
     if shape.library == "msgspec":
         return shape.of.__struct_config__.tag is not None
-    return parent is not None and any(get_origin(each.kind) is Literal for each in shape.fields)
+    return parent is not None and any(get_origin(field.kind) is Literal for field in shape.fields)
 
 
 def _dumper(kind: Any, parent: Shape | None) -> Dumper | None:
@@ -116,19 +124,19 @@ def _dumper(kind: Any, parent: Shape | None) -> Dumper | None:
     if not (shapes.is_sequence(kind) or shapes.is_mapping(kind)):
         return None
     is_fixed = origin is tuple and get_args(shapes.bare(kind))[-1:] != (...,)
-    parts = [dumper_of(each, parent) for each in (get_args(shapes.bare(kind)) if is_fixed else [item_of(kind)])]
-    if not any(parts):
+    item_dumpers = [dumper_of(part, parent) for part in (get_args(shapes.bare(kind)) if is_fixed else [item_of(kind)])]
+    if not any(item_dumpers):
         return None
 
     def dump(value: Any) -> Any:
-        if not isinstance(value, (Mapping, *shapes.SEQUENCES[:5])) or (is_fixed and len(value) != len(parts)):
+        if not isinstance(value, (Mapping, *_CONCRETE_SEQUENCES)) or (is_fixed and len(value) != len(item_dumpers)):
             return value
         items = list(value.values() if isinstance(value, Mapping) else value)
-        dumpers = parts if is_fixed else parts * len(items)
-        made = [dumper(each) if dumper else each for dumper, each in zip(dumpers, items, strict=True)]
-        if all(each is item for each, item in zip(made, items, strict=True)):
+        dumpers = item_dumpers if is_fixed else item_dumpers * len(items)
+        dumped = [dumper(part) if dumper else part for dumper, part in zip(dumpers, items, strict=True)]
+        if all(part is item for part, item in zip(dumped, items, strict=True)):
             return value
-        return dict(zip(value, made, strict=True)) if isinstance(value, Mapping) else made
+        return dict(zip(value, dumped, strict=True)) if isinstance(value, Mapping) else dumped
 
     return dump
 
@@ -158,7 +166,7 @@ def loader_of(kind: Any) -> Loader:
     by_parts = cache(lambda: _loader_by_parts(kind))  # Built at its first use, since a class may contain itself.
 
     def load(text: bytes) -> Any:
-        return native(text) if native is not None and text.find(_MARK) < 0 else by_parts()(text)
+        return native(text) if native is not None and text.find(_CLASS_SUFFIX) < 0 else by_parts()(text)
 
     return load
 
@@ -175,14 +183,17 @@ def _native_loader(kind: Any) -> Loader | None:
         return None
 
 
-def _is_ours(kind: Any) -> bool:
+def _needs_own_loader(kind: Any) -> bool:
+    """Return whether only this module can read a type: a registered type, a vector or a NumPy array."""
     return bool(registered(origin_of(kind))) or shapes.is_vector(kind) or shapes.is_array(kind)
 
 
 def _escapes_msgspec(kind: Any) -> bool:
     """Return whether msgspec cannot read this type itself."""
     shape = shape_of(kind)
-    return _is_ours(kind) or (shape is not None and (shape.library == "pydantic" or _has_private_fields(shape)))
+    return _needs_own_loader(kind) or (
+        shape is not None and (shape.library == "pydantic" or _has_private_fields(shape))
+    )
 
 
 def _escapes_pydantic(kind: Any) -> bool:
@@ -191,13 +202,13 @@ def _escapes_pydantic(kind: Any) -> bool:
     That parser does not know our own types, reads a Decimal as a float, and validates nothing in a table of SQLModel.
     """
     return any(
-        _is_ours(each) or each is Decimal or getattr(each, "model_config", {}).get("table")
-        for each in types_within(kind)
+        _needs_own_loader(inner_kind) or inner_kind is Decimal or getattr(inner_kind, "model_config", {}).get("table")
+        for inner_kind in types_within(kind)
     )
 
 
 def _has_private_fields(shape: Shape) -> bool:
-    return shape.library == "attrs" and any(each.name.startswith("_") for each in shape.fields)
+    return shape.library == "attrs" and any(field.name.startswith("_") for field in shape.fields)
 
 
 def _from_plain(wanted: Any, value: Any) -> Any:
@@ -224,14 +235,18 @@ def _loader_by_parts(kind: Any) -> Loader:
     if origin is bytes:
         return lambda text: base64.b64decode(decode(text).get("base64", ""))
     if shapes.is_mapping(kind):
-        key_kind, load = (*get_args(shapes.bare(kind)), str)[0], loader_of(item_of(kind))
+        key_kind = (*get_args(shapes.bare(kind)), str)[0]  # `str`, if the annotation names no types
+        load = loader_of(item_of(kind))
         members = msgspec.json.Decoder(dict[key_kind, msgspec.Raw], dec_hook=_from_plain).decode  # type: ignore[valid-type]
-        return lambda text: {key: load(bytes(each)) for key, each in members(text).items()}
+        return lambda text: {key: load(bytes(raw)) for key, raw in members(text).items()}
     if shapes.is_sequence(kind):
-        make = origin if origin in shapes.SEQUENCES[:5] else list
+        container_type = origin if origin in _CONCRETE_SEQUENCES else list
         loader_at = cache(lambda position: loader_of(item_of(kind, position)))
-        step = origin is tuple and get_args(shapes.bare(kind))[-1:] != (...,)
-        return lambda text: make(loader_at(at * step)(bytes(each)) for at, each in enumerate(_items(text)))
+        # Only a tuple of fixed length has a type for each position. Other sequences share one loader.
+        is_fixed = origin is tuple and get_args(shapes.bare(kind))[-1:] != (...,)
+        return lambda text: container_type(
+            loader_at(index if is_fixed else 0)(bytes(raw)) for index, raw in enumerate(_items(text))
+        )
     return msgspec.json.Decoder(kind, dec_hook=_from_plain).decode
 
 
@@ -239,15 +254,16 @@ def _array_of(values: Any, dtype: Any) -> Any:
     """Build a NumPy array from a decoded JSON list, in which null stands for NaN."""
     numpy = sys.modules["numpy"]
     array = numpy.array(values, dtype)
-    if dtype is None and array.dtype == object and all(each is None or type(each) is float for each in array.flat):
+    if dtype is None and array.dtype == object and all(item is None or type(item) is float for item in array.flat):
         return array.astype(float)
     return array
 
 
 def _union_loader(options: list[Any], takes_none: bool) -> Loader:
-    records = [shape for each in options if not registered(origin_of(each)) and (shape := shape_of(each))]
+    """Return a loader that follows `@class` if there is one, and otherwise takes the first member that fits."""
+    records = _record_shapes(options)
     # Try `str` last, because a string may be the stored form of another member, such as a date.
-    loaders = [loader_of(each) for each in sorted(options, key=lambda each: origin_of(each) is str)]
+    loaders = [loader_of(option) for option in sorted(options, key=lambda option: origin_of(option) is str)]
 
     def load(text: bytes) -> Any:
         if takes_none and text == b"null":
@@ -277,8 +293,8 @@ def _load_record(declared: list[Shape], members: dict[str, msgspec.Raw]) -> Any:
     shape = declared[0]
     if CLASS in members and CLASS not in shape.by_name:
         name = decode(bytes(members.pop(CLASS)))
-        family = [*declared, *(each for base in declared for each in base.family())]
-        named = next((each for each in family if each.of.__name__ == name), None)
+        family = [*declared, *(candidate for base in declared for candidate in base.family())]
+        named = next((candidate for candidate in family if candidate.of.__name__ == name), None)
         if named is None and (len(declared) > 1 or _is_of_another_class(shape, str(name))):
             names = dict.fromkeys(member.of.__name__ for member in family)
             raise ValueError(f"`{CLASS}` must be one of {', '.join(names)}, got {name!r}")
@@ -295,44 +311,50 @@ class RecordCodec:
     def __init__(self, shape: Shape) -> None:
         self._shape = shape
         parent = shape if shape.library == "pydantic" else None
-        own = [each for each in shape.fields if each.is_stored and not each.is_custom]
-        self._dumpers = [(each, dumper) for each in own if (dumper := dumper_of(each.kind, parent)) is not None]
-        self._loose_arrays = list(filter(_is_loose_array, own))
-        self._escaping = {each.name for each in own if parent and _escapes_pydantic(each.kind)}
-        self._is_native = not _has_private_fields(shape)
+        codec_fields = [field for field in shape.fields if field.is_stored and not field.is_custom]
+        self._dumpers = [
+            (field, dumper) for field in codec_fields if (dumper := dumper_of(field.kind, parent)) is not None
+        ]
+        self._loose_arrays = list(filter(_is_loose_array, codec_fields))
+        # The names of the fields of a pydantic model that pydantic's own parser cannot read.
+        self._escaping = {field.name for field in codec_fields if parent and _escapes_pydantic(field.kind)}
+        self._is_native = not _has_private_fields(shape)  # `to_json` would not leave out any of its fields
         self._loader_of = cache(lambda name: loader_of(shape.by_name[name].kind))
         let_vectors_compare(shape)
 
     def dump(self, value: Any) -> Any:
-        own = self._own_members(value) if self._dumpers else {}
-        return value if not own and self._is_native else self.members(value, own)
+        """Prepare an object for `to_json`: return it as it is if that loses nothing, or else a dict."""
+        prepared = self._prepared_members(value) if self._dumpers else {}
+        return value if not prepared and self._is_native else self.members(value, prepared)
 
     def dump_mapping(self, value: Mapping[str, Any]) -> Mapping[str, Any]:
         """Prepare a mapping that stands for an object of the class."""
-        own = {field.name: dumper(value[field.name]) for field, dumper in self._dumpers if field.name in value}
-        return value if all(each is value[name] for name, each in own.items()) else {**value, **own}
+        prepared = {field.name: dumper(value[field.name]) for field, dumper in self._dumpers if field.name in value}
+        return value if all(dumped is value[name] for name, dumped in prepared.items()) else {**value, **prepared}
 
-    def _own_members(self, value: Any) -> dict[str, Any]:
+    def _prepared_members(self, value: Any) -> dict[str, Any]:
         """Return the properties that this module has to prepare, because the library of the class would not preserve
         them.
         """
-        own = {}
+        prepared = {}
         for field, dumper in self._dumpers:
-            if (given := self._shape.value_of(value, field)) is not msgspec.UNSET:
+            if (field_value := self._shape.value_of(value, field)) is not msgspec.UNSET:
                 try:
-                    if (made := dumper(given)) is not given:
-                        own[field.name] = made
+                    if (dumped := dumper(field_value)) is not field_value:
+                        prepared[field.name] = dumped
                 except ValueError as error:
                     raise ValueError(f"{error} - in `{field.attribute}`") from error
         for field in self._loose_arrays:
-            own |= dtype_member(field, self._shape.value_of(value, field))
-        return own
+            prepared |= dtype_member(field, self._shape.value_of(value, field))
+        return prepared
 
     def members(self, value: Any, own: dict[str, Any] | None = None) -> dict[str, Any]:
-        """Return all properties of an object as a dict. `own` is the result of `_own_members`, if that is already
+        """Return all properties of an object as a dict. `own` is the result of `_prepared_members`, if that is already
         known.
         """
-        shape, own = self._shape, self._own_members(value) if own is None else own
+        shape = self._shape
+        if own is None:
+            own = self._prepared_members(value)
         if shape.library == "pydantic":
             attributes = {each.attribute for each in shape.fields if each.name in own}
             return {**pydantic_members(value, attributes), **own}
@@ -344,7 +366,9 @@ class RecordCodec:
         return {name: each for name, each in members.items() if each is not msgspec.UNSET} | own
 
     def load(self, members: dict[str, msgspec.Raw]) -> Any:
-        shape, values = self._shape, {}
+        """Build an object from its undecoded properties. Raises one of MISFITS."""
+        shape = self._shape
+        values = {}
         for name, raw in members.items():
             field = shape.by_name.get(name)
             if shape.library == "pydantic":
@@ -360,40 +384,43 @@ class RecordCodec:
                 values[field.name] = values[field.name].astype(decode(bytes(dtype)))
         if shape.library == "pydantic":
             return shape.of.model_validate(values, strict=False)
-        return self._made_of(values)
+        return self._build_object(values)
 
     def _for_pydantic(self, field: FieldShape | None, text: bytes) -> Any:
-        if field is not None and not field.is_custom and (field.name in self._escaping or _MARK in text):
+        """Return the value to pass to `model_validate` for one property: loaded here if need be, or plain data."""
+        if field is not None and not field.is_custom and (field.name in self._escaping or _CLASS_SUFFIX in text):
             try:
                 return self._loader_of(field.name)(text)
             except MISFITS:
                 pass  # a validator of the model may know this form, and pydantic words the error
         return decode(text)
 
-    def _made_of(self, values: dict[str, Any]) -> Any:
+    def _build_object(self, values: dict[str, Any]) -> Any:
         """Build an object from the values of its fields. Like msgspec, bypass `__init__`, which may take other
         arguments.
         """
         shape, model = self._shape, self._shape.of
         if shape.library == "msgspec":
-            return model(**{shape.by_name[name].attribute: each for name, each in values.items()})
-        for field in (each for each in shape.fields if each.name not in values):
+            return model(**{shape.by_name[name].attribute: value for name, value in values.items()})
+        for field in shape.fields:
+            if field.name in values:
+                continue
             if field.default is not None:
                 values[field.name] = field.default()
             elif field.name in getattr(model, "__required_keys__", [field.name]):
                 raise ValueError(f"Object missing required field `{field.name}`")
         if shape.library == "typed dict":
             return values
-        made = model.__new__(model)
-        for name, each in values.items():
-            object.__setattr__(made, name, each)
+        instance = model.__new__(model)
+        for name, value in values.items():
+            object.__setattr__(instance, name, value)
         if shape.library == "attrs":
-            sys.modules["attr"].validate(made)
-            getattr(made, "__attrs_post_init__", NoneType)()
-        elif not any(_is_init_var(each) for each in model.__dataclass_fields__.values()):
+            sys.modules["attr"].validate(instance)
+            getattr(instance, "__attrs_post_init__", NoneType)()
+        elif not any(map(_is_init_var, model.__dataclass_fields__.values())):
             # With an InitVar it cannot be called, and its results are among the stored fields anyway.
-            getattr(made, "__post_init__", NoneType)()
-        return made
+            getattr(instance, "__post_init__", NoneType)()
+        return instance
 
 
 def _is_loose_array(field: FieldShape) -> bool:

@@ -36,21 +36,24 @@ def paired_positions(stored: list[Any], read: list[Any]) -> list[int | None]:
     """Return the index in `stored` of each item of `read`, or None where it is uncertain. Both are decoded JSON."""
     stored_leaves, read_leaves = ([dict(_leaves_of(item, ())) for item in items] for items in (stored, read))
     paths = dict.fromkeys(path for leaves in read_leaves for path in leaves)
-    groups = [_Group(dict(enumerate(stored_leaves)), dict(enumerate(read_leaves)), True)]
-    settled: list[_Group] = []
+    groups = [_Group(dict(enumerate(stored_leaves)), dict(enumerate(read_leaves)), is_rest=True)]
+    matched_groups: list[_Group] = []
     for spelling in (repr, _normal_form):
         for path in paths:
-            parts = [part for group in groups for part in _divided(group, path, spelling) if part.stored and part.read]
-            settled += [part for part in parts if len(part.stored) == len(part.read) == 1]
+            parts = [
+                part for group in groups for part in _split_group(group, path, spelling) if part.stored and part.read
+            ]
+            matched_groups += [part for part in parts if len(part.stored) == len(part.read) == 1]
             groups = [part for part in parts if len(part.stored) > 1 or len(part.read) > 1]
     positions: dict[int, int] = {}
-    for group in (*settled, *groups):
+    for group in (*matched_groups, *groups):
         if _is_in_order(group) or (len(group.read) == len(group.stored) == 1 and len(stored) == len(read)):
             positions.update(zip(group.read, group.stored, strict=False))
-    return [positions.get(at) for at in range(len(read))]
+    return [positions.get(position) for position in range(len(read))]
 
 
 def _leaves_of(value: Any, path: Path) -> Iterator[tuple[Path, Hashable]]:
+    """Yield each scalar within a decoded JSON value, with its path."""
     if isinstance(value, dict | list):
         for step, part in value.items() if isinstance(value, dict) else enumerate(value):
             yield from _leaves_of(part, (*path, step))
@@ -58,7 +61,7 @@ def _leaves_of(value: Any, path: Path) -> Iterator[tuple[Path, Hashable]]:
         yield path, value
 
 
-def _divided(group: _Group, path: Path, spelling: Callable[[Any], Hashable]) -> Iterator[_Group]:
+def _split_group(group: _Group, path: Path, spelling: Callable[[Any], Hashable]) -> Iterator[_Group]:
     """Split a group by the value at `path`. Two values count as the same if `spelling` gives the same result for them.
 
     A value gets a group of its own if its read items can all come from its stored items, allowing for items that the
@@ -66,18 +69,18 @@ def _divided(group: _Group, path: Path, spelling: Callable[[Any], Hashable]) -> 
     """
     by_value: dict[Hashable, _Group] = {}
     for side, items in enumerate((group.stored, group.read)):
-        for at, leaves in items.items():
+        for position, leaves in items.items():
             if path in leaves:
-                part = by_value.setdefault(spelling(leaves[path]), _Group({}, {}, False))
-                (part.stored, part.read)[side][at] = leaves
+                part = by_value.setdefault(spelling(leaves[path]), _Group({}, {}, is_rest=False))
+                (part.stored, part.read)[side][position] = leaves
     dropped_count = max(0, len(group.stored) - len(group.read))
     rest = _Group(dict(group.stored), dict(group.read), group.is_rest)
     for part in by_value.values():
         if part.read and 0 <= len(part.stored) - len(part.read) <= dropped_count:
-            for at in part.stored:
-                del rest.stored[at]
-            for at in part.read:
-                del rest.read[at]
+            for position in part.stored:
+                del rest.stored[position]
+            for position in part.read:
+                del rest.read[position]
             yield part
     yield rest
 

@@ -43,15 +43,18 @@ def read_back(
     """
 
     def agree(field: FieldShape, expected: Reading, actual: Reading) -> bool:
+        """Return whether two readings have the same value in a field, or both lack it."""
         first, second = expected.texts.get(field.name), actual.texts.get(field.name)
         if first is None or second is None or _unordered(first) != _unordered(second):
             return first is second
         return not loss_of(shape.value_of(expected.value, field), shape.value_of(actual.value, field), field.kind, True)
 
+    # Usually the merged properties are read as intended.
     with suppress(DocumentDoesNotFit):
         actual = read(merged)
         if all(actual.texts.get(field.name) == changed.texts[field.name] for field in fields):
             return merged, actual.value
+    # Otherwise start from the plain texts. Field by field, put back the merged text, or a repaired one, if it fits.
     members = merged | {field.name: changed.texts[field.name] for field in fields}
     try:
         accepted = plain = read(members)
@@ -63,7 +66,8 @@ def read_back(
             for _ in ("as merged", "repaired"):
                 actual = read(members | {field.name: text})
                 if agree(field, changed, actual) or agree(field, plain, actual):
-                    members[field.name], accepted = text, actual
+                    members[field.name] = text
+                    accepted = actual
                     break
                 text = _repaired(text, changed.texts[field.name], actual.texts.get(field.name))
     return members, accepted.value

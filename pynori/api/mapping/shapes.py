@@ -57,14 +57,16 @@ class Shape:
         self.library = library
         self.fields = fields
         self.is_passive = is_passive
-        self.by_attribute = {each.attribute: each for each in fields}
-        self.by_name = {each.name: each for each in fields}
+        self.by_attribute = {field.attribute: field for field in fields}
+        self.by_name = {field.name: field for field in fields}
 
     def family(self) -> Iterator[Shape]:
         """Yield this shape and those of all subclasses, the newest definitions first."""
         yield self
-        for each in reversed(self.of.__subclasses__()) if self.library != "typed dict" else ():
-            if shape := shape_of(each):
+        if self.library == "typed dict":
+            return
+        for subclass in reversed(self.of.__subclasses__()):
+            if shape := shape_of(subclass):
                 yield from shape.family()
 
     def factory_of(self, field: FieldShape) -> Any:
@@ -97,8 +99,10 @@ def _shape_of(model: Any) -> Shape | None:
     is_passive = not hasattr(model, "__post_init__") and not hasattr(model, "__attrs_post_init__")
     if issubclass(model, msgspec.Struct):
         fields = [
-            _field(each.name, each.encode_name, each.type, _default(each.default, each.default_factory))
-            for each in msgspec.structs.fields(model)
+            _field(
+                declared.name, declared.encode_name, declared.type, _default(declared.default, declared.default_factory)
+            )
+            for declared in msgspec.structs.fields(model)
         ]
         return Shape(model, "msgspec", fields, is_passive)
     is_typed_dict = issubclass(model, dict) and hasattr(model, "__required_keys__")
@@ -109,19 +113,23 @@ def _shape_of(model: Any) -> Shape | None:
         return Shape(model, "typed dict", [_field(name, name, kind, None) for name, kind in hints.items()], True)
     if dataclasses.is_dataclass(model):
         fields = [
-            _field(each.name, each.name, hints[each.name], _default(each.default, each.default_factory))
-            for each in dataclasses.fields(model)
+            _field(
+                declared.name, declared.name, hints[declared.name], _default(declared.default, declared.default_factory)
+            )
+            for declared in dataclasses.fields(model)
         ]
         return Shape(model, "dataclass", fields, is_passive)
     fields = []
-    for each in model.__attrs_attrs__:
-        factory = getattr(each.default, "factory", None)
-        default = _default(each.default, factory) if not getattr(each.default, "takes_self", False) else None
-        field = _field(each.name, each.name, hints.get(each.name, each.type or Any), default)
-        if each.converter is not None:
-            field = field._replace(is_constrained=True, converter=_converter_of(each))
+    for declared in model.__attrs_attrs__:
+        factory = getattr(declared.default, "factory", None)
+        default = _default(declared.default, factory) if not getattr(declared.default, "takes_self", False) else None
+        field = _field(declared.name, declared.name, hints.get(declared.name, declared.type or Any), default)
+        if declared.converter is not None:
+            field = field._replace(is_constrained=True, converter=_converter_of(declared))
         fields.append(field)
-    return Shape(model, "attrs", fields, is_passive and not any(each.validator for each in model.__attrs_attrs__))
+    return Shape(
+        model, "attrs", fields, is_passive and not any(declared.validator for declared in model.__attrs_attrs__)
+    )
 
 
 def _converter_of(attribute: Any) -> Callable[[Any], Any] | None:
@@ -146,6 +154,7 @@ def _field(attribute: str, name: str, kind: Any, default: Callable[[], Any] | No
 
 
 def _default(value: Any, factory: Any) -> Callable[[], Any] | None:
+    """Return a function that makes a field's default, or None if `value` is a library's marker for "no default"."""
     if callable(factory):
         return typing.cast("Callable[[], Any]", factory)
     is_missing = value is dataclasses.MISSING or value is msgspec.NODEFAULT or type(value).__name__ == "_Nothing"
@@ -158,26 +167,41 @@ def _constant(value: Any) -> Any:
 
 def _of_pydantic(model: Any) -> Shape:
     if getattr(model, "__pydantic_root_model__", False):
-        return Shape(model, "pydantic", [], False)
+        return Shape(model, "pydantic", [], is_passive=False)
     if not getattr(model, "__pydantic_complete__", True):
         model.model_rebuild(raise_errors=False)
-    code = model.__pydantic_decorators__
-    serialized = {name for each in code.field_serializers.values() for name in each.info.fields}
+    decorators = model.__pydantic_decorators__
+    fields_with_serializer = {
+        name for serializer in decorators.field_serializers.values() for name in serializer.info.fields
+    }
     fields = []
-    for attribute, each in model.model_fields.items():
-        name, alias = each.serialization_alias or attribute, each.validation_alias or attribute
-        has_default = not each.is_required() and not getattr(each, "default_factory_takes_validated_data", False)
-        is_custom = any("Serializer" in type(part).__name__ for part in each.metadata)
+    for attribute, info in model.model_fields.items():
+        name = info.serialization_alias or attribute
+        alias = info.validation_alias or attribute
+        has_default = not info.is_required() and not getattr(info, "default_factory_takes_validated_data", False)
+        is_custom = any("Serializer" in type(part).__name__ for part in info.metadata)
         fields.append(
             FieldShape(
-                attribute, name, each.annotation,
-                partial(each.get_default, call_default_factory=True) if has_default else None, not each.exclude,
-                is_custom or bool(code.model_serializers or serialized & {attribute, "*"}),
-                bool(each.metadata) or "Annotated" in repr(each.annotation),
-                tuple(one for one in getattr(alias, "choices", [alias]) if isinstance(one, str) and one != name),
+                attribute,
+                name,
+                info.annotation,
+                default=partial(info.get_default, call_default_factory=True) if has_default else None,
+                is_stored=not info.exclude,
+                is_custom=is_custom or bool(decorators.model_serializers or fields_with_serializer & {attribute, "*"}),
+                is_constrained=bool(info.metadata) or "Annotated" in repr(info.annotation),
+                other_names=tuple(
+                    choice
+                    for choice in getattr(alias, "choices", [alias])
+                    if isinstance(choice, str) and choice != name
+                ),
             )
-        )  # fmt: skip
-    has_code = code.validators or code.field_validators or code.root_validators or code.model_validators
+        )
+    has_code = (
+        decorators.validators
+        or decorators.field_validators
+        or decorators.root_validators
+        or decorators.model_validators
+    )
     return Shape(model, "pydantic", fields, not (has_code or model.__pydantic_post_init__))
 
 
@@ -210,14 +234,16 @@ def origin_of(kind: Any) -> Any:
         return kind
     kind = bare(kind)
     origin = get_origin(kind)
-    return kind if origin is None else origin_of(origin) if type(origin).__name__ == "TypeAliasType" else origin
+    if origin is None:
+        return kind
+    return origin_of(origin) if type(origin).__name__ == "TypeAliasType" else origin
 
 
 def options_of(kind: Any) -> list[Any]:
     """Return the members of a union other than None. For any other annotation, return a list with only that."""
     if origin_of(kind) not in (typing.Union, UnionType):
         return [kind]
-    return [each for member in get_args(bare(kind)) for each in options_of(member) if each is not NoneType]
+    return [option for member in get_args(bare(kind)) for option in options_of(member) if option is not NoneType]
 
 
 def sole(kind: Any) -> Any:
@@ -227,6 +253,7 @@ def sole(kind: Any) -> Any:
 
 
 def is_a(kind: Any, base: type | tuple[type, ...]) -> bool:
+    """Return whether the class of an annotation is a subclass of `base`."""
     origin = origin_of(kind)
     return isinstance(origin, type) and issubclass(origin, base)
 
@@ -254,27 +281,30 @@ def item_of(kind: Any, position: int | None = None) -> Any:
     arguments = get_args(bare(kind))
     if origin_of(kind) is tuple and arguments[-1:] != (...,):
         return arguments[position] if position is not None and position < len(arguments) else Any
-    return Any if not arguments else arguments[-1] if is_mapping(kind) else arguments[0]
+    if not arguments:
+        return Any
+    return arguments[-1] if is_mapping(kind) else arguments[0]
 
 
 def dtype_of(kind: Any) -> Any:
     """Return the scalar type in the annotation of a NumPy array, or None if it names none."""
     numpy = sys.modules["numpy"]
-    for each in get_args(bare(kind)):
-        if each in numpy.sctypeDict.values():
-            return each
-        if get_origin(each) is numpy.dtype:
-            return dtype_of(each)
+    for argument in get_args(bare(kind)):
+        if argument in numpy.sctypeDict.values():
+            return argument
+        if get_origin(argument) is numpy.dtype:
+            return dtype_of(argument)
     return None
 
 
 def types_within(kind: Any, seen: set[type] | None = None) -> Iterator[Any]:
     """Yield a type, and recursively the types of everything that its values may contain."""
     seen = set() if seen is None else seen
-    yield (kind := bare(kind))
+    kind = bare(kind)
+    yield kind
     inner = [] if get_origin(kind) is Literal or is_array(kind) else list(get_args(kind))
     if (shape := shape_of(kind)) is not None and shape.of not in seen:
         seen.add(shape.of)
-        inner += [each.kind for each in shape.fields if each.is_stored]
-    for each in inner:
-        yield from types_within(each, seen)
+        inner += [field.kind for field in shape.fields if field.is_stored]
+    for inner_kind in inner:
+        yield from types_within(inner_kind, seen)

@@ -49,19 +49,19 @@ def loss_of(given: Any, read: Any, kind: Any, converts: bool = False, skipped: s
         is_same = to_json(custom.encode(given)) == to_json(custom.encode(read))
     elif shape := shape_of(kind if isinstance(read, dict) else type(read)):
         if type(given) is type(read):
-            return _in_record(given, read, shape, converts, skipped)
+            return _loss_in_record(given, read, shape, converts, skipped)
         # Anything else, such as a dict, was meant to be converted to the class.
         is_same = not isinstance(given, shape.of if shape.library != "typed dict" else ())
     elif isinstance(given, Mapping) and isinstance(read, Mapping) and given.keys() == read.keys():
         losses = ((f"[{key!r}]", loss_of(given[key], read[key], item_of(kind), converts)) for key in given)
-        return _first(losses)
+        return _first_loss(losses)
     elif shapes.is_array(type(read)):
         numpy = sys.modules["numpy"]
         wanted = numpy.asarray(given, None if shapes.is_array(type(given)) else read.dtype)
         is_same = numpy.array_equal(wanted, read, equal_nan=wanted.dtype.kind == read.dtype.kind == "f")
     elif isinstance(read, list | tuple | deque) and (is_declared or type(given) is type(read)):
         pairs = enumerate(zip(given, read, strict=False))
-        loss = _first((f"[{at}]", loss_of(*pair, item_of(kind, at), converts)) for at, pair in pairs)
+        loss = _first_loss((f"[{index}]", loss_of(*pair, item_of(kind, index), converts)) for index, pair in pairs)
         if loss is not None:
             return loss
         is_same = len(given) == len(read)
@@ -71,8 +71,9 @@ def loss_of(given: Any, read: Any, kind: Any, converts: bool = False, skipped: s
         # In the hour that the end of daylight saving time repeats, == is always false across time zones.
         is_same = given.astimezone(UTC) == read.astimezone(UTC)
     elif isinstance(given, float | Decimal) and isinstance(read, float | Decimal):
+        # Only NaN differs from itself.
         is_same = (is_declared and Decimal(str(given)) == Decimal(str(read))) or (given != given and read != read)
-    else:
+    else:  # A class without `__eq__` cannot be compared, so the same type has to do.
         is_same = type(given) is type(read) and getattr(type(given), "__eq__", None) is object.__eq__
     return None if is_same else Loss("", given, read)
 
@@ -84,23 +85,27 @@ def _is_equal(given: Any, read: Any) -> bool:
         return False
 
 
-def _first(losses: Any) -> Loss | None:
+def _first_loss(losses: Any) -> Loss | None:
+    """Return the first loss among pairs (path step, loss or None), with its step put in front of its path."""
     return next((loss._replace(path=step + loss.path) for step, loss in losses if loss is not None), None)
 
 
-def _in_record(given: Any, read: Any, shape: Shape, converts: bool, skipped: str | None) -> Loss | None:
+def _loss_in_record(given: Any, read: Any, shape: Shape, converts: bool, skipped: str | None) -> Loss | None:
     """Return the first loss among the fields of two objects of one class, including pydantic's extra and
     private ones.
     """
     parts = [
-        (each.attribute, shape.value_of(given, each), shape.value_of(read, each), each.kind)
-        for each in shape.fields
-        if each.is_stored and each.attribute != skipped
+        (field.attribute, shape.value_of(given, field), shape.value_of(read, field), field.kind)
+        for field in shape.fields
+        if field.is_stored and field.attribute != skipped
     ]
     if shape.library == "pydantic":
         for table in ("__pydantic_extra__", "__pydantic_private__"):
-            held, back = getattr(given, table, None) or {}, getattr(read, table, None) or {}
+            given_values = getattr(given, table, None) or {}
+            read_values = getattr(read, table, None) or {}
             # A private attribute that is no data, such as a lock or a connection, is not meant to be stored.
-            names = [name for name, each in held.items() if "extra" in table or isinstance(each, _PLAIN)]
-            parts += [(name, held[name], back.get(name), Any) for name in names]
-    return _first((f".{name}", loss_of(one, other, kind, converts)) for name, one, other, kind in parts)
+            names = [name for name, value in given_values.items() if "extra" in table or isinstance(value, _PLAIN)]
+            parts += [(name, given_values[name], read_values.get(name), Any) for name in names]
+    return _first_loss(
+        (f".{name}", loss_of(given_part, read_part, kind, converts)) for name, given_part, read_part, kind in parts
+    )

@@ -8,6 +8,10 @@ between, only their objects can tell.
 ALWAYS is always a valid upper bound, and NEVER a valid lower one. If both bounds are the same object, the index is
 exact. Most private functions return a pair (upper, lower).
 
+For example, the index keeps only the beginning of a long string, so it cannot decide `name.endswith("x")`. The upper
+bound is "ends with x, or is long", and the lower bound is NEVER. The properties of a field that decide such things,
+such as its `form` and its `reading`, are explained in `paths.py`.
+
 An index differs from Python in these ways, which the bounds allow for:
 
 - It does not tell a list from its items, nor an object from its JSON text.
@@ -67,6 +71,7 @@ class Bounds(NamedTuple):
 
 
 UNKNOWN = Bounds(ALWAYS, NEVER)
+_UpperAndLower = tuple[Clause, Clause]
 
 
 def bounds_of(condition: Condition) -> Bounds:
@@ -78,12 +83,14 @@ def bounds_of(condition: Condition) -> Bounds:
     if isinstance(condition, Not):
         inner = bounds_of(condition.operand)
         upper = negated(inner.lower)
-        return _within_limits(upper, upper if inner.upper is inner.lower else negated(inner.upper), inner.is_reliable)
+        lower = upper if inner.upper is inner.lower else negated(inner.upper)
+        return _within_limits(upper, lower, inner.is_reliable)
     if isinstance(condition, AnyItem):
         return Bounds(_upper_for_one_item(condition.condition), NEVER)
     assert isinstance(condition, AllOf | AnyOf)
     is_all = isinstance(condition, AllOf)
-    parts = [bounds_of(operand) for operand in (condition.operands if is_all else _merged(condition.operands))]
+    operands = condition.operands if is_all else _merge_equality_tests(condition.operands)
+    parts = [bounds_of(operand) for operand in operands]
     join = all_of if is_all else any_of
     upper = join(*(part.upper for part in parts))
     is_exact = all(part.upper is part.lower for part in parts)
@@ -100,7 +107,7 @@ def _within_limits(upper: Clause, lower: Clause, is_reliable: bool) -> Bounds:
     return Bounds(upper, lower, is_reliable)
 
 
-def _merged(alternatives: Sequence[Condition]) -> list[Condition]:
+def _merge_equality_tests(alternatives: Sequence[Condition]) -> list[Condition]:
     """Return equivalent alternatives in which all equality tests of one field are combined into one test."""
     others: list[Condition] = []
     tests: dict[str, list[Among]] = {}
@@ -109,8 +116,12 @@ def _merged(alternatives: Sequence[Condition]) -> list[Condition]:
             tests.setdefault(condition.path.rql, []).append(condition)
         else:
             others.append(condition)
-    for alike in tests.values():
-        others.append(type(alike[0])(alike[0].path, [operand for test in alike for operand in test.operands]))
+    for tests_of_field in tests.values():
+        others.append(
+            type(tests_of_field[0])(
+                tests_of_field[0].path, [operand for test in tests_of_field for operand in test.operands]
+            )
+        )
     return others
 
 
@@ -149,6 +160,7 @@ def _of_test(test: FieldTest) -> Bounds:
 
 
 def _of_id(test: FieldTest) -> Bounds:
+    """Return the bounds for a test of the id. The index helps only with whole ids and with an ASCII prefix."""
     if isinstance(test, IdAmong):
         by_id = Clause("id() in ({})", (sorted(test.ids),)) if test.ids and _is_utf8(*test.ids) else NEVER
     elif isinstance(test, StartsWith) and test.operands[0].isascii():
@@ -157,10 +169,12 @@ def _of_id(test: FieldTest) -> Bounds:
         return UNKNOWN
     if test.path.root is not Any:
         return Bounds(by_id, by_id if isinstance(test, IdAmong) else NEVER)
-    return Bounds(any_of(by_id, _of_stored_values(test)[0]), NEVER)
+    # Without a class, a document may also have a property of that name.
+    upper_by_property, _ = _of_stored_values(test)
+    return Bounds(any_of(by_id, upper_by_property), NEVER)
 
 
-def _with_missing(test: FieldTest, upper: Clause, lower: Clause) -> tuple[Clause, Clause]:
+def _with_missing(test: FieldTest, upper: Clause, lower: Clause) -> _UpperAndLower:
     """Adjust the bounds of a test for the documents that lack the field, whose objects have a default instead.
 
     Each of `verdicts` says whether the test holds for one possible default, or is None if that is unknown.
@@ -170,9 +184,11 @@ def _with_missing(test: FieldTest, upper: Clause, lower: Clause) -> tuple[Clause
     for values in path.fallbacks:
         if not isinstance(values, Unforeseen):
             verdicts.add(any(map(test.accepts, values)))
+        elif values is Unforeseen.RENEWED and isinstance(test, Among):
+            verdicts.add(False)  # A default that is new at each read equals no given value.
         else:
-            verdicts.add(False if values is Unforeseen.RENEWED and isinstance(test, Among) else None)
-    if verdicts == {False}:
+            verdicts.add(None)
+    if verdicts == {False}:  # No default matches, so the upper bound needs no widening.
         is_none_test = any(operand is None for operand in test.operands) and isinstance(test, Among)
         return upper, NEVER if is_none_test and len(path.steps) > 1 else lower
     if path.is_fanned_out or (path.is_ambiguous and len(path.steps) > 1):  # one item may lack what another has
@@ -181,12 +197,13 @@ def _with_missing(test: FieldTest, upper: Clause, lower: Clause) -> tuple[Clause
     widened = any_of(upper, absent)
     if verdicts != {True} or path.is_list or path.is_ambiguous:
         return widened, lower
+    # Every default matches, so the documents without the field belong to the lower bound too.
     if path.form is Form.MIXED:  # an empty list has no value in the index either
         return widened, any_of(lower, all_of(absent, negated(_has_length(path))))
     return widened, widened if upper is lower else any_of(lower, absent)
 
 
-def _of_stored_values(test: FieldTest) -> tuple[Clause, Clause]:
+def _of_stored_values(test: FieldTest) -> _UpperAndLower:
     """Return the bounds of a test for the documents that have the field under its own name."""
     path = test.path
     if isinstance(test, Among):
@@ -196,6 +213,7 @@ def _of_stored_values(test: FieldTest) -> tuple[Clause, Clause]:
     else:
         upper, lower = _of_text_test(test) if path.form in (Form.TEXT, Form.MIXED) else (ALWAYS, NEVER)
     if path.form is Form.MIXED:
+        # The field may hold a list, which the index would match by its items. Keep those out of the lower bound.
         is_plain = not isinstance(test, Contains) and not path.is_list and not path.is_fanned_out
         has_strings = any(isinstance(operand, str | date) for operand in test.operands)
         has_numbers = any(isinstance(operand, int | float) for operand in test.operands)
@@ -206,40 +224,51 @@ def _of_stored_values(test: FieldTest) -> tuple[Clause, Clause]:
     return upper, lower
 
 
-def _of_equality(path: FieldPath, operands: Sequence[Any]) -> tuple[Clause, Clause]:
+def _of_equality(path: FieldPath, operands: Sequence[Any]) -> _UpperAndLower:
+    """Return the bounds for "the field equals one of these operands". Each type of operand has its own rules."""
     if not operands:
         return NEVER, NEVER
     if len(operands) == 1 and type(operands[0]) is str and path.form is Form.TEXT:
         return _of_texts(path, operands)
     if path.form is Form.OTHER:
         return _of_other_values(path, operands)
-    groups: dict[Any, list[Any]] = {}
+    # The values by their key in `_EQUALITIES`. None is filed under None, and a value of any other type under `object`.
+    values_by_type: dict[Any, list[Any]] = {}
     for operand in operands:
-        value = operand.value if isinstance(operand, Enum) else str(operand) if path.is_address else operand
+        value = operand
+        if isinstance(operand, Enum):
+            value = operand.value
+        elif path.is_address:
+            value = str(operand)
         kinds = (kind for kind in _EQUALITIES if isinstance(value, kind))
-        groups.setdefault(None if operand is None else next(kinds, object), []).append(value)
-    if object in groups:
+        values_by_type.setdefault(None if operand is None else next(kinds, object), []).append(value)
+    if object in values_by_type:
         return ALWAYS, NEVER
-    parts = [_of_none(path) if kind is None else _EQUALITIES[kind](path, values) for kind, values in groups.items()]
-    upper = any_of(*(part[0] for part in parts))
-    return upper, upper if all(part[0] is part[1] for part in parts) else any_of(*(part[1] for part in parts))
+    parts = [
+        _of_none(path) if kind is None else _EQUALITIES[kind](path, values) for kind, values in values_by_type.items()
+    ]
+    upper = any_of(*(part_upper for part_upper, _ in parts))
+    if all(part_upper is part_lower for part_upper, part_lower in parts):
+        return upper, upper
+    return upper, any_of(*(part_lower for _, part_lower in parts))
 
 
-def _of_none(path: FieldPath) -> tuple[Clause, Clause]:
+def _of_none(path: FieldPath) -> _UpperAndLower:
     clause = Clause(f"{path.text} = null")
     if path.reading is Reading.NORMALIZING:  # validators often take an empty string for None
         return any_of(clause, _equal_to(path, [""])), NEVER if path.is_list else clause
     return clause, NEVER if path.is_list or path.is_fanned_out else clause
 
 
-def _of_other_values(path: FieldPath, operands: Sequence[Any]) -> tuple[Clause, Clause]:
+def _of_other_values(path: FieldPath, operands: Sequence[Any]) -> _UpperAndLower:
     """Return the bounds for equality with values of a type that the index does not know.
 
     Equal values are assumed to be stored alike, unless the class has its own serializer or the type has several
     spellings.
     """
     if all(operand is None for operand in operands):
-        return Clause(f"{path.text} = null"), _of_none(path)[1]
+        _, lower = _of_none(path)
+        return Clause(f"{path.text} = null"), lower
     if not path.has_one_spelling:
         return ALWAYS, NEVER
     try:
@@ -247,13 +276,16 @@ def _of_other_values(path: FieldPath, operands: Sequence[Any]) -> tuple[Clause, 
     except MISFITS:
         return ALWAYS, NEVER
     is_scalar = all(form is None or isinstance(form, str | int | float) for form in forms)
-    return _equal_to(path, forms) if is_scalar and _is_utf8(*map(str, forms)) else ALWAYS, NEVER
+    upper = _equal_to(path, forms) if is_scalar and _is_utf8(*map(str, forms)) else ALWAYS
+    return upper, NEVER
 
 
 def _equal_to(path: FieldPath, values: Sequence[Any], is_exact: bool = False) -> Clause:
+    """Match the documents in which the field is one of the values. `is_exact` makes that case-sensitive."""
     if not values:
         return NEVER
-    text, value = (f"{path.text} = {{}}", values[0]) if len(values) == 1 else (f"{path.text} in ({{}})", list(values))
+    text = f"{path.text} = {{}}" if len(values) == 1 else f"{path.text} in ({{}})"
+    value = values[0] if len(values) == 1 else list(values)
     return Clause(f"exact({text})" if is_exact else text, (value,))
 
 
@@ -345,6 +377,7 @@ def other_forms(path: FieldPath) -> Clause:
 
 
 def _strings(path: FieldPath) -> Clause:
+    """Match the documents in which the field is a string, or is a list with one."""
     return Clause(f"exists({name_of_items(path.text) if path.is_list else path.text}.Length)")
 
 
@@ -357,41 +390,53 @@ def _not_timestamps(path: FieldPath) -> Clause:
 
 
 def long_strings(path: FieldPath) -> Clause:
+    """Match the documents with a string in the field of which the index may have only the beginning."""
     return Clause(f"{name_of_items(path.text) if path.is_list else path.text}.Length > {EXACT_TEXT_LENGTH}")
 
 
 def _numbers(path: FieldPath) -> Clause:
+    """Match the documents in which the field is a number."""
     return Clause(f"{path.text} >= {{}}", (-sys.float_info.max,))
 
 
 # ---------------------------------------------------------------- strings
 
 
-def _of_texts(path: FieldPath, texts: Sequence[str]) -> tuple[Clause, Clause]:
+def _of_texts(path: FieldPath, texts: Sequence[str]) -> _UpperAndLower:
+    """Return the bounds for equality with one of these strings.
+
+    A string that looks like a time, or in a mixed field like another type, may find other values too. It is left out of
+    the lower bound.
+    """
     is_usual = len(texts) == 1 and texts[0].isascii() and not _LOOKS_LIKE_OTHER(texts[0])
     if is_usual and path.form is Form.TEXT and path.reading is Reading.PLAIN:
         clause = Clause(f"exact({path.text} = {{}})", (texts[0],))
         return clause, NEVER if _LOOKS_LIKE_TIME(texts[0]) else clause
     if not _is_utf8(*texts):
         texts = list(filter(_is_utf8, texts))
-    clause = _equal_to(path, texts, True)
+    clause = _equal_to(path, texts, is_exact=True)
     is_mixed = path.form is Form.MIXED
     certain = [text for text in texts if not _LOOKS_LIKE_TIME(text) and not (is_mixed and _LOOKS_LIKE_OTHER(text))]
-    lower = clause if len(certain) == len(texts) else _equal_to(path, certain, True)
+    lower = clause if len(certain) == len(texts) else _equal_to(path, certain, is_exact=True)
     if any(map(_LOOKS_LIKE_OTHER, certain)):
         lower = all_of(lower, negated(durations(path)))
-    return _equal_to(path, texts) if path.reading is Reading.NORMALIZING else clause, lower
+    upper = _equal_to(path, texts) if path.reading is Reading.NORMALIZING else clause
+    return upper, lower
 
 
-def _of_text_test(test: FieldTest) -> tuple[Clause, Clause]:
-    path, (text,) = test.path, test.operands
+def _of_text_test(test: FieldTest) -> _UpperAndLower:
+    """Return the bounds for a test with one string other than equality, such as `startswith` or `endswith`."""
+    path = test.path
+    (text,) = test.operands
     if not _is_utf8(text):
         return NEVER, NEVER
     if isinstance(test, EndsWith):
-        long = any_of(long_strings(path), containers(path) if path.form is Form.MIXED else NEVER)
-        found = Clause(f"exact(endsWith({path.text}, {{}}))", (text[-EXACT_TEXT_LENGTH:],)) if text else ALWAYS
+        not_fully_indexed = any_of(long_strings(path), containers(path) if path.form is Form.MIXED else NEVER)
+        ends_with = Clause(f"exact(endsWith({path.text}, {{}}))", (text[-EXACT_TEXT_LENGTH:],)) if text else ALWAYS
         may_end_time = _MAY_BE_PART_OF_TIME(text)
-        return any_of(found, long, *([timestamps(path), durations(path)] if may_end_time else [])), NEVER
+        return any_of(
+            ends_with, not_fully_indexed, *([timestamps(path), durations(path)] if may_end_time else [])
+        ), NEVER
     if not isinstance(test, StartsWith):
         clause = _equal_to(path, [text])
         return clause, NEVER if _LOOKS_LIKE_TIME(text) or _LOOKS_LIKE_OTHER(text) or path.form is Form.MIXED else clause
@@ -402,7 +447,8 @@ def _of_text_test(test: FieldTest) -> tuple[Clause, Clause]:
     return any_of(clause, times), clause if is_certain else NEVER
 
 
-def _of_text_range(test: Range, low: str | None, high: str | None) -> tuple[Clause, Clause]:
+def _of_text_range(test: Range, low: str | None, high: str | None) -> _UpperAndLower:
+    """Return the bounds for a range of strings. An end that the index cannot compare as a string is moved outwards."""
     path = test.path
     if not _is_utf8(low or "", high or ""):
         return ALWAYS, NEVER
@@ -415,6 +461,7 @@ def _of_text_range(test: Range, low: str | None, high: str | None) -> tuple[Clau
         ALWAYS if low is None else Clause(f"exact({path.text} >{equal} {{}})", (low,)),
         ALWAYS if high is None else Clause(f"exact({path.text} <{equal} {{}})", (high,)),
     )
+    # A timestamp or a duration begins with a digit or a minus sign.
     is_near_times = any("-" <= end[:1] <= "9" for end in ends)
     times = _times_near(path, *test.operands) if is_near_times else NEVER
     if not is_usable or path.form is Form.MIXED or (path.is_fanned_out and len(ends) > 1):
@@ -448,7 +495,9 @@ def _times_near(path: FieldPath, low: str | None, high: str | None) -> Clause:
 
 def _day_of(text: str | None, rest_of_year: str) -> datetime | None:
     """Return the day with which a string begins, or else the day `rest_of_year` of its year, or None."""
-    for day in (text[:10], text[:4] + rest_of_year) if text else ():
+    if not text:
+        return None
+    for day in (text[:10], text[:4] + rest_of_year):
         try:
             return datetime.fromisoformat(day).replace(tzinfo=UTC) if _LOOKS_LIKE_TIME(day) else None
         except ValueError:
@@ -459,19 +508,20 @@ def _day_of(text: str | None, rest_of_year: str) -> datetime | None:
 # ---------------------------------------------------------------- numbers, times and UUIDs
 
 
-def _of_range(test: Range) -> tuple[Clause, Clause]:
+def _of_range(test: Range) -> _UpperAndLower:
+    """Return the bounds for a range, by the type of its ends. An end that is None is open."""
     path = test.path
     ends: list[Any] = [str(end) if path.is_address and end else comparable(end) for end in test.operands]
     low, high = ends
-    given = [end for end in ends if end is not None]
-    if all(isinstance(end, str) for end in given) and path.form in (Form.TEXT, Form.MIXED):
+    closed_ends = [end for end in ends if end is not None]
+    if all(isinstance(end, str) for end in closed_ends) and path.form in (Form.TEXT, Form.MIXED):
         return _of_text_range(test, low, high)
-    if all(isinstance(end, int | float | Decimal) for end in given) and path.form in (Form.NUMBER, Form.MIXED):
+    if all(isinstance(end, int | float | Decimal) for end in closed_ends) and path.form in (Form.NUMBER, Form.MIXED):
         upper, lower = _of_number_range(test, low, high)
         return any_of(upper, booleans(path) if path.form is Form.MIXED else _decimal_strings(path)), lower
-    if all(isinstance(end, datetime) for end in given) and path.form in (Form.TIME, Form.MIXED):
+    if all(isinstance(end, datetime) for end in closed_ends) and path.form in (Form.TIME, Form.MIXED):
         return _of_time_range(path, low, high, test.includes_ends)
-    if all(isinstance(end, UUID) for end in given) and not path.is_fanned_out:
+    if all(isinstance(end, UUID) for end in closed_ends) and not path.is_fanned_out:
         return any_of(_between(path, low and str(low), high and str(high)), other_uuids(path)), NEVER
     return ALWAYS, NEVER
 
@@ -511,7 +561,12 @@ def _double(number: Any, steps: int = 0) -> float:
     return max(-sys.float_info.max, min(double, sys.float_info.max))
 
 
-def _of_number_range(test: Range, low: Any, high: Any) -> tuple[Clause, Clause]:
+def _of_number_range(test: Range, low: Any, high: Any) -> _UpperAndLower:
+    """Return the bounds for a range of numbers.
+
+    If the index cannot compare an end exactly, the upper bound is two doubles wider at each end, and the lower bound
+    two doubles narrower.
+    """
     path = test.path
     if all(end is None or _is_exact(path, end) for end in (low, high)):
         low, high = (end if end is None else int(end) if isinstance(end, int) else float(end) for end in (low, high))
@@ -524,16 +579,18 @@ def _of_number_range(test: Range, low: Any, high: Any) -> tuple[Clause, Clause]:
         )
 
     is_huge = any(end is not None and abs(_double(end)) > 1e308 for end in (low, high))
-    return widened(2), NEVER if is_huge else widened(-2)
+    lower = NEVER if is_huge else widened(-2)
+    return widened(2), lower
 
 
-def _of_numbers(path: FieldPath, numbers: Sequence[Any]) -> tuple[Clause, Clause]:
+def _of_numbers(path: FieldPath, numbers: Sequence[Any]) -> _UpperAndLower:
+    """Return the bounds for equality with one of these numbers. As in Python, 0 and 1 also equal the booleans."""
     if path.form is Form.BOOLEAN:
         clause = _equal_to(path, [bool(number) for number in numbers if number in (0, 1)])
         return clause, clause
-    exact: list[Any] = []
-    near: list[Clause] = []
-    rounded: list[Any] = []
+    exact: list[Any] = []  # The index compares these as Python does.
+    rounded: list[Any] = []  # These are looked up by their nearest double.
+    near: list[Clause] = []  # Numbers that are too large for that are looked up by a small range around them.
     for number in numbers:
         if _is_exact(path, number):
             exact.append(int(number) if isinstance(number, int) else float(number))
@@ -557,9 +614,7 @@ def _shifted(moment: datetime | None, by: timedelta) -> str | None:
         return None
 
 
-def _of_time_range(
-    path: FieldPath, low: datetime | None, high: datetime | None, includes_ends: bool
-) -> tuple[Clause, Clause]:
+def _of_time_range(path: FieldPath, low: datetime | None, high: datetime | None, includes_ends: bool) -> _UpperAndLower:
     """Return the bounds for a range of times. The upper bound is widened by a margin, and the lower one narrowed.
 
     The margin is needed because the index keeps tenths of microseconds, which Python drops, and because pydantic reads
@@ -578,24 +633,29 @@ def _of_time_range(
     lower = _between(path, *inner, includes_ends)
     upper = _between(path, *outer) if margin else lower
     if margin and (path.is_list or path.is_fanned_out or path.form is Form.MIXED):
-        days = _shifted(low, -_ZONE_MARGIN) or "0001-01-01", _shifted(high, _ZONE_MARGIN) or "9999-12-32"
-        upper = any_of(upper, _between(path, days[0][:10] + "!", days[1][:10] + "!"))  # other spellings, as strings
+        # Also find times in other spellings, which the index holds as strings. The "!" makes the ends plain strings.
+        first = _shifted(low, -_ZONE_MARGIN) or "0001-01-01"
+        last = _shifted(high, _ZONE_MARGIN) or "9999-12-32"
+        upper = any_of(upper, _between(path, first[:10] + "!", last[:10] + "!"))
     if not margin:
         return upper, lower
     is_one_value = not path.is_list and not path.is_fanned_out
-    return upper, all_of(lower, negated(_not_timestamps(path))) if is_one_value else NEVER
+    lower = all_of(lower, negated(_not_timestamps(path))) if is_one_value else NEVER
+    return upper, lower
 
 
-def _of_times(path: FieldPath, times: Sequence[date]) -> tuple[Clause, Clause]:
+def _of_times(path: FieldPath, times: Sequence[date]) -> _UpperAndLower:
+    """Return the bounds for equality with one of these dates or times. Many times are covered by a single range."""
     if path.stored_types == {date} and not path.is_lax:
         clause = _equal_to(path, [day.isoformat() for day in times if not isinstance(day, datetime)])
         return clause, clause
-    moments = sorted(map(comparable, times))
-    spans = [(moment, moment) for moment in moments] if len(moments) < _DEPTH_MAX else [(moments[0], moments[-1])]
-    return any_of(*(_of_time_range(path, low, high, True)[0] for low, high in spans)), NEVER
+    points = sorted(map(comparable, times))
+    ranges = [(point, point) for point in points] if len(points) < _DEPTH_MAX else [(points[0], points[-1])]
+    return any_of(*(_of_time_range(path, low, high, True)[0] for low, high in ranges)), NEVER
 
 
-def _of_uuids(path: FieldPath, uuids: Sequence[UUID]) -> tuple[Clause, Clause]:
+def _of_uuids(path: FieldPath, uuids: Sequence[UUID]) -> _UpperAndLower:
+    """Return the bounds for equality with one of these UUIDs, in any of four spellings."""
     clause = _equal_to(path, [text for uuid in uuids for text in (str(uuid), uuid.hex, uuid.urn, f"{{{uuid}}}")])
     return clause, clause if path.form is Form.UUID else NEVER
 
@@ -605,4 +665,5 @@ def other_uuids(path: FieldPath) -> Clause:
     return Clause(f"({path.text}.Length < 36 or {path.text}.Length > 36)")
 
 
+# For each type of operand, the function that returns the bounds for equality with operands of that type.
 _EQUALITIES: dict[Any, Any] = {str: _of_texts, (int, float, Decimal): _of_numbers, date: _of_times, UUID: _of_uuids}

@@ -65,12 +65,12 @@ def translated(model: Model[Any], text: str, parameters: Mapping[str, Any]) -> s
     """Return the text of a query, adapted to the model's class and to these parameters."""
     if not model.shapes:
         return text
-    known = _translated(model, text)
-    for message in known.unknown:
+    translation = _translated(model, text)
+    for message in translation.unknown:
         warnings.warn(message, UnknownFieldWarning, stacklevel=_caller_level())
-    if not known.gaps:
-        return known.text
-    return _with_defaults(model, text, tuple(_holds(each, parameters) for each in known.gaps))
+    if not translation.gaps:
+        return translation.text
+    return _with_defaults(model, text, tuple(_holds(gap, parameters) for gap in translation.gaps))
 
 
 def _caller_level() -> int:
@@ -89,7 +89,7 @@ def _translated(model: Model[Any], text: str) -> Translated:
         return Translated(None, text, [], [])
     names = _Names(model, query)
     renamed = names.renamed()
-    tests = [] if renamed.where is None or renamed.group_by else list(_tests_in(renamed.where, False))
+    tests = [] if renamed.where is None or renamed.group_by else list(_tests_in(renamed.where, is_exact=False))
     gaps = [Gap(test, is_exact, *gap) for test, is_exact, path in tests for gap in names.gaps(path)]
     return Translated(renamed, text if renamed == query else format_query(renamed), gaps, names.unknown)
 
@@ -100,21 +100,24 @@ def _with_defaults(model: Model[Any], text: str, holding: tuple[bool | None, ...
 
     `holding` says for each gap whether its comparison is true for the default, or has None if that is unknown.
     """
-    known = _translated(model, text)
-    assert known.query is not None and known.query.where is not None
+    translation = _translated(model, text)
+    assert translation.query is not None and translation.query.where is not None
 
     def completed(node: Expression) -> Expression:
-        own = [(gap, holds) for gap, holds in zip(known.gaps, holding, strict=True) if gap.test is node]
-        if not own:
+        node_gaps = [(gap, holds) for gap, holds in zip(translation.gaps, holding, strict=True) if gap.test is node]
+        if not node_gaps:
             return ast.with_children(node, completed)
+        # Of all comparisons, only `!=` matches a document that lacks the field.
         finds_missing = isinstance(node, Comparison) and node.operator == "!="
-        for gap, holds in own:
+        for gap, holds in node_gaps:
             if holds is not None and holds != finds_missing:
                 node = Or((node, gap.missing)) if holds else And((node, Not(gap.missing)))
         return node
 
-    where = completed(known.query.where)
-    return known.text if where == known.query.where else format_query(replace(known.query, where=where))
+    where = completed(translation.query.where)
+    return (
+        translation.text if where == translation.query.where else format_query(replace(translation.query, where=where))
+    )
 
 
 class _Names:
@@ -125,54 +128,71 @@ class _Names:
         self._kind = model.kind
         self._query = query
         selected = query.select.fields if query.select else ()
-        self._own_names = {
+        # The names that the query itself defines. They are not fields of the class.
+        self._query_aliases = {
             query.source.alias,
-            *(each.alias for each in query.loads),
-            *(each.alias for each in query.group_by),
+            *(clause.alias for clause in query.loads),
+            *(clause.alias for clause in query.group_by),
         }
-        self._own_names |= {each.alias for each in selected if query.group_by}
+        self._query_aliases |= {clause.alias for clause in selected if query.group_by}
 
     def renamed(self) -> ast.Query:
         """Return the query with stored names in place of attribute names."""
         query, select = self._query, self._query.select
         if select is not None:
-            select = replace(select, fields=tuple(map(self._selected, select.fields)))
+            select = replace(select, fields=tuple(map(self._rename_selected, select.fields)))
         return replace(
-            query, select=select, where=query.where and self._in(query.where),
-            filter=query.filter and self._in(query.filter), includes=tuple(self._in(each) for each in query.includes),
-            order_by=tuple(replace(each, expression=self._in(each.expression)) for each in query.order_by),
-            group_by=tuple(replace(each, expression=self._in(each.expression)) for each in query.group_by),
-        )  # fmt: skip
+            query,
+            select=select,
+            where=query.where and self._rename_paths(query.where),
+            filter=query.filter and self._rename_paths(query.filter),
+            includes=tuple(self._rename_paths(clause) for clause in query.includes),
+            order_by=tuple(
+                replace(clause, expression=self._rename_paths(clause.expression)) for clause in query.order_by
+            ),
+            group_by=tuple(
+                replace(clause, expression=self._rename_paths(clause.expression)) for clause in query.group_by
+            ),
+        )
 
-    def _selected(self, field: ast.SelectField) -> ast.SelectField:
+    def _rename_selected(self, field: ast.SelectField) -> ast.SelectField:
         """Rename a field of `select`. It gets its original name as an alias, so that the results keep that name."""
-        given, made = field.expression, self._in(field.expression)
-        keeps_name = made != given and isinstance(given, Path) and field.alias is None
-        alias = given.without(self._query.source.alias).text if keeps_name and isinstance(given, Path) else field.alias
-        return replace(field, expression=made, alias=alias)
+        original, renamed = field.expression, self._rename_paths(field.expression)
+        keeps_name = renamed != original and isinstance(original, Path) and field.alias is None
+        alias = (
+            original.without(self._query.source.alias).text
+            if keeps_name and isinstance(original, Path)
+            else field.alias
+        )
+        return replace(field, expression=renamed, alias=alias)
 
-    def _in(self, node: Any) -> Any:
+    def _rename_paths(self, node: Any) -> Any:
         """Return an expression with all paths in it renamed."""
         if isinstance(node, Path):
             return self._path(node)
         if isinstance(node, Comparison):
-            return replace(node, left=self._in(node.left))
+            return replace(node, left=self._rename_paths(node.left))
         if not isinstance(node, Call):
-            return ast.with_children(node, self._in)
+            return ast.with_children(node, self._rename_paths)
         if node.name in ("counter", "counters", "timeseries", "id", "getMetadata"):
             return node
         # Only a function's first argument is a field. Later names are options.
-        own = [
-            self._in(each) if at == 0 or not isinstance(each, Path) else each for at, each in enumerate(node.arguments)
+        arguments = [
+            self._rename_paths(argument) if index == 0 or not isinstance(argument, Path) else argument
+            for index, argument in enumerate(node.arguments)
         ]
-        return replace(node, arguments=tuple(map(self._in, node.arguments) if node.name == "spatial.point" else own))
+        return replace(
+            node,
+            arguments=tuple(map(self._rename_paths, node.arguments) if node.name == "spatial.point" else arguments),
+        )
 
     def _path(self, path: Path) -> Path:
+        """Return a path with stored names in place of attribute names, and note a warning for each unknown name."""
         parts = list(path.parts)
-        for at, declared, field in self._fields_along(path):
-            name, bracket, rest = parts[at].partition("[")
+        for index, declared, field in self._fields_along(path):
+            name, bracket, rest = parts[index].partition("[")
             if field is not None:
-                parts[at] = field.name + bracket + rest
+                parts[index] = field.name + bracket + rest
             elif not name.startswith("@") and getattr(declared[0].of, "model_config", {}).get("extra") != "allow":
                 self.unknown.append(no_such_field(declared[0].of.__name__, name, declared[0].by_attribute))
         return replace(path, parts=tuple(parts))
@@ -185,37 +205,42 @@ class _Names:
         """
         first = len(path.parts) - len(path.without(self._query.source.alias).parts)
         kind = self._kind
-        for at in range(first, len(path.parts)) if first or path.parts[0] not in self._own_names else ():
-            name = path.parts[at].partition("[")[0]
+        if not first and path.parts[0] in self._query_aliases:
+            return
+        for index in range(first, len(path.parts)):
+            name = path.parts[index].partition("[")[0]
             if not (declared := list(filter(None, map(shapes.shape_of, shapes.options_of(kind))))):
                 return
-            family = [each for base in declared for each in base.family()]
-            found = [each.by_name.get(name) for each in family] + [each.by_attribute.get(name) for each in family]
-            yield at, declared, (field := next(filter(None, found), None))
+            family = [shape for base in declared for shape in base.family()]
+            candidates = [shape.by_name.get(name) for shape in family] + [
+                shape.by_attribute.get(name) for shape in family
+            ]
+            field = next(filter(None, candidates), None)
+            yield index, declared, field
             if field is None:
                 return
-            kind = shapes.item_of(shapes.sole(field.kind)) if "[" in path.parts[at] else field.kind
+            kind = shapes.item_of(shapes.sole(field.kind)) if "[" in path.parts[index] else field.kind
 
     def gaps(self, path: Path) -> Iterator[tuple[Expression, Any]]:
         """For each field on a path that has a default, yield a condition for the documents that lack it, and the value
         that the whole path then has.
         """
-        if any("[" in each for each in path.parts):
+        if any("[" in part for part in path.parts):
             return
-        for depth, (at, declared, field) in enumerate(self._fields_along(path)):
+        for depth, (index, declared, field) in enumerate(self._fields_along(path)):
             if field is None or len(declared) > 1 or field.name not in declared[0].by_name:
                 return
             if field.attribute in ("id", "Id") and not depth:
                 return
             value = codec.default_of(declared[0], field)
-            for name in path.parts[at + 1 :]:
+            for name in path.parts[index + 1 :]:
                 value = value.get(name, msgspec.UNSET) if isinstance(value, dict) else msgspec.UNSET
             if value is not msgspec.UNSET:
-                missing: Expression = Not(Call("exists", (Path(path.parts[: at + 1]),)))
+                missing: Expression = Not(Call("exists", (Path(path.parts[: index + 1]),)))
                 if shapes.is_sequence(shapes.sole(field.kind)):  # an empty array gives an index no value
-                    missing = And((missing, Comparison("!=", Path((*path.parts[: at + 1], "Count")), Literal(0))))
+                    missing = And((missing, Comparison("!=", Path((*path.parts[: index + 1], "Count")), Literal(0))))
                 if depth:
-                    parent = Path(path.parts[:at])
+                    parent = Path(path.parts[:index])
                     missing = And((Call("exists", (parent,)), Comparison("!=", parent, Literal(None)), missing))
                 yield missing, value
 
@@ -233,23 +258,26 @@ def _tests_in(node: Expression, is_exact: bool) -> Iterator[tuple[Expression, bo
 
 def _holds(gap: Gap, parameters: Mapping[str, Any]) -> bool | None:
     """Return whether the gap's comparison would be true for a document that stored the default, or None if unknown."""
-    wanted: list[Any] = []
-    for each in ast.children(gap.test)[1:]:
-        if isinstance(each, Parameter):
+    operand_values: list[Any] = []
+    for operand in ast.children(gap.test)[1:]:
+        if isinstance(operand, Parameter):
             try:
-                value = parameters[each.name]
-                wanted.append(value if type(value) in (str, int, float, bool) else msgspec.json.decode(to_json(value)))
+                value = parameters[operand.name]
+                operand_values.append(
+                    value if type(value) in (str, int, float, bool) else msgspec.json.decode(to_json(value))
+                )
             except (KeyError, *codec.MISFITS):
                 return None
-        elif isinstance(each, Literal) or (isinstance(each, Path) and each.quoted):
-            wanted.append(each.value if isinstance(each, Literal) else each.text)
+        elif isinstance(operand, Literal) or (isinstance(operand, Path) and operand.quoted):
+            operand_values.append(operand.value if isinstance(operand, Literal) else operand.text)
         else:
             return None
 
     def keys(values: list[Any]) -> list[tuple[str, Any]]:
-        return [_key(one, gap.is_exact) for each in values for one in (each if isinstance(each, list) else [each])]
+        items = (item for value in values for item in (value if isinstance(value, list) else [value]))
+        return [_key(item, gap.is_exact) for item in items]
 
-    return _matches(gap.test, keys([gap.default]), keys(wanted))
+    return _matches(gap.test, keys([gap.default]), keys(operand_values))
 
 
 def _key(value: Any, is_exact: bool) -> tuple[str, Any]:
@@ -266,10 +294,11 @@ def _matches(test: Expression, held: list[tuple[str, Any]], wanted: list[tuple[s
     """
 
     def some(*tests: Callable[[Any, Any], bool]) -> bool:
+        """Return whether one value passes all tests, each against its own operand, which must be of its type."""
         return len(tests) == len(wanted) and any(
             all(
-                kind == other != "other" and holds(value, bound)
-                for holds, (other, bound) in zip(tests, wanted, strict=True)
+                kind == bound_kind != "other" and holds(value, bound)
+                for holds, (bound_kind, bound) in zip(tests, wanted, strict=True)
             )
             for kind, value in held
         )
@@ -281,5 +310,5 @@ def _matches(test: Expression, held: list[tuple[str, Any]], wanted: list[tuple[s
         return some(lambda value, part: isinstance(value, str) and method(value, part))
     if isinstance(test, Comparison) and test.operator in ORDERS:
         return some(ORDERS[test.operator])
-    is_found = (all if isinstance(test, In) and test.every else any)(each in held for each in wanted)
+    is_found = (all if isinstance(test, In) and test.every else any)(operand in held for operand in wanted)
     return is_found != (isinstance(test, Comparison) and test.operator == "!=")

@@ -6,6 +6,9 @@ Otherwise, in a table that others refer to, they are matched if each is the only
 columns of a unique key that the script loads. Rows that cannot be matched are *replaced*, which means deleted and
 inserted again. That is refused if a foreign key would pass the deletion on.
 
+For example, let `order_lines` have the unique key (order_id, line_no), and let `shipments` refer to it. If an order had
+the lines 1 and 2 and now loads 2 and 3, the key is `line_no`: line 1 is deleted, 2 is updated and 3 is inserted.
+
 A transaction calls `prepare` for its tables from children to parents, `write` from parents to children, and `finish`
 from children to parents. Rows that the script does not load any more are deleted in `finish`, when the rows that stay
 have ceased to refer to them. Rows with a key are the exception, and are deleted in `prepare`, because new rows may need
@@ -54,13 +57,16 @@ class TargetTable:
 
     @cached_property
     def references(self) -> list[Reference]:
+        """The foreign keys that refer to this table."""
         return self.dialect.catalog.references(self.relation.quoted)
 
     def is_parent_of(self, tables: Sequence[TargetTable]) -> bool:
+        """Return whether one of these tables has a foreign key to this one."""
         return any(reference.table == table.layout.name for reference in self.references for table in tables)
 
     @cached_property
     def has_unique_id(self) -> bool:
+        """Whether the column with the document's id is unique, so that a document has at most one row."""
         return (self.relation.id_column.name,) in self.layout.keys
 
     @cached_property
@@ -83,8 +89,8 @@ class TargetTable:
 
     def omitted_columns(self, row: Fields) -> list[Column]:
         """Return the columns that an insertion of this row leaves to the database. Raises: Refused."""
-        given = {self.relation.id_column, *self.dialect.columns_of(self.relation, row)}
-        return [column for column in dict.fromkeys(self.relation.columns.values()) if column not in given]
+        inserted = {self.relation.id_column, *self.dialect.columns_of(self.relation, row)}
+        return [column for column in dict.fromkeys(self.relation.columns.values()) if column not in inserted]
 
 
 class TableChange:
@@ -111,13 +117,14 @@ class TableChange:
         self._relation = table.relation
         self._ids = ids
         self._groups = groups
-        self._leaving: list[str] = []  # these documents lose all their rows
-        self._updated: set[str] = set()  # these have one row, which stays
-        self._keyed: dict[str, list[Fields]] = {}  # these have rows that `_key` tells apart
-        self._withheld: set[str] = set()  # these have a row that a policy keeps from being updated
-        self._cascaded: set[str] = set()  # these have dropped a row to which another may have referred
-        self._key: Key = ()
-        self._trims_last = False
+        # `_plan` sorts the documents that have stored rows into the next four, by their ids.
+        self._ids_to_delete: list[str] = []  # They lose all their rows.
+        self._ids_to_update: set[str] = set()  # They have one row, which is updated in place.
+        self._keyed_rows: dict[str, list[Fields]] = {}  # Their loaded rows are matched with stored ones by `_key`.
+        self._ids_not_updatable: set[str] = set()  # Row-level security keeps one of their rows from being updated.
+        self._cascaded: set[str] = set()  # These documents have dropped a row to which another may have referred.
+        self._key: Key = ()  # Empty if the rows have no key.
+        self._deletes_dropped_last = False  # Dropped rows with a key are deleted in `finish` instead of `prepare`.
         self._placeholder_count = 0
 
     def prepare(self, written_later: Sequence[TargetTable]) -> None:
@@ -129,24 +136,25 @@ class TableChange:
             self._dialect.delete(self._relation, self._ids)
             return
         self._delete_replaced(self._plan())
-        for rows in self._keyed.values():
+        for rows in self._keyed_rows.values():
             if len({encode(self._key_values(row)) for row in rows}) < len(rows):
                 raise Refused(f"two rows for {self._relation.quoted} have the same unique key")
-        self._trims_last = bool(self._keyed) and self._table.is_parent_of(written_later)
-        if not self._trims_last:
-            self._trim()
+        self._deletes_dropped_last = bool(self._keyed_rows) and self._table.is_parent_of(written_later)
+        if not self._deletes_dropped_last:
+            self._delete_dropped_rows()
 
     def write(self) -> None:
         """Insert the new rows, and update those that stay."""
         dialect, relation = self._dialect, self._relation
-        staying = self._updated | self._keyed.keys()
+        staying = self._ids_to_update | self._keyed_rows.keys()
         for ids, rows in self._groups:
             dialect.insert(relation, *_without(staying, ids, rows))
-        for ids, rows in self._groups_of(self._updated):
-            if dialect.update(relation, self._table.layout, ids, rows, self._table.reset_columns(rows[0])) < len(ids):
+        for ids, rows in self._groups_of(self._ids_to_update):
+            updated_count = dialect.update(relation, self._table.layout, ids, rows, self._table.reset_columns(rows[0]))
+            if updated_count < len(ids):
                 # A deletion, also of another transaction, may have cascaded into the table since the rows were counted.
                 dialect.insert(relation, *_without(dialect.count_rows(relation, ids), ids, rows))
-        for id, rows in self._keyed.items():
+        for id, rows in self._keyed_rows.items():
             for row in rows:
                 count = dialect.update(
                     relation, self._table.layout, [id], [row], self._table.reset_columns(row), self._key
@@ -168,15 +176,15 @@ class TableChange:
 
     def finish(self) -> None:
         """Delete the rows that have gone, now that the other tables are written, and check the result."""
-        if self._trims_last:
-            self._trim()
-            stored = self._dialect.count_rows(self._relation, list(self._keyed))
-            if any(stored.get(id, 0) < len(rows) for id, rows in self._keyed.items()):
+        if self._deletes_dropped_last:
+            self._delete_dropped_rows()
+            stored = self._dialect.count_rows(self._relation, list(self._keyed_rows))
+            if any(stored.get(id, 0) < len(rows) for id, rows in self._keyed_rows.items()):
                 raise Blocked(f"{self._relation.quoted} does not store a key as it was loaded")  # it may round it
-        if self._leaving:
-            if self._must_wait(self._table, self._leaving, None):
+        if self._ids_to_delete:
+            if self._must_wait(self._table, self._ids_to_delete, None):
                 raise Blocked(HELD_DELETION)
-            self._dialect.delete(self._relation, self._leaving)
+            self._dialect.delete(self._relation, self._ids_to_delete)
         if self.has_stored_rows and self._table.layout.has_policies and not self._table.layout.intercepts_deletions:
             self._check_deletions()
 
@@ -184,7 +192,7 @@ class TableChange:
         """Delete all stored rows if nothing is lost by that, so that they do not hold on to the rows of a parent."""
         if self._table.layout.is_view or not self._table.layout.can_roll_back:
             return
-        if self._is_rebuilt_whole() and not self._referrer(self._ids, self._table.references):
+        if self._script_sets_all_columns() and not self._referrer(self._ids, self._table.references):
             self._dialect.delete(self._relation, self._ids)
 
     def vacate(self, may_delete: bool) -> None:
@@ -193,16 +201,16 @@ class TableChange:
         They get placeholders. With `may_delete` they are deleted instead, if nothing is lost by that.
         """
         self._delete_replaced(self._plan())
-        staying = [*self._updated, *self._keyed]
+        staying = [*self._ids_to_update, *self._keyed_rows]
         if not staying:
             return
         if not self._table.layout.can_roll_back and not self._table.layout.is_view:
             raise Duplicate("the table has no transactions")
-        if may_delete and self._is_rebuilt_whole() and not self._referrer(staying, self._table.references):
+        if may_delete and self._script_sets_all_columns() and not self._referrer(staying, self._table.references):
             self._dialect.delete(self._relation, staying)
             return
-        self._write_placeholders(self._updated, ())
-        self._write_placeholders(self._keyed, self._key)
+        self._write_placeholders(self._ids_to_update, ())
+        self._write_placeholders(self._keyed_rows, self._key)
 
     def release_unique_values(self) -> None:
         """Put placeholders into the unique columns of documents whose deletion has to wait.
@@ -218,11 +226,11 @@ class TableChange:
     def release_dropped_rows(self) -> None:
         """Put placeholders into the unique columns of the rows with a key that their documents have dropped."""
         self._plan()
-        for id, rows in self._keyed.items():
-            kept = [self._key_values(row) for row in rows]
+        for id, rows in self._keyed_rows.items():
+            kept_keys = [self._key_values(row) for row in rows]
             for column in self._columns_to_release():
                 placeholder = self._lasting_placeholder(column, id)
-                self._dialect.update_others(self._relation, id, self._key, kept, column, placeholder)
+                self._dialect.update_others(self._relation, id, self._key, kept_keys, column, placeholder)
 
     def _columns_to_release(self) -> set[Column]:
         """Return the unique columns that can take a placeholder which is committed.
@@ -235,22 +243,25 @@ class TableChange:
         return self._columns_to_vacate(usable)
 
     def _lasting_placeholder(self, column: Column, id: str) -> str | None:
+        """Return a placeholder that can be committed: null if allowed, or else a string made from the id."""
         return None if self._table.layout.attributes[column.name].is_nullable else f"~{crc32(id.encode()):08x}"
 
-    def _trim(self) -> None:
+    def _delete_dropped_rows(self) -> None:
         """Delete the rows whose keys their documents do not have any more."""
-        for id, rows in () if self._keeps_dropped_rows else self._keyed.items():
-            kept = [self._key_values(row) for row in rows]
-            if not self._dialect.has_others(self._relation, id, self._key, kept):
+        if self._keeps_dropped_rows:
+            return
+        for id, rows in self._keyed_rows.items():
+            kept_keys = [self._key_values(row) for row in rows]
+            if not self._dialect.has_others(self._relation, id, self._key, kept_keys):
                 continue
             self.drops_rows = True
-            if self._must_wait(self._table, [id], (self._key, kept)):
+            if self._must_wait(self._table, [id], (self._key, kept_keys)):
                 raise Blocked(HELD_ROW)
-            is_referred_to = partial(self._dialect.is_referred_to, self._relation, [id], kept=(self._key, kept))
-            following = (reference for reference in self._table.references if reference.follows_deletion)
-            if any(reference.hidden_oid or is_referred_to(reference) for reference in following):
+            is_referred_to = partial(self._dialect.is_referred_to, self._relation, [id], kept=(self._key, kept_keys))
+            cascading = (reference for reference in self._table.references if reference.follows_deletion)
+            if any(reference.hidden_oid or is_referred_to(reference) for reference in cascading):
                 self._cascaded.add(id)
-            self._dialect.delete_others(self._relation, id, self._key, kept)
+            self._dialect.delete_others(self._relation, id, self._key, kept_keys)
 
     def _check_deletions(self) -> None:
         """Raise Refused if a document has more rows than were loaded, because row-level security kept some."""
@@ -261,15 +272,16 @@ class TableChange:
                 "Create a policy for DELETE that covers them."
             )
 
-    def _write_placeholders(self, owners: Collection[str], key: Key) -> None:
-        for ids, rows in self._groups_of(owners):
+    def _write_placeholders(self, document_ids: Collection[str], key: Key) -> None:
+        """Put placeholders into the unique columns of these documents' rows, which are found by id and `key`."""
+        for ids, rows in self._groups_of(document_ids):
             fields = self._dialect.columns_of(self._relation, rows[0])
             for column in self._columns_to_vacate([column for column in fields if column not in key]):
-                parked = [
+                placeholder_rows = [
                     {fields[part]: row[fields[part]] for part in key} | {column.name: placeholder}
                     for row, placeholder in zip(rows, self._placeholders(column, len(rows)), strict=True)
                 ]
-                self._dialect.update(self._relation, self._table.layout, ids, parked, (), key)
+                self._dialect.update(self._relation, self._table.layout, ids, placeholder_rows, (), key)
 
     # ---- which rows stay
 
@@ -280,32 +292,38 @@ class TableChange:
     def _plan(self) -> list[str]:
         """Decide for each document with stored rows whether those are deleted, updated or replaced.
 
-        Fill in `_leaving`, `_updated` and `_keyed`, and return the ids of the documents whose rows are replaced.
+        Fill in `_ids_to_delete`, `_ids_to_update` and `_keyed_rows`, and return the ids of the documents whose rows are
+        replaced.
         """
-        stored = self._dialect.count_rows(self._relation, self._ids)
-        self.has_stored_rows = bool(stored)
-        if not stored:
+        stored_counts = self._dialect.count_rows(self._relation, self._ids)
+        self.has_stored_rows = bool(stored_counts)
+        if not stored_counts:
             return []
-        loaded = Counter(id for ids, _ in self._groups for id in ids)
-        self._leaving = [id for id in stored if id not in loaded]
-        staying = [id for id in stored if id in loaded]
+        loaded_counts = Counter(id for ids, _ in self._groups for id in ids)
+        self._ids_to_delete = [id for id in stored_counts if id not in loaded_counts]
+        staying = [id for id in stored_counts if id in loaded_counts]
         if not staying or not self._updates_in_place():
             return staying
         if self._table.layout.has_policies:
-            updatable = self._dialect.count_rows(self._relation, staying, only_updatable=True)
-            self._withheld = {id for id in staying if updatable.get(id, 0) < stored[id]}
+            updatable_counts = self._dialect.count_rows(self._relation, staying, only_updatable=True)
+            self._ids_not_updatable = {id for id in staying if updatable_counts.get(id, 0) < stored_counts[id]}
         self._key = self._find_key()
         if not self._key_decides():
-            self._updated = {id for id in staying if stored[id] == loaded[id] == 1} - self._withheld
-        others = [id for id in staying if id not in self._updated]
+            self._ids_to_update = {
+                id for id in staying if stored_counts[id] == loaded_counts[id] == 1
+            } - self._ids_not_updatable
+        unmatched = [id for id in staying if id not in self._ids_to_update]
         if not self._key:
-            return others
+            return unmatched
         keyed = defaultdict(list)
-        for ids, rows in self._groups_of(set(others) - self._withheld):
+        for ids, rows in self._groups_of(set(unmatched) - self._ids_not_updatable):
             for id, row in zip(ids, rows, strict=True):
                 keyed[id].append(row)
-        self._keyed = {id: rows for id, rows in keyed.items() if all(None not in self._key_values(row) for row in rows)}
-        return [id for id in others if id not in self._keyed]
+        # A null equals nothing in SQL, so a key that has one matches no stored row.
+        self._keyed_rows = {
+            id: rows for id, rows in keyed.items() if all(None not in self._key_values(row) for row in rows)
+        }
+        return [id for id in unmatched if id not in self._keyed_rows]
 
     def _key_decides(self) -> bool:
         """Return whether rows must be matched by the key even if a document has only one row.
@@ -318,6 +336,10 @@ class TableChange:
         return is_key_within_document or any(layout.attributes[column.name].is_identity for column in self._key)
 
     def _updates_in_place(self) -> bool:
+        """Return whether to update stored rows rather than replace them.
+
+        In a table, that is done if the id identifies a row, or if a foreign key refers to the table.
+        """
         table = self._table
         if not table.layout.can_update:
             return False
@@ -329,15 +351,16 @@ class TableChange:
         """Return the columns that, beside the id, tell which stored row a loaded one is. All rows must have them."""
         table, columns = self._table, self._relation.columns
         loaded = [set(self._dialect.columns_of(self._relation, rows[0])) for _, rows in self._groups]
-        common = set.intersection(*loaded)
-        identities = tuple(column for column in common if table.layout.attributes[column.name].is_identity)
+        always_loaded = set.intersection(*loaded)
+        identities = tuple(column for column in always_loaded if table.layout.attributes[column.name].is_identity)
         if table.has_unique_id:
             return identities
+        # Prefer a unique key that other tables refer to, since those references have to survive.
         for names in [*(reference.referenced for reference in table.references), *table.layout.keys]:
             is_unique = any({name.lower() for name in key} == set(map(str.lower, names)) for key in table.layout.keys)
             key = {columns.get(name) or columns[name.lower()] for name in names if is_unique}
             key.discard(self._relation.id_column)
-            if key and key <= common:
+            if key and key <= always_loaded:
                 return tuple(key.union(identities))
         return identities
 
@@ -345,9 +368,9 @@ class TableChange:
         """Delete the rows that will be inserted again. Raise Refused if a foreign key would pass the deletion on."""
         if not ids:
             return
-        following = [reference for reference in self._table.references if reference.follows_deletion]
-        hidden = [reference for reference in following if reference.hidden_oid]
-        if referrer := self._referrer(ids, [reference for reference in following if reference not in hidden]):
+        cascading = [reference for reference in self._table.references if reference.follows_deletion]
+        hidden = [reference for reference in cascading if reference.hidden_oid]
+        if referrer := self._referrer(ids, [reference for reference in cascading if reference not in hidden]):
             raise self._cascade_refusal(referrer)
         # For a referring table that the user cannot read, compare its count of changed rows before and after the
         # deletion. A refusal rolls the deletion back.
@@ -358,9 +381,10 @@ class TableChange:
                 raise self._cascade_refusal(reference.table)
 
     def _cascade_refusal(self, referrer: str) -> Refused:
+        """Return the error for a replacement that would harm the table `referrer`, with advice on avoiding it."""
         if not self._table.layout.can_update:
             advice = "Grant the privilege UPDATE"
-        elif self._withheld:
+        elif self._ids_not_updatable:
             advice = "Create a policy for UPDATE that covers them"
         else:
             advice = "Load a unique key of the table"
@@ -377,11 +401,14 @@ class TableChange:
         return None
 
     def _groups_of(self, ids: Collection[str]) -> Iterator[Group]:
+        """Yield the groups of loaded rows, reduced to the rows of these documents."""
         wanted = set(ids)
-        for owners, rows in self._groups if wanted else ():
-            is_wanted = [id in wanted for id in owners]
+        if not wanted:
+            return
+        for group_ids, rows in self._groups:
+            is_wanted = [id in wanted for id in group_ids]
             if any(is_wanted):
-                yield list(compress(owners, is_wanted)), list(compress(rows, is_wanted))
+                yield list(compress(group_ids, is_wanted)), list(compress(rows, is_wanted))
 
     def _key_values(self, row: Fields) -> list[Any]:
         fields = self._dialect.columns_of(self._relation, row)
@@ -389,7 +416,7 @@ class TableChange:
 
     # ---- exchanges of unique values
 
-    def _is_rebuilt_whole(self) -> bool:
+    def _script_sets_all_columns(self) -> bool:
         """Return whether the script alone decides what is in a row."""
         others = set(self._relation.columns.values()) - {self._relation.id_column, *self._table.script_columns}
         return all(others.issubset(self._dialect.columns_of(self._relation, rows[0])) for _, rows in self._groups)
@@ -408,6 +435,7 @@ class TableChange:
         return {columns[-1] for columns in candidates if columns}
 
     def _placeholders(self, column: Column, count: int) -> Sequence[Any]:
+        """Return placeholders for `count` rows: nulls, numbers above the greatest stored one, or "~0", "~1", ..."""
         if self._table.layout.attributes[column.name].is_nullable:
             return [None] * count
         if _is_number(column):
@@ -419,6 +447,7 @@ class TableChange:
 
 
 def _without(excluded: Collection[str], ids: list[str], rows: list[Fields]) -> Group:
+    """Return a group without the rows of the `excluded` documents."""
     if not excluded:
         return ids, rows
     is_kept = [id not in excluded for id in ids]
