@@ -35,7 +35,9 @@ class Assembly:
 
     def __init__(self, space: Workspace, fetch: Fetch, *, is_repeat: bool = False) -> None:
         """Begin the work of one commit. is_repeat: another instance may have applied these changes already."""
-        self._space, self._fetch, self._is_repeat = space, fetch, is_repeat
+        self._space = space
+        self._fetch = fetch
+        self._is_repeat = is_repeat
         self.to_refresh: set[tuple[MappedTable, Key]] = set()  # documents that should be read from the source again
         # The tables, with the keys of documents, in which an insert met an existing row with the same key.
         self.contested: set[tuple[MappedTable, Key]] = set()
@@ -94,7 +96,7 @@ class Assembly:
             raise RowFailed(obstacle)
         old = draft.body
         old_json = encode(old if table.definition.patch else None)
-        values = self._completed(change, keys, is_new=old is None)
+        values = self._complete_values(change, keys, is_new=old is None)
         if old is None:
             draft.body = self._new_item(draft, table, keys, values)
             draft.body["@metadata"] = {"@collection": table.collection}
@@ -128,14 +130,16 @@ class Assembly:
         on_delete = table.definition.on_delete
         if obstacle or draft.body is None:
             if self._is_repeat and not obstacle and not on_delete.ignore_deletes:
-                draft.deleted, draft.is_changed = {"@metadata": {"@collection": table.collection}}, True
+                # Another instance may have the document, so leave a tombstone although it is not stored here.
+                draft.deleted = {"@metadata": {"@collection": table.collection}}
+                draft.is_changed = True
             return
         if _may_be_relocation(change) and _has_additions(table, draft.body):
             return  # the document is read again, and deleted if the source has no row for it
         if on_delete.patch and not change.is_move:
             self._space.patch(draft, on_delete.patch, _deleted_row(change, draft.body), encode(draft.body))
         if draft.body is not None and (change.is_move or not on_delete.ignore_deletes):
-            self._orphan(draft, draft.body, table, keys, change.dropped)
+            self._move_children_to_stand_in(draft, draft.body, table, keys, change.dropped)
             draft.delete()
 
     # ---- items
@@ -152,7 +156,8 @@ class Assembly:
 
     def _exists(self, table: MappedTable, keys: Keys) -> bool:
         if table.parent is not None:
-            return self._find(table, table.parent, keys)[2] is not None
+            _, _, item = self._find(table, table.parent, keys)
+            return item is not None
         draft, obstacle = self._document(table, keys[0])
         return draft.body is not None and not obstacle
 
@@ -181,7 +186,7 @@ class Assembly:
         draft, parent = self._parent(above, keys[:-1])
         if parent is None:
             parent = draft.body = _stand_in(above, keys[:-1])
-        item = self._occupant(parent, table, keys)
+        item = self._item_in_slot(parent, table, keys)
         if item is None and not change.is_new and not change.is_load:
             self._note_missing_item(draft, parent, table, keys)
         old_json = encode(item if table.definition.patch else None)
@@ -191,7 +196,7 @@ class Assembly:
                 raise RowFailed(f"the item {encode(other_key).decode()} has its key. Set 'CaseSensitiveKeys'.")
             self._remove(draft, parent, table, (*keys[:-1], other_key), item, frozenset())
             item = None
-        values = self._completed(change, keys, is_new=item is None)
+        values = self._complete_values(change, keys, is_new=item is None)
         if item is not None:
             self._note_contest(change, keys)
             item.update(table.fields(values))
@@ -208,14 +213,15 @@ class Assembly:
 
     def _delete_item(self, change: Change, above: MappedTable, keys: Keys) -> None:
         """Run the deletion script of an embedded row and remove its item. above: the table of the row's parent."""
-        table, on_delete = change.table, change.table.definition.on_delete
+        table = change.table
+        on_delete = table.definition.on_delete
         draft, parent, item = self._find(table, above, keys)
         draft.is_changed |= self._is_repeat and draft.body is not None
         if item is None and parent is not None and not on_delete.ignore_deletes:
             self._note_missing_item(draft, parent, table, keys)
         if item is not None and on_delete.patch and not (change.is_move and on_delete.ignore_deletes):
             self._space.patch(draft, on_delete.patch, _deleted_row(change, item), encode(item))
-            draft, parent, item = self._find(table, above, keys)
+            draft, parent, item = self._find(table, above, keys)  # The script has replaced the body with new objects.
         if parent is not None and item is not None and (change.is_move or not on_delete.ignore_deletes):
             self._remove(draft, parent, table, keys, item, change.dropped)
             is_stand_in = parent is draft.body and draft.id.startswith(ORPHANS)
@@ -229,7 +235,7 @@ class Assembly:
 
     def _item(self, parent: Body, table: MappedTable, keys: Keys) -> Body | None:
         """Return the item of the row with these keys, or None if the parent has none."""
-        item = self._occupant(parent, table, keys)
+        item = self._item_in_slot(parent, table, keys)
         return item if item is not None and _is_same(table, item, keys) else None
 
     def _note_missing_item(self, draft: Draft, parent: Body, table: MappedTable, keys: Keys) -> None:
@@ -246,7 +252,7 @@ class Assembly:
         self, draft: Draft, parent: Body, table: MappedTable, keys: Keys, item: Body, dropped: frozenset[MappedTable]
     ) -> None:
         """Take an item and its attachments out of a document, and move the item's children to a stand-in."""
-        self._orphan(draft, item, table, keys, dropped)
+        self._move_children_to_stand_in(draft, item, table, keys, dropped)
         if table.definition.type == "Value":
             parent[table.name] = None
         else:
@@ -256,11 +262,12 @@ class Assembly:
             else:
                 parent[table.name].remove(item)
             if (cached := self._approximate_keys.get(id(parent[table.name]))) is not None:
-                cached[1].discard(table.approximate_key(keys[-1]))
+                _, approximate_keys = cached
+                approximate_keys.discard(table.approximate_key(keys[-1]))
         draft.attachments |= dict.fromkeys(draft.attachment_names(attachment_prefix(table, keys)))
         draft.is_changed = True
 
-    def _occupant(self, parent: Body, table: MappedTable, keys: Keys) -> Body | None:
+    def _item_in_slot(self, parent: Body, table: MappedTable, keys: Keys) -> Body | None:
         """Return the item in the slot where this row belongs. It may be the item of another row."""
         if table.definition.type == "Value":
             return next(iter(table.items(parent)), None)
@@ -282,7 +289,7 @@ class Assembly:
         if change.is_new and not change.table.is_unique:
             self.contested.add((change.table, keys[0]))
 
-    def _completed(self, change: Change, keys: Keys, *, is_new: bool) -> Values:
+    def _complete_values(self, change: Change, keys: Keys, *, is_new: bool) -> Values:
         """Return the values of a change, with missing columns read from the source unless the document has them."""
         table, values = change.table, change.values
         is_needed = is_new or change.is_incomplete or change.is_move or "$row" in table.definition.patch
@@ -297,11 +304,11 @@ class Assembly:
         item = table.fields(values) | {child.name: child.empty() for child in table.children}
         if table.children and (orphans := self._space.get(orphans_id(table, keys))).body is not None:
             item |= {name: value for name, value in orphans.body.items() if name != "@metadata"} | table.fields(values)
-            self._carry(orphans, draft, "")
+            self._copy_attachments(orphans, draft, "")
             orphans.delete()
         return item
 
-    def _orphan(
+    def _move_children_to_stand_in(
         self, draft: Draft, item: Body, table: MappedTable, keys: Keys, dropped: frozenset[MappedTable]
     ) -> None:
         """Move the embedded rows of a deleted row to a stand-in, except those of the `dropped` tables."""
@@ -311,11 +318,12 @@ class Assembly:
             )
             if child.items(item) and not is_dropped:
                 orphans = self._space.get(orphans_id(table, keys))
-                orphans.body, orphans.is_changed = orphans.body or _stand_in(table, keys), True
+                orphans.body = orphans.body or _stand_in(table, keys)
+                orphans.is_changed = True
                 orphans.body[child.name] = item[child.name]
-                self._carry(draft, orphans, f"{attachment_prefix(table, keys)}{child.name}/")
+                self._copy_attachments(draft, orphans, f"{attachment_prefix(table, keys)}{child.name}/")
 
-    def _carry(self, source: Draft, target: Draft, prefix: str) -> None:
+    def _copy_attachments(self, source: Draft, target: Draft, prefix: str) -> None:
         """Copy the attachments whose names have a prefix from one draft to another."""
         target.attachments |= {name: self._space.content(source, name) for name in source.attachment_names(prefix)}
 
@@ -364,6 +372,7 @@ def _shortest(table: MappedTable, key: Key) -> Key:
 
 
 def _spellings(table: MappedTable, key: Key) -> Iterator[Key]:
+    """Yield the ways in which PostgreSQL may print a key with `numeric` parts, such as 1, 1.0 and 1.00."""
     parts = (spellings(part) if is_free else [part] for part, is_free in zip(key, table.free_scales, strict=True))
     return itertools.islice(itertools.product(*parts), _SPELLINGS_MAX)
 
@@ -381,6 +390,7 @@ def _slot(table: MappedTable, key: Key) -> str:
 
 
 def _stand_in(table: MappedTable, keys: Keys) -> Body:
+    """Return the body of an empty stand-in for the missing row with these keys."""
     metadata = {"@collection": ORPHANS, PLACE: [table.path, keys]}
     return {child.name: child.empty() for child in table.children} | {"@metadata": metadata}
 

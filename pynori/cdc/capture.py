@@ -39,7 +39,7 @@ from pynori.sql.postgresql import Session
 _RELEASE_TRIES, _RELEASE_SECONDS = 25, 0.2  # The previous run may still hold the slot.
 _RESET = "Reset the task to load all tables again."
 _NO_PUBLICATION = "42704"  # an SQLSTATE. Before version 18, a slot cannot pass WAL from a time without its publication.
-_INVALID_BYTES = ("22021", "22P05")
+_INVALID_BYTES = ("22021", "22P05")  # The SQLSTATEs for a string that cannot be converted to UTF-8.
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,8 @@ class Capture:
 
     def __init__(self, plan: Plan, writer: Writer) -> None:
         self.activity = Activity()
-        self._plan, self._writer = plan, writer
+        self._plan = plan
+        self._writer = writer
         self._sparing = validity.Sparing(plan.sink.skip_initial_load, plan.discards)
 
     async def run(self) -> None:
@@ -104,8 +105,11 @@ class Capture:
         undo_harmful(session, plan.names.publication, writer.surroundings.alterations())
         roots = self._bind(session)
         loader = Loader(session, writer, roots, self._sparing)
-        writer.fetch, writer.after_commit, writer.is_repeat = loader.fetch, lambda: None, False
-        slot = self.activity.slot = self._free_slot(session)
+        # Undo what the stream of an earlier attempt has set in the writer.
+        writer.fetch = loader.fetch
+        writer.after_commit = lambda: None
+        writer.is_repeat = False
+        slot = self.activity.slot = self._wait_for_free_slot(session)
         state, writer.expected = read_state(writer.holdings, plan.name)
         self.activity.phase = "loading"
         if state is not None and (state.slot_name, state.generation) == (plan.names.slot, plan.generation):
@@ -160,11 +164,12 @@ class Capture:
         writer = self._writer
         text = f"the publication '{self._plan.names.publication}' was missing, so all its tables are loaded again"
         log.warn("cdc", text, db=writer.database.name)
-        writer.state.slot_name, writer.after_commit = "", lambda: None
+        writer.state.slot_name = ""  # `_begin` takes this for the request to replace the slot.
+        writer.after_commit = lambda: None
         writer.commit()
         raise SourceChanged
 
-    def _free_slot(self, session: Session) -> Slot | None:
+    def _wait_for_free_slot(self, session: Session) -> Slot | None:
         """Wait until no process reads the task's slot, and return the slot, or None if there is none."""
         name = self._plan.names.slot
         for _ in range(_RELEASE_TRIES):
@@ -177,9 +182,14 @@ class Capture:
         raise OperationFailed(f"the slot '{name}' is in use by the PostgreSQL process {slot and slot.reader}")
 
     def _begin(
-        self, session: Session, replication: Session, slot: Slot | None, before: State | None,
-        roots: Sequence[MappedTable], loader: Loader,
-    ) -> None:  # fmt: skip
+        self,
+        session: Session,
+        replication: Session,
+        slot: Slot | None,
+        before: State | None,
+        roots: Sequence[MappedTable],
+        loader: Loader,
+    ) -> None:
         """Create the state and plan the load of all tables.
 
         This is for a new task, one that is reset, and a member that has not received the state.
@@ -207,7 +217,7 @@ class Capture:
         observations = observe(session, roots, plan.names.publication)
         for root in roots:
             is_skipped = plan.sink.skip_initial_load and before is None and not plan.is_reset
-            self._plan_load(root, loader, 0, is_reload=is_reload, is_skipped=is_skipped)
+            self._plan_load(root, loader, since_lsn=0, is_reload=is_reload, is_skipped=is_skipped)
             validity.take_fingerprints(writer, root, observations)
         writer.call(writer.surroundings.report(dict(writer.failures), 0, writer.state.last_lsn))  # sets `has_run`
         writer.commit()
@@ -250,32 +260,36 @@ class Capture:
         """Go on from a stored state, and plan a new load of the collections that cannot be kept."""
         plan, writer = self._plan, self._writer
         writer.call(writer.surroundings.register_slot())
-        writer.state, stored = state, state.json()
+        writer.state = state
+        stored_json = state.json()
         self._note_server(identify(session, replication))
         setup = plan_setup(session, roots, plan.names.publication)
         if setup.creates_publication:
             self._replace_slot()
-        current = self._current_roots(session, roots, loader, setup)
-        known = {root.collection for root in roots}.intersection(state.collections)
-        state.collections = {name: collection for name, collection in state.collections.items() if name in known}
-        names = (loader.names[table] for root in current for table in root.walk())
+        valid_roots = self._current_roots(session, roots, loader, setup)
+        known_collections = {root.collection for root in roots}.intersection(state.collections)
+        state.collections = {
+            name: collection for name, collection in state.collections.items() if name in known_collections
+        }
+        names = (loader.names[table] for root in valid_roots for table in root.walk())
         state.tables = {name: state.tables[name] for name in names}
         if setup.steps:
             writer.commit()  # the need to load is stored before its cause is removed
             self._set_up(session, setup)
-        if len(current) == len(roots):
+        if len(valid_roots) == len(roots):
             slots.begin_snapshot(session)
         else:
+            # A temporary slot gives a snapshot together with its exact LSN, from which the new load is streamed on.
             temporary = f"pynori_load_{session.value('SELECT pg_backend_pid()')}"
             lsn = slots.create_slot(replication, session, temporary, temporary=True)
             observations = observe(session, roots, plan.names.publication)
             for root in roots:
-                if root not in current:
-                    is_skipped = plan.sink.skip_initial_load and root.collection not in known
+                if root not in valid_roots:
+                    is_skipped = plan.sink.skip_initial_load and root.collection not in known_collections
                     self._plan_load(root, loader, lsn, is_reload=True, is_skipped=is_skipped)
                     validity.take_fingerprints(writer, root, observations)
         self._retry_failures(roots)
-        if state.json() != stored or state.refreshing:
+        if state.json() != stored_json or state.refreshing:
             writer.commit()
 
     def _note_server(self, server: Server) -> None:
@@ -341,8 +355,10 @@ class Capture:
 
     def _retry_failures(self, roots: Sequence[MappedTable]) -> None:
         """Schedule the failed documents to be read again before the stream goes on. The state lists them meanwhile."""
-        writer, by_collection = self._writer, {root.collection: root for root in roots}
-        failures, writer.failures = writer.failures, {}
+        writer = self._writer
+        by_collection = {root.collection: root for root in roots}
+        failures = writer.failures
+        writer.failures = {}
         for id, failure in failures.items():
             if failure.collection in by_collection:
                 if failure.key is None:

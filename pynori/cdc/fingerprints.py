@@ -107,19 +107,21 @@ class Observation:
         """Return why the rows may have changed unseen since a fingerprint was taken, or "" if they have not."""
         if self.definition != before.definition:
             return "its columns, the tables that inherit from it, or its publication have changed"
-        if self._labels_digest(before.labels[0]) != before.labels[1]:
+        last_label, labels_digest = before.labels
+        last_partition, partitions_digest = before.partitions
+        if self._labels_digest(last_label) != labels_digest:
             return "a value of an enum has been renamed"
-        if self._partitions_digest(before.partitions[0]) != before.partitions[1]:
+        if self._partitions_digest(last_partition) != partitions_digest:
             return "a partition has been attached, detached, dropped, truncated or rewritten"
         for oid, storage in self.partitions.items():
-            if oid > before.partitions[0] and _may_have_unseen_rows(session, oid, storage):
+            if oid > last_partition and _may_have_unseen_rows(session, oid, storage):
                 return "a partition has been attached"
         # VACUUM FULL changes only the file, and SET NOT NULL only the column.
         is_suspect = self.columns != before.columns or self.may_be_unlogged
         return "it has been rewritten" if self.files != before.files and is_suspect else ""
 
     def _labels_digest(self, last_oid: int) -> str:
-        return _digest(sorted(item for item in self.labels.items() if item[0] <= last_oid))
+        return _digest(sorted((oid, version) for oid, version in self.labels.items() if oid <= last_oid))
 
     def _partitions_digest(self, last_oid: int) -> str:
         known = sorted(oid for oid in self.partitions if oid <= last_oid)
@@ -148,12 +150,12 @@ def _observation(
     columns = [column for column in source.columns if column.name in table.used_columns]
     names = [column.name for column in columns]
     present = {member.oid: storage[member.oid] for member in source.members if member.oid in storage}
-    named = {member.oid: present[member.oid] for member in source.published_members if member.oid in present}
-    own_listings = [listings.get(oid, Listing("")) for oid in named]
+    published = {member.oid: present[member.oid] for member in source.published_members if member.oid in present}
+    table_listings = [listings.get(oid, Listing("")) for oid in published]
     definition = [
         [(column.name, column.number, sorted(types[column.type_oid].fields)) for column in columns],
-        [(oid, stored.links, [stored.expressions.get(name) for name in names]) for oid, stored in named.items()],
-        [(listing.version, listing.table_entries, listing.schema_entries) for listing in own_listings],
+        [(oid, stored.links, [stored.expressions.get(name) for name in names]) for oid, stored in published.items()],
+        [(listing.version, listing.table_entries, listing.schema_entries) for listing in table_listings],
         table.casts,
         table.link_casts,
         table.free_scales,
@@ -161,20 +163,20 @@ def _observation(
     return Observation(
         definition=_digest(definition),
         labels={oid: version for column in columns for oid, version in types[column.type_oid].labels.items()},
-        partitions={oid: stored for oid, stored in present.items() if oid not in named},
-        files=_digest([stored.file for stored in named.values()]),
-        columns=_digest([[stored.columns.get(name) for name in names] for stored in named.values()]),
-        may_be_unlogged=not all(listing.table_entries for listing in own_listings),
+        partitions={oid: stored for oid, stored in present.items() if oid not in published},
+        files=_digest([stored.file for stored in published.values()]),
+        columns=_digest([[stored.columns.get(name) for name in names] for stored in published.values()]),
+        may_be_unlogged=not all(listing.table_entries for listing in table_listings),
     )
 
 
 def _read_type_parts(session: Session, oids: Iterable[int]) -> dict[int, _TypeParts]:
     types = {oid: _TypeParts({}, []) for oid in oids}
-    for whole, label, text in session.query(_TYPE_PARTS, json_text(list(types))):
-        if label is None:
-            types[int(whole or 0)].fields.append(text or "")
+    for type_oid, label_oid, text in session.query(_TYPE_PARTS, json_text(list(types))):
+        if label_oid is None:
+            types[int(type_oid or 0)].fields.append(text or "")
         else:
-            types[int(whole or 0)].labels[int(label)] = text or ""
+            types[int(type_oid or 0)].labels[int(label_oid)] = text or ""
     return types
 
 

@@ -83,8 +83,10 @@ def why_other_changes(session: Session, names: Names, slot: Slot, history: Histo
     rows = session.query(_LAST_TRANSACTION, names.slot, format_lsn(last_lsn), publication, patient=True)
     decoded = (rows[0][0] or "") if rows else ""
     commit_lsn = parse_lsn(history.commit_lsn)
+    # The first 16 hexadecimal digits of a BEGIN message are its commit LSN.
     if decoded and int(decoded[:16], 16) < commit_lsn:
         decoded = ""
+    # The slot no longer has a transaction that was confirmed, so none is expected then.
     expected = history.transaction if commit_lsn >= slot.confirmed_lsn else ""
     if decoded == expected:
         return ""

@@ -27,6 +27,7 @@ class KeyType(NamedTuple):
 
     @property
     def has_free_scale(self) -> bool:
+        """Whether it is a `numeric` without a declared scale, which keeps 1.0 and 1.00 as they were written."""
         return self.type.name == "numeric" and self.modifier < 0
 
     @property
@@ -128,12 +129,12 @@ def spellings(number: str) -> list[str]:
     return [_with_scale(number, scale + zeros) for zeros in range(_TRAILING_ZEROS_MAX + 1)]
 
 
-def _scale(key: KeyType) -> int:
+def _scale(key_type: KeyType) -> int:
     """Return the scale of a `numeric` column, or 0 if it is negative, since that prints no fraction.
 
     The type modifier holds the scale in its low 11 bits, with a sign.
     """
-    bits = (key.modifier - _MODIFIER_OFFSET) & 0x7FF
+    bits = (key_type.modifier - _MODIFIER_OFFSET) & 0x7FF
     return bits if bits < 0x400 else 0
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future
+from typing import NamedTuple
 
 from pynori import limits
 from pynori.cdc import plain
@@ -38,6 +39,14 @@ AND relfilenode <> COALESCE(pg_relation_filenode(oid), 0) LIMIT 1
 _PLAIN_BATCH_COUNT = 3
 
 
+class _RunningCommit(NamedTuple):
+    """The commit of a plain piece that has begun and has not been waited for."""
+
+    future: Future[int]
+    piece: Piece
+    key_before: list[str] | None  # The progress before this piece, to go back to if the commit is refused.
+
+
 class Loader:
     """Reads rows from the source's tables and writes them through a Writer.
 
@@ -47,7 +56,9 @@ class Loader:
     """
 
     def __init__(self, session: Session, writer: Writer, roots: Sequence[MappedTable], sparing: Sparing) -> None:
-        self._session, self._writer, self._roots = session, writer, roots
+        self._session = session
+        self._writer = writer
+        self._roots = roots
         self._sparing = sparing
         # The name under which the state records each table. As in RavenDB it is `schema.table`, but a table that is
         # mapped twice also gets its path.
@@ -68,18 +79,19 @@ class Loader:
                 continue
             check_row_security(table)
             self._lock(table)
-            earlier = None
+            earlier_mark = None
             if table is root:
-                earlier = self._mark_of_earlier_documents(root, progress)
+                earlier_mark = self._mark_of_earlier_documents(root, progress)
                 self._begin(root, collection, progress)
             self._load_table(table, progress)
             if table is root and collection.sweep is not None:
                 self._sweep(root, collection.sweep)
                 self._warn_of_former_keys(root, collection.sweep)
-                collection.is_reload, collection.sweep = False, None
-            elif table is root and earlier is not None:
-                self._warn_of_leftovers(root, earlier)
-                self._warn_of_former_keys(root, earlier)
+                collection.is_reload = False
+                collection.sweep = None
+            elif table is root and earlier_mark is not None:
+                self._warn_of_leftovers(root, earlier_mark)
+                self._warn_of_former_keys(root, earlier_mark)
             progress.initial_load_completed = True
             writer.commit()
 
@@ -164,13 +176,15 @@ class Loader:
         """
         holdings = self._writer.holdings
         if collection.is_reload and (collection.sweep is None or not holdings.knows(collection.sweep)):
-            collection.sweep, progress.last_key_values = holdings.mark(), None
+            collection.sweep = holdings.mark()
+            progress.last_key_values = None
         if progress.last_key_values is None and not self._writer.is_shared(root):
             delete_all(self._writer, [orphans_prefix(root)])
 
     def _sweep(self, root: MappedTable, mark: Mark) -> None:
         """Delete the documents that a reload has not written since a mark. In a shared collection, only warn."""
-        writer, dropped = self._writer, frozenset(root.walk())
+        writer = self._writer
+        dropped = frozenset(root.walk())
         if not writer.is_shared(root):
             for keys in self._leftovers(root, mark):
                 writer.write([Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in keys])
@@ -225,20 +239,20 @@ class Loader:
         parents = [f"{sql_names([column])} IS NOT NULL" for place in table.places[:-1] for column in place]
         statement = table.select(table.read_columns, " AND ".join([condition, *parents]))
         statement += f" ORDER BY {sql_names(table.place_columns)}"
-        width, rows_max = len(table.read_columns), batch_count * limits.CDC_BATCH_ROWS_MAX
-        return self._session.copy(statement, width, rows_max, limits.CDC_BATCH_SIZE_BYTES)
+        rows_max = batch_count * limits.CDC_BATCH_ROWS_MAX
+        return self._session.copy(statement, len(table.read_columns), rows_max, limits.CDC_BATCH_SIZE_BYTES)
 
     def _load_table(self, table: MappedTable, progress: TableState) -> None:
         """Load a table from where `progress` stands. The next piece is converted while the last one is committed."""
-        writer, condition = self._writer, "true"
+        writer = self._writer
+        condition = "true"
         progress.key_columns = table.place_columns
         if progress.last_key_values is not None:
             last = ", ".join(map(self._session.literal, progress.last_key_values))
             condition = f"({sql_names(table.place_columns)}) {'>' if table.is_unique else '>='} ({last})"
         # If a part of a commit can be lost, the state must list the commit's keys, which only `Writer.write` does.
         is_plain = plain.is_plain(table) and not writer.holdings.can_lose_parts
-        # The commit under way, its piece, and the key that `progress` had before that piece.
-        running: tuple[Future[int], Piece, list[str] | None] | None = None
+        running: _RunningCommit | None = None
         for piece in self._read(table, condition, _PLAIN_BATCH_COUNT if is_plain else 1):
             batch = plain.new_documents(table, piece) if is_plain and table.parent is None else None
             items = plain.new_items(table, piece) if is_plain and table.parent is not None else None
@@ -249,25 +263,20 @@ class Loader:
             if batch is None:
                 self._write(table, progress, piece)
             else:
-                before = progress.last_key_values
+                key_before = progress.last_key_values
                 _advance(table, progress, piece, len(piece[0]))
-                running = writer.begin(batch), piece, before
+                running = _RunningCommit(writer.begin(batch), piece, key_before)
         self._settle(table, progress, running)
 
-    def _settle(
-        self, table: MappedTable, progress: TableState, running: tuple[Future[int], Piece, list[str] | None] | None
-    ) -> None:
-        """Wait for the commit of a plain piece. If it is refused, write the piece again by the general path.
-
-        running: as in `_load_table`, or None if no commit is under way.
-        """
+    def _settle(self, table: MappedTable, progress: TableState, running: _RunningCommit | None) -> None:
+        """Wait for the running commit, if any. If it is refused, write its piece again by the general path."""
         if running is not None:
-            commit, piece, before = running
+            commit, piece, key_before = running
             try:
                 self._writer.finish(commit)
                 self._writer.row_count += len(piece[0])
             except (Conflict, *REFUSALS):
-                progress.last_key_values = before
+                progress.last_key_values = key_before
                 self._write(table, progress, piece)
 
     def _write(self, table: MappedTable, progress: TableState, piece: Piece) -> None:

@@ -64,12 +64,17 @@ class MappedTable:
     """
 
     def __init__(
-        self, definition: Table, parent: MappedTable | None, sources: Mapping[tuple[str, str], SourceTable],
+        self,
+        definition: Table,
+        parent: MappedTable | None,
+        sources: Mapping[tuple[str, str], SourceTable],
         types: Mapping[int, ColumnType],
-    ) -> None:  # fmt: skip
+    ) -> None:
         if definition.source not in sources:
             raise OperationFailed(f"the source has no table '{'.'.join(definition.source)}'")
-        self.definition, self.parent, self.source = definition, parent, sources[definition.source]
+        self.definition = definition
+        self.parent = parent
+        self.source = sources[definition.source]
         self.root: MappedTable = self if parent is None else parent.root
         # The tables from the root down to this one. A level is an index into this list.
         self.chain: list[MappedTable] = [self] if parent is None else [*parent.chain, self]
@@ -80,11 +85,16 @@ class MappedTable:
         self.places = [*self._parent_places(), definition.primary_key_columns]  # for each level, the key's columns
         self.place_columns = list(dict.fromkeys(column for place in self.places for column in place))
         linked = [column for link in definition.linked_tables for column in link.join_columns]
-        self.used_columns = list(dict.fromkeys([*self.place_columns, *(c.column for c in definition.columns), *linked]))
+        mapped = [declared.column for declared in definition.columns]
+        self.used_columns = list(dict.fromkeys([*self.place_columns, *mapped, *linked]))
         self._check_columns()
         self.read_columns = list(self.types) if "$row" in definition.patch else self.used_columns
         self.attachments = [declared for declared in definition.columns if declared.type == "Attachment"]
-        self.properties = [(c.column, c.name, self._converter(c)) for c in definition.columns if c.type != "Attachment"]
+        self.properties = [
+            (declared.column, declared.name, self._converter(declared))
+            for declared in definition.columns
+            if declared.type != "Attachment"
+        ]
         names = {declared.column: declared.name for declared in definition.columns if declared.type == "Default"}
         self._key_properties = [names[column] for column in definition.primary_key_columns]
         # Whether keys that differ only in case belong to the same row.
@@ -223,7 +233,9 @@ class MappedTable:
     def _key_values(self, item: Body, ancestor_keys: Keys) -> list[Any]:
         """Return the values of an item's key properties, with missing ones taken from its ancestors' keys."""
         values = [item.get(name) for name in self._key_properties]
-        for index, (level, position) in self._inherited_parts.items() if ancestor_keys else ():
+        if not ancestor_keys:
+            return values
+        for index, (level, position) in self._inherited_parts.items():
             if values[index] is None:
                 values[index] = ancestor_keys[level][position]
         return values
@@ -235,7 +247,9 @@ class MappedTable:
 
     def empty(self) -> Any:
         """Return the value of this table's property in a parent that has no rows of the table."""
-        return [] if self.definition.type == "Array" else {} if self.definition.type == "Map" else None
+        if self.definition.type == "Array":
+            return []
+        return {} if self.definition.type == "Map" else None
 
     def items(self, parent: Body) -> list[Body]:
         """Return the objects that a parent holds for the rows of this table."""
@@ -262,7 +276,10 @@ class MappedTable:
     def _casts_to(self, parent: MappedTable, columns: Sequence[str]) -> Casts:
         """Return the casts that spell the values of these columns as the primary key of `parent`."""
         pairs = zip(columns, parent.definition.primary_key_columns, strict=True)
-        return tuple(cast_between(self._key_types[own], parent._key_types[theirs]) for own, theirs in pairs)
+        return tuple(
+            cast_between(self._key_types[join_column], parent._key_types[key_column])
+            for join_column, key_column in pairs
+        )
 
     def _find_inherited_parts(self) -> dict[int, tuple[int, int]]:
         """Find the parts of this table's key that repeat a part of an ancestor's key in the same spelling.
@@ -286,7 +303,8 @@ class MappedTable:
         """
         if self.parent is None:
             return []
-        joined, widths = self.definition.join_columns, [len(place) for place in self.parent.places]
+        joined = self.definition.join_columns
+        widths = [len(place) for place in self.parent.places]
         if len(joined) == sum(widths):
             return [joined[sum(widths[:level]) :][:width] for level, width in enumerate(widths)]
         if len(joined) != widths[-1]:
@@ -303,7 +321,10 @@ class MappedTable:
             if column not in self.types:
                 advice = ". A nested table needs the keys of all its ancestors." if column in inherited else ""
                 raise OperationFailed(f"table '{title}' has no column '{column}'{advice}")
-        if generated := [c.name for c in self.source.columns if c.is_generated and c.name in self.place_columns]:
+        generated = [
+            column.name for column in self.source.columns if column.is_generated and column.name in self.place_columns
+        ]
+        if generated:
             raise OperationFailed(f"the generated column '{generated[0]}' of '{title}' cannot be a key")
         for member in self.source.members:
             if not member.is_logged:
@@ -340,6 +361,7 @@ def bind(session: Session, tables: Sequence[Table]) -> list[MappedTable]:
 
 
 def document_id(collection: str, key: Key) -> str:
+    """Return the id for a key, such as `Orders/1/7`. A slash or a backslash within a part is escaped."""
     return "/".join([collection, *[part.replace("\\", "\\\\").replace("/", "\\/") for part in key]])
 
 

@@ -74,19 +74,23 @@ def new_items(table: MappedTable, piece: Piece) -> Items | None:
 def with_items(database: Database, table: MappedTable, items: Items) -> Batch | None:
     """Return a batch that appends the items to the arrays of their stored documents, or None."""
     with suppress(EngineError, msgspec.DecodeError, RecursionError), closing(database.wide_snapshot()) as snapshot:
-        batch, size_bytes = Batch(), 0
-        for id, new in items.items():
+        batch = Batch()
+        size_bytes = 0
+        for id, new_items_json in items.items():
             stored = snapshot.get(id)
             if stored is None or stored.id != id or stored.collection != table.collection:
                 return None
-            members, added = _decode_members(json := stored.json), b"[%b]" % b",".join(new)
-            if (size_bytes := size_bytes + len(json)) > limits.CDC_BATCH_SIZE_BYTES:
+            json = stored.json
+            members = _decode_members(json)
+            added = b"[%b]" % b",".join(new_items_json)
+            size_bytes += len(json)
+            if size_bytes > limits.CDC_BATCH_SIZE_BYTES:
                 return None
-            if (before := bytes(members.get(table.name, b"[]"))) != b"[]":
-                known = [table.key_of(each) for each in table.items({table.name: decode(before)})]
-                if not before.startswith(b"[") or not known or _has_any(table, known, decode(added)):
+            if (stored_array := bytes(members.get(table.name, b"[]"))) != b"[]":
+                stored_keys = [table.key_of(item) for item in table.items({table.name: decode(stored_array)})]
+                if not stored_array.startswith(b"[") or not stored_keys or _has_any(table, stored_keys, decode(added)):
                     return None
-                added = b"%b,%b" % (before[:-1], added[1:])
+                added = b"%b,%b" % (stored_array[:-1], added[1:])
             members[table.name] = msgspec.Raw(added)
             batch.put(id, encode(members), stored.change_vector)
         return batch
@@ -94,8 +98,9 @@ def with_items(database: Database, table: MappedTable, items: Items) -> Batch | 
 
 
 def _has_any(table: MappedTable, keys: list[Key], items: list[Body]) -> bool:
-    known = {tuple(map(lower, key)) for key in keys}
-    return any(tuple(map(lower, table.key_of(each))) in known for each in items)
+    """Return whether one of the items has one of these keys, compared case-insensitively."""
+    lowered_keys = {tuple(map(lower, key)) for key in keys}
+    return any(tuple(map(lower, table.key_of(item))) in lowered_keys for item in items)
 
 
 def _objects(table: MappedTable, cells: dict[str, Cells], rest: Body) -> list[bytes]:
@@ -109,6 +114,7 @@ def _objects(table: MappedTable, cells: dict[str, Cells], rest: Body) -> list[by
         linked = _ids(table, link.linked_collection_name, link.join_columns, cells)
         members[link.property_name] = json_column(encode_basestring, linked)
     ending = f",{encode(rest).decode()[1:]}" if rest else "}"
+    # A template for one object: each name is followed by an empty slot, which the loop below fills for all rows.
     row = [part for name in members for part in (f",{encode_basestring(name)}:", "")] + [f"{ending}\0"]
     row[0] = "{" + row[0][1:]
     parts = row * len(cells[table.read_columns[0]])
@@ -118,6 +124,7 @@ def _objects(table: MappedTable, cells: dict[str, Cells], rest: Body) -> list[by
 
 
 def _ids(table: MappedTable, collection: str, columns: Sequence[str], cells: dict[str, Cells]) -> Cells:
+    """Return the document id that each row spells in these columns, or None for a row with a NULL there."""
     if len(columns) == 1 and table.types[columns[0]].name in ("int2", "int4", "int8", "uuid"):
         prefix = f"{collection}/"
         return [value and prefix + value for value in cells[columns[0]]]

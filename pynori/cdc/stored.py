@@ -96,16 +96,24 @@ def refresh_conflicts(
     again. In a collection that another sink fills too, a document is the task's only if `has_row` finds its row.
     """
     shared = {root for root in roots if writer.is_shared(root)}
-    holdings, after = writer.holdings, ""
-    while len(writer.state.refreshing) < limits.CDC_REFRESH_DOCUMENTS_MAX and (ids := holdings.conflicted(after)):
-        after, batch = ids[-1], Batch()
+    holdings = writer.holdings
+    after = ""
+    while len(writer.state.refreshing) < limits.CDC_REFRESH_DOCUMENTS_MAX:
+        ids = holdings.conflicted(after)
+        if not ids:
+            break
+        after = ids[-1]
+        batch = Batch()
         for id in ids:
             bodies = [decode(version.json) for version in holdings.conflicts(id)]
             for root, body in itertools.product(roots, bodies):
                 if id.startswith(orphans_prefix(root)):
-                    writer.schedule_refresh(root, tuple(body["@metadata"][PLACE][1][0]))
+                    missing_row_keys = body["@metadata"][PLACE][1]
+                    writer.schedule_refresh(root, tuple(missing_row_keys[0]))
                     batch.delete(id)
-                elif _is_of(root, body) and (key := key_of_document(root, body["@metadata"].get("@id", id), body)):
+                elif _is_in_collection_of(root, body) and (
+                    key := key_of_document(root, body["@metadata"].get("@id", id), body)
+                ):
                     is_own = root not in shared or has_row(root, key)
                     if is_own:
                         writer.schedule_refresh(root, key)
@@ -113,7 +121,7 @@ def refresh_conflicts(
             writer.commit(batch)
 
 
-def _is_of(root: MappedTable, body: Body) -> bool:
+def _is_in_collection_of(root: MappedTable, body: Body) -> bool:
     return lower(str(body.get("@metadata", {}).get("@collection"))) == lower(root.collection)
 
 
@@ -129,6 +137,7 @@ def _places(table: MappedTable, id: str, body: Body) -> Iterator[Keys]:
         keys = (key,)
     else:
         return
+    # Descend one level at a time, from the row that the body stands for to the rows of `table`.
     rows = [(keys, body)]
     for member in table.chain[len(keys) :]:
         rows = [((*above, member.key_of(item, above)), item) for above, parent in rows for item in member.items(parent)]

@@ -37,7 +37,9 @@ from pynori.sql.postgresql import Session
 # A position in the stream: the LSN at which the last whole transaction ends, the commit LSN of the next transaction,
 # and how many changes of that one come before the position.
 Position = tuple[int, int, int]
-_BUSY_TICK_MS, _IDLE_TICK_MS = 200, 2_000
+# The time between two ticks, which is shorter while changes are being written.
+_BUSY_TICK_MS = 200
+_IDLE_TICK_MS = 2_000
 
 
 @dataclass(slots=True)
@@ -62,15 +64,28 @@ class Stream:
     """
 
     def __init__(
-        self, session: Session, replication: Session, names: Names, roots: Sequence[MappedTable], writer: Writer,
-        loader: Loader, activity: Activity, sparing: validity.Sparing,
-    ) -> None:  # fmt: skip
-        self._session, self._replication, self._names, self._roots = session, replication, names, roots
-        self._writer, self._loader, self._activity = writer, loader, activity
+        self,
+        session: Session,
+        replication: Session,
+        names: Names,
+        roots: Sequence[MappedTable],
+        writer: Writer,
+        loader: Loader,
+        activity: Activity,
+        sparing: validity.Sparing,
+    ) -> None:
+        self._session = session
+        self._replication = replication
+        self._names = names
+        self._roots = roots
+        self._writer = writer
+        self._loader = loader
+        self._activity = activity
         self._sparing = sparing
         self._duplicates = Duplicates(session, writer, roots)
         activity.staleness_warnings = sparing.warnings(writer.state)
-        self._now_ms, self._visibility = writer.clock.monotonic_ms, Visibility(session, writer.interrupt)
+        self._now_ms = writer.clock.monotonic_ms
+        self._visibility = Visibility(session, writer.interrupt)
         self._tables: dict[int, list[MappedTable]] = {}  # by the oid under which their changes are sent
         for table in (table for root in roots for table in root.walk()):
             for member in table.source.published_members:
@@ -88,7 +103,8 @@ class Stream:
         # The commit LSN and the `_mark` of the last applied transaction, and of the whole ones that wait.
         self._transactions = [(parse_lsn(self._history.commit_lsn), self._history.transaction)]
         # The commit LSN of a transaction that an earlier run applied in part, and how many of its changes to skip.
-        self._skipped = parse_lsn(writer.state.partial[0]), writer.state.partial[1]
+        partial_lsn, self._skipped_count = writer.state.partial
+        self._skipped_lsn = parse_lsn(partial_lsn)
         self._end_lsn = parse_lsn(writer.state.last_lsn)  # of the last whole transaction
         # The commit LSN of the transaction that is arriving, or 0 if none is, and how many of its changes have come.
         self._commit_lsn = self._count = 0
@@ -101,24 +117,27 @@ class Stream:
         # Another instance of the database may have applied the changes before `_repeat_lsn` already.
         self._confirmed_lsn = self._repeat_lsn = 0
         self._heard_ms = self._sent_ms = self._written_ms = self._checked_ms = self._now_ms()
-        self._tick_ms, self._conflict_count = self._now_ms() + _BUSY_TICK_MS, 0
+        self._tick_ms = self._now_ms() + _BUSY_TICK_MS  # When the next tick is due.
+        self._conflict_count = 0
 
     def run(self) -> None:
         """Follow the stream until an error. Raises: SourceChanged, and what the writer and the sessions raise."""
         writer = self._writer
         self._duplicates.search_all()
         self._activity.duplicate_warnings = self._duplicates.warnings()
-        self._measure()
+        self._read_slot_status()
         if self._activity.slot is not None:
             self._confirmed_lsn = self._activity.slot.confirmed_lsn
             if writer.call(writer.surroundings.replicated_etag()) is not None:
                 self._repeat_lsn = self._activity.slot.end_lsn
         pgoutput.start(self._replication, self._names, self._end_lsn)
         self._activity.phase = "streaming"
-        writer.after_commit, writer.fetch = self._committed, self._fetch
+        writer.after_commit = self._after_commit
+        writer.fetch = self._fetch
         writer.warn_of_unrecognized = self._warn_of_unrecognized
         self._unconfirmed.append((writer.database.last_etag, self._end_lsn))
         while True:
+            # Do not block while whole transactions wait. They are written as soon as no further message is ready.
             wait_ms = 0 if self._whole_count else max(0, self._tick_ms - self._now_ms())
             if (message := self._replication.receive(wait_ms / 1_000)) is not None:
                 self._heard_ms = self._now_ms()
@@ -144,13 +163,16 @@ class Stream:
             return
         kind = message[pgoutput.KIND]
         if kind == pgoutput.BEGIN:
-            (self._commit_lsn, self._committed_at), self._count = pgoutput.begin(message), 0
+            self._commit_lsn, self._committed_at = pgoutput.begin(message)
+            self._count = 0
             self._mark = pgoutput.transaction_mark(message)
             self._visibility.note(pgoutput.transaction_id(message))
         elif kind == pgoutput.COMMIT:
             if self._count:
                 self._note_transaction()
-            self._end_lsn, self._commit_lsn, self._whole_count = pgoutput.commit(message), 0, len(self._changes)
+            self._end_lsn = pgoutput.commit(message)
+            self._commit_lsn = 0
+            self._whole_count = len(self._changes)
         elif kind == pgoutput.RELATION:
             self._take_relation(pgoutput.relation(message))
         elif kind in (pgoutput.INSERT, pgoutput.UPDATE, pgoutput.DELETE, pgoutput.TRUNCATE):
@@ -158,7 +180,8 @@ class Stream:
                 table, relation = self._partitions.pop()
                 if kind != pgoutput.TRUNCATE:
                     self._check_partition(table, relation)
-            if self._commit_lsn != self._skipped[0] or self._count >= self._skipped[1]:
+            is_applied_already = self._commit_lsn == self._skipped_lsn and self._count < self._skipped_count
+            if not is_applied_already:
                 (self._take_truncate if kind == pgoutput.TRUNCATE else self._take_row)(message)
             self._count += 1
 
@@ -167,8 +190,10 @@ class Stream:
 
         The catalog shows only the present, while these messages also show a change that has been reverted since.
         """
-        oid, names = relation.oid, [name for name, _ in relation.columns]
-        before, self._described = self._described, (oid, self._commit_lsn, self._count)
+        oid = relation.oid
+        names = [name for name, _ in relation.columns]
+        previous_oid, previous_lsn, previous_count = self._described
+        self._described = (oid, self._commit_lsn, self._count)
         tables = self._tables.get(oid, [])
         self._columns[oid] = names
         self._incomplete[oid] = {table for table in tables if not set(table.read_columns) <= set(names)}
@@ -177,8 +202,9 @@ class Stream:
                 self._check_columns(table, relation)
             if not table.source.is_partitioned:
                 self._check_identity(table, relation)
-        if not tables and before[1:] == self._described[1:]:  # a partition is described right after its table
-            for table in self._current(self._tables.get(before[0], ())):
+        # A partition is described right after its table, with no change in between.
+        if not tables and (previous_lsn, previous_count) == (self._commit_lsn, self._count):
+            for table in self._current(self._tables.get(previous_oid, ())):
                 if table.source.is_partitioned:
                     self._partitions.append((table, relation))
 
@@ -191,7 +217,8 @@ class Stream:
         tables = [table for table in self._tables.get(oid, ()) if self._commit_lsn >= self._since[table.root]]
         if not tables:
             return
-        columns, position = self._columns[oid], self._position()
+        columns = self._columns[oid]
+        position = self._position()
         old, new = pgoutput.row(message, columns)
         self._size_bytes += len(message)
         for table in tables:
@@ -246,8 +273,8 @@ class Stream:
 
     def _position(self) -> Position:
         """Return the position of the stream after the changes that have arrived so far."""
-        if self._commit_lsn in (0, self._skipped[0]):  # what an earlier run has applied stays applied
-            return self._end_lsn, self._skipped[0], max(self._skipped[1], self._count if self._commit_lsn else 0)
+        if self._commit_lsn in (0, self._skipped_lsn):  # what an earlier run has applied stays applied
+            return self._end_lsn, self._skipped_lsn, max(self._skipped_count, self._count if self._commit_lsn else 0)
         return self._end_lsn, self._commit_lsn, self._count
 
     def _advance(self, count: int) -> None:
@@ -256,6 +283,7 @@ class Stream:
         state = self._writer.state
         state.last_lsn = format_lsn(end_lsn)
         state.partial = (format_lsn(commit_lsn), done) if done and commit_lsn >= end_lsn else ("0/0", 0)
+        # Name the last transaction that committed before `end_lsn`. The first of the list was applied earlier.
         applied_count = bisect.bisect_left(self._transactions, (end_lsn, ""), lo=1)
         applied_lsn, self._history.transaction = self._transactions[applied_count - 1]
         self._history.commit_lsn = format_lsn(applied_lsn)
@@ -280,7 +308,7 @@ class Stream:
             self._advance(0)
             self._writer.commit()
 
-    def _committed(self) -> None:
+    def _after_commit(self) -> None:
         """Note, after each commit of the writer, the LSN that can be confirmed once all members have that commit."""
         self._written_ms = self._now_ms()
         lsn = parse_lsn(self._writer.state.last_lsn)
@@ -293,12 +321,12 @@ class Stream:
 
     def _confirm(self, *, always: bool) -> None:
         """Confirm the slot up to what all members have. always: send a status even if that has not advanced."""
-        before = self._confirmed_lsn
+        previously_confirmed = self._confirmed_lsn
         if self._unconfirmed:
             etag = self._writer.call(self._writer.surroundings.replicated_etag())
             while self._unconfirmed and (etag is None or self._unconfirmed[0][0] <= etag):
                 self._confirmed_lsn = max(self._confirmed_lsn, self._unconfirmed.popleft()[1])
-        if always or self._confirmed_lsn != before:
+        if always or self._confirmed_lsn != previously_confirmed:
             self._sent_ms = self._now_ms()
             is_quiet = self._sent_ms - self._heard_ms >= limits.CDC_CHECK_PERIOD_MS
             self._replication.send(pgoutput.status(self._end_lsn, self._confirmed_lsn, wants_reply=is_quiet))
@@ -310,7 +338,8 @@ class Stream:
 
         is_idle: the last wait for a message has brought none.
         """
-        writer, activity, now_ms = self._writer, self._activity, self._now_ms()
+        writer, activity = self._writer, self._activity
+        now_ms = self._now_ms()
         if is_idle and self._sent_ms - self._heard_ms > 2 * SILENCE_SECONDS * 1_000:
             raise SqlFailed(f"{self._replication.address} has sent nothing for {2 * SILENCE_SECONDS} seconds")
         if self._heard_ms >= self._tick_ms - _IDLE_TICK_MS:
@@ -321,8 +350,9 @@ class Stream:
         if now_ms - self._written_ms >= limits.CDC_IDLE_CONFIRM_PERIOD_MS:
             self._keep_up()
         is_check_due = now_ms - self._checked_ms >= limits.CDC_CHECK_PERIOD_MS
-        before, self._conflict_count = self._conflict_count, writer.holdings.conflict_count()
-        if self._conflict_count and (is_check_due or self._conflict_count != before):
+        previous_conflict_count = self._conflict_count
+        self._conflict_count = writer.holdings.conflict_count()
+        if self._conflict_count and (is_check_due or self._conflict_count != previous_conflict_count):
             refresh_conflicts(writer, self._roots, self._loader.has_row)
         while writer.state.refreshing and self._visibility.is_complete():
             self._loader.refresh()
@@ -336,7 +366,7 @@ class Stream:
                 activity.duplicate_warnings = self._duplicates.warnings()
         is_busy = now_ms - self._written_ms < _IDLE_TICK_MS
         if is_busy or is_check_due:
-            self._measure()
+            self._read_slot_status()
         self._tick_ms = self._now_ms() + (_BUSY_TICK_MS if is_busy else _IDLE_TICK_MS)
 
     def _repair(self) -> None:
@@ -349,7 +379,7 @@ class Stream:
                 self._loader.refresh()
                 done.set_result(None)
 
-    def _measure(self) -> None:
+    def _read_slot_status(self) -> None:
         self._activity.slot = read_slot(self._session, self._names.slot)
 
     # ---- what makes the documents stale
@@ -361,8 +391,8 @@ class Stream:
         """
         session, writer, publication = self._session, self._writer, self._names.publication
         undo_harmful(session, publication, writer.surroundings.alterations())
-        known = {table.definition.source: table.source for tables in self._tables.values() for table in tables}
-        if read_tables(session, known) != known or plan_setup(session, self._roots, publication).steps:
+        bound_sources = {table.definition.source: table.source for tables in self._tables.values() for table in tables}
+        if read_tables(session, bound_sources) != bound_sources or plan_setup(session, self._roots, publication).steps:
             raise SourceChanged
         observations = observe(session, self._roots, publication)
         if any(validity.why_stale(session, writer, root, observations) for root in self._roots):
@@ -381,10 +411,13 @@ class Stream:
             self._flush(self._whole_count)
             self._check_source()
             used = sent.intersection(table.used_columns)
-            if [pair for pair in relation.columns if pair[0] in used] != [pair for pair in columns if pair[0] in used]:
+            in_stream = [(name, type_oid) for name, type_oid in relation.columns if name in used]
+            in_catalog = [(name, type_oid) for name, type_oid in columns if name in used]
+            if in_stream != in_catalog:
                 self._reload(table, "rows were written while its columns had other names or types")
 
     def _check_identity(self, table: MappedTable, relation: pgoutput.Relation) -> None:
+        """Reload if the replica identity, which decides what a change tells of the old row, lacks a key column."""
         if not relation.identity.issuperset(table.place_columns):
             self._reload(table, "rows were written while its replica identity lacked a key column")
 

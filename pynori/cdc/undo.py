@@ -59,19 +59,25 @@ def undo_harmful(session: Session, name: str, alterations: Sequence[Alteration])
     members = read_members(session, {*added, *by_oid})
     listings = read_listings(session, members)
     for member in members.values():
-        own_listings = listings[member.oid]
-        reasons = refusals(member, member.identity, own_listings.values(), session.version)
+        table_listings = listings[member.oid]
+        reasons = refusals(member, member.identity, table_listings.values(), session.version)
         if member.is_partitioned or not reasons:
             continue
-        restoring, remaining = [], reasons
-        if (earlier := _earlier_identity(member, by_oid.get(member.oid), name in own_listings)) is not None:
-            reasons_then = refusals(member, earlier, own_listings.values(), session.version)
-            if reasons_then.keys() - {name} < reasons.keys():
-                restoring, remaining = [identity_statement(member, earlier)], reasons_then
-        named = [oid for oid, _ in own_listings[name].table_entries if oid in added] if name in remaining else []
-        added.difference_update(named)
-        if statements := [*(_drop_statement(name, members[oid]) for oid in named), *restoring]:
-            _relieve(session, member, next(iter(reasons.values())), "; ".join(statements))
+        # First restore the earlier replica identity, if fewer of the other publications refuse writes with that.
+        restoring = []
+        remaining = reasons
+        if (earlier_identity := _earlier_identity(member, by_oid.get(member.oid), name in table_listings)) is not None:
+            reasons_if_restored = refusals(member, earlier_identity, table_listings.values(), session.version)
+            if reasons_if_restored.keys() - {name} < reasons.keys():
+                restoring = [identity_statement(member, earlier_identity)]
+                remaining = reasons_if_restored
+        # If the task's own publication still refuses them, drop from it the entries that the task has added.
+        dropped_oids = (
+            [oid for oid, _ in table_listings[name].table_entries if oid in added] if name in remaining else []
+        )
+        added.difference_update(dropped_oids)
+        if statements := [*(_drop_statement(name, members[oid]) for oid in dropped_oids), *restoring]:
+            _restore_writes(session, member, next(iter(reasons.values())), "; ".join(statements))
 
 
 def undo_all(
@@ -92,23 +98,27 @@ def undo_all(
     else:
         for oid in added.intersection(members):
             _run_if_allowed(session, Step(_drop_statement(name, members[oid])))
-    listings, bequests = read_listings(session, members), []
+    listings = read_listings(session, members)
+    bequests = []
     for alteration in alterations:
         member = members.get(alteration.oid)
-        if member is None or (earlier := _earlier_identity(member, alteration, member.oid in published)) is None:
+        if (
+            member is None
+            or (earlier_identity := _earlier_identity(member, alteration, member.oid in published)) is None
+        ):
             continue
-        own_listings = listings[member.oid].values()
-        refusing = refusals(member, member.identity, own_listings, session.version).keys()
-        refusing_then = refusals(member, earlier, own_listings, session.version).keys()
-        readers = {listing.publication for listing in own_listings if listing.needs_identity}
+        table_listings = listings[member.oid].values()
+        refusing = refusals(member, member.identity, table_listings, session.version).keys()
+        refusing_if_restored = refusals(member, earlier_identity, table_listings, session.version).keys()
+        readers = {listing.publication for listing in table_listings if listing.needs_identity}
         heirs = readers.intersection(other_tasks)
-        newer = readers.difference([name, *alteration.publications])
-        if refusing_then < refusing:
-            _run_if_allowed(session, Step(identity_statement(member, earlier)))
-        elif heirs or newer or refusing_then:
+        newer_readers = readers.difference([name, *alteration.publications])
+        if refusing_if_restored < refusing:  # The earlier identity lets more writes through.
+            _run_if_allowed(session, Step(identity_statement(member, earlier_identity)))
+        elif heirs or newer_readers or refusing_if_restored:  # Others may depend on the present identity, so it stays.
             bequests += [Bequest(heir, replace(alteration, is_added=False)) for heir in sorted(heirs)]
         else:
-            _run_if_allowed(session, Step(identity_statement(member, earlier), members=[member]))
+            _run_if_allowed(session, Step(identity_statement(member, earlier_identity), members=[member]))
     return bequests
 
 
@@ -140,7 +150,7 @@ def _drop_statement(publication: str, member: Member) -> str:
     return f"ALTER PUBLICATION {quote_name('postgresql', publication)} DROP TABLE ONLY {member.sql_name}"
 
 
-def _relieve(session: Session, member: Member, reason: str, statement: str) -> None:
+def _restore_writes(session: Session, member: Member, reason: str, statement: str) -> None:
     """Run a statement that makes a table writable again, and log why. Raises: OperationFailed."""
     harm = f"PostgreSQL refuses the application's updates and deletes of '{member.title}', because {reason}"
     try:

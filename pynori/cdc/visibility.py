@@ -20,16 +20,19 @@ class Visibility:
     """Tracks the ids of streamed transactions until a snapshot of the source includes them."""
 
     def __init__(self, session: Session, interrupt: Interrupt) -> None:
-        self._session, self._interrupt = session, interrupt
-        self._delivered: deque[int] = deque(maxlen=limits.CDC_BATCH_ROWS_MAX)  # Streamed since the last `_look`.
-        # The transactions that were still invisible at the last `_look`. Each occupies a connection of the source,
+        self._session = session
+        self._interrupt = interrupt
+        self._delivered: deque[int] = deque(
+            maxlen=limits.CDC_BATCH_ROWS_MAX
+        )  # Streamed since the last `_update_hidden`.
+        # The transactions that were still invisible at the last `_update_hidden`. Each occupies a connection of the source,
         # which bounds their number.
         self._hidden: set[int] = set()
 
     def note(self, transaction_id: int) -> None:
         """Record that the stream has begun to deliver a transaction."""
         if len(self._delivered) == self._delivered.maxlen:
-            self._look()
+            self._update_hidden()
         self._delivered.append(transaction_id)
 
     def is_complete(self) -> bool:
@@ -38,19 +41,21 @@ class Visibility:
         It does not wait for the same transaction twice, because the standby that a commit is waiting for may be this
         task itself.
         """
-        earlier = self._hidden
-        self._look()
-        is_patient = earlier.isdisjoint(self._hidden)
+        hidden_before = self._hidden
+        self._update_hidden()
+        may_wait = hidden_before.isdisjoint(self._hidden)
         for seconds in _PAUSES_SECONDS:
-            if is_patient and self._hidden:
+            if may_wait and self._hidden:
                 self._interrupt.sleep(seconds)
-                self._look()
+                self._update_hidden()
         return not self._hidden
 
-    def _look(self) -> None:
+    def _update_hidden(self) -> None:
         """Take a snapshot of the source, and keep in `_hidden` the transactions that it does not include."""
         if ids := self._hidden.union(self._delivered):
+            # A snapshot is printed as `xmin:xmax:running ids`. It sees neither the running ones nor those from xmax on.
             _, end, listed = self._session.value("SELECT pg_current_snapshot()").split(":")
-            running, first_later = {int(each) % _IDS for each in listed.split(",") if each}, int(end)
+            running = {int(digits) % _IDS for digits in listed.split(",") if digits}
+            first_later = int(end)
             self._hidden = {id for id in ids if id in running or (id - first_later) % _IDS < _IDS // 2}
             self._delivered.clear()

@@ -41,8 +41,11 @@ class Draft:
     deleted: Body | None = None  # the body that the document had when it was last deleted
 
     def delete(self) -> None:
-        self.deleted, self.body, self.is_changed = self.body or self.deleted, None, True
-        self.stored_attachments, self.attachments = {}, {}
+        self.deleted = self.body or self.deleted
+        self.body = None
+        self.is_changed = True
+        self.stored_attachments = {}
+        self.attachments = {}
 
     def attachment_names(self, prefix: str) -> list[str]:
         """Return the names with this prefix among the attachments that the document is going to have."""
@@ -65,7 +68,7 @@ class Workspace:
         self._is_test = is_test
         self._drafts: dict[bytes, Draft] = {}
         # The commands of scripts on extensions, such as counters and time series.
-        self._orders: list[ExtensionCommand] = []
+        self._extension_commands: list[ExtensionCommand] = []
         self._last_number = 0  # the last number that a script gave to an id such as `users/`
 
     def get(self, id: str) -> Draft:
@@ -89,12 +92,16 @@ class Workspace:
     def patch(self, draft: Draft, source: str, row: bytes, old: bytes) -> None:
         """Run a script on a draft, and apply its other writes. row, old: the JSON of `$row` and `$old`."""
         outcome = self._call(draft, PatchScript(source, b'{"row":%b,"old":%b}' % (row, old)))
-        self.output += outcome.output if self._is_test else ()
-        draft.body, draft.is_changed = decode(outcome.document), True
-        for write in () if self._is_test else outcome.writes:
+        if self._is_test:
+            self.output += outcome.output
+        draft.body = decode(outcome.document)
+        draft.is_changed = True
+        if self._is_test:
+            return
+        for write in outcome.writes:
             self.size_bytes += len(write.body)
             if write.kind not in ("put", "del"):
-                self._orders.append(ordered(write))
+                self._extension_commands.append(ordered(write))
                 continue
             if not can_be_stored(write.id):
                 raise RowFailed(f"the script cannot write a document with the id '{write.id}'")
@@ -104,7 +111,8 @@ class Workspace:
             if write.kind == "del":
                 other.delete()
             else:
-                other.body, other.is_changed = decode(write.body), True
+                other.body = decode(write.body)
+                other.is_changed = True
 
     @with_our_errors
     def batch(self, *, leaves_tombstones: bool) -> Batch:
@@ -132,7 +140,7 @@ class Workspace:
             for name, content in draft.attachments.items():
                 if content is None and lower(name) in draft.stored_attachments:
                     delete_attachment(draft.id, name).add(batch)
-        for command in self._orders:
+        for command in self._extension_commands:
             # Commands on a document that ends up deleted are dropped.
             if self.get(command.id).deleted is None or self.get(command.id).body is not None:
                 command.add(batch)
@@ -150,10 +158,10 @@ class Workspace:
         except DocumentConflict:
             versions = self._holdings.conflicts(id)
             json = max(versions, key=lambda version: version.last_modified).json if versions else None
-            draft = Draft(id, decode(json) if json else None, None, is_changed=True)
+            draft = Draft(id, decode(json) if json else None, change_vector=None, is_changed=True)
         else:
             if stored is None:
-                return Draft(id, None, "")
+                return Draft(id, body=None, change_vector="")
             json = stored.json
             draft = Draft(stored.id, decode(json), stored.change_vector)
         self.size_bytes += len(json or b"")
@@ -166,7 +174,8 @@ class Workspace:
     def _call(self, draft: Draft, script: PatchScript) -> ScriptOutcome:
         """Run a script on a draft, and run it again with other numbers if an id that it generates is taken."""
         database = self.database
-        program, document = script.program(patch_realm(database.id)), encode(draft.body)
+        program = script.program(patch_realm(database.id))
+        document = encode(draft.body)
         for attempt in range(limits.IDENTITY_TRIES_MAX):
             # Skip twice as far after each attempt that met a taken id.
             number = max(database.last_etag, self._last_number) + 2**attempt

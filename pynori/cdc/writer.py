@@ -96,7 +96,10 @@ class Writer:
         self, holdings: Holdings, clock: Clock, surroundings: Surroundings, failures: dict[str, FailedRow]
     ) -> None:
         """Create the writer. This must be called on the event loop, to which it hands its commits."""
-        self.database, self.clock, self.surroundings, self.failures = holdings.database, clock, surroundings, failures
+        self.database = holdings.database
+        self.clock = clock
+        self.surroundings = surroundings
+        self.failures = failures
         self.holdings = holdings
         self.interrupt = holdings.interrupt
         self.state = State("")
@@ -111,7 +114,8 @@ class Writer:
         self.contested_keys: dict[MappedTable, set[Key]] = {}  # as in `Assembly`
         self.reduced_tables: set[MappedTable] = set()  # they have lost rows
         self._loop = asyncio.get_running_loop()
-        self._reported, self._reported_ms = dict(failures), 0.0
+        self._reported = dict(failures)  # The failures as the cluster has them.
+        self._reported_ms = 0.0
 
     def write(self, changes: Sequence[Change], advance: Callable[[int], None] = lambda count: None) -> None:
         """Apply changes in as few commits as they allow, keeping the source's transactions whole where possible.
@@ -119,19 +123,25 @@ class Writer:
         advance: is called before each commit with the number of changes done, to record that in the state.
         Raises: TooManyFailures, and the errors of the database.
         """
-        # The next commit takes about `count` changes from `start` on. `tries` counts its concurrency errors.
-        start, count, tries, may_split = 0, len(changes), 0, False
+        # The next commit takes about `count` changes from `start` on.
+        start = 0
+        count = len(changes)
+        tries = 0  # How often it has met a concurrent write.
+        may_split = False  # Whether it may end within a transaction of the source.
         while start < len(changes):
-            space, end = Workspace(self.holdings), start
+            space = Workspace(self.holdings)
+            end = start
             assembly = Assembly(space, self.fetch, is_repeat=self.is_repeat)
-            may_split = may_split or (start > 0 and _is_within(changes, start))  # the transaction is split already
+            may_split = may_split or (
+                start > 0 and _splits_transaction(changes, start)
+            )  # the transaction is split already
             try:
                 for change in changes[start : _end_of_commit(changes, start, count, may_split)]:
                     self.interrupt.check()
                     assembly.apply(change)
                     end += 1
                     # Within a transaction of the source, the limit is doubled so that the transaction stays whole.
-                    if space.size_bytes > limits.CDC_BATCH_SIZE_BYTES * (2 if _is_within(changes, end) else 1):
+                    if space.size_bytes > limits.CDC_BATCH_SIZE_BYTES * (2 if _splits_transaction(changes, end) else 1):
                         break
                 self._schedule_refreshes(assembly, changes[start:end])
                 self._note_contests(assembly, changes[start:end])
@@ -140,9 +150,13 @@ class Writer:
                 advance(end)
                 self.commit(space.batch(leaves_tombstones=self.is_repeat), list(space.uploads()), changes[start:end])
                 self.row_count += end - start
-                start, count, tries, may_split = end, 2 * count, 0, False
-            except ConcurrencyError:
-                count, tries = max(1, (end - start) // 2), tries + 1
+                start = end
+                count *= 2
+                tries = 0
+                may_split = False
+            except ConcurrencyError:  # A smaller commit is less likely to meet the application's writes.
+                count = max(1, (end - start) // 2)
+                tries += 1
                 may_split = tries > limits.CDC_WHOLE_TRIES_MAX
                 if tries > limits.CDC_WHOLE_TRIES_MAX + limits.CDC_COMMIT_TRIES_MAX:
                     raise
@@ -154,7 +168,8 @@ class Writer:
                 if count == 0:
                     self._fail(changes[start], str(error))
                     advance(start + 1)
-                    start, count = start + 1, len(changes)
+                    start += 1
+                    count = len(changes)
                     if start == len(changes) or self._has_too_many_failures:
                         self.commit()
             self.check_failures()
@@ -165,6 +180,7 @@ class Writer:
         uploads: Sequence[tuple[str, str, Content]] = (),
         changes: Sequence[Change] = (),
     ) -> None:
+        """Commit a batch together with the present state, and wait for it. Without a batch, only the state is stored."""
         self.finish(self.begin(Batch() if batch is None else batch, uploads, changes))
 
     def begin(
@@ -188,7 +204,8 @@ class Writer:
 
     def finish(self, commit: concurrent.futures.Future[int]) -> None:
         """Wait for a commit that `begin` has started, and report the progress."""
-        self.etag, self.expected = self._wait(commit), None
+        self.etag = self._wait(commit)
+        self.expected = None
         self.report()
         self.after_commit()
 
@@ -204,7 +221,9 @@ class Writer:
         is_due = self.row_count and self.clock.monotonic_ms() - self._reported_ms >= limits.CDC_REPORT_PERIOD_MS
         if is_due or failures != self._reported:
             self.call(self.surroundings.report(failures, self.row_count, self.state.last_lsn))
-            self._reported, self._reported_ms, self.row_count = failures, self.clock.monotonic_ms(), 0
+            self._reported = failures
+            self._reported_ms = self.clock.monotonic_ms()
+            self.row_count = 0
 
     def check_failures(self) -> None:
         if self._has_too_many_failures:
@@ -233,10 +252,11 @@ class Writer:
         A later change may have removed the cause of the failure.
         """
         to_refresh = {(root.collection, key) for root, key in assembly.to_refresh}
-        for change in changes if self.failures else ():
-            key = None if change.position is None else _root_key(change)
-            if key is not None and document_id(change.table.collection, key) in self.failures:
-                to_refresh.add((change.table.collection, key))
+        if self.failures:
+            for change in changes:
+                key = None if change.position is None else _root_key(change)
+                if key is not None and document_id(change.table.collection, key) in self.failures:
+                    to_refresh.add((change.table.collection, key))
         self.state.refreshing += sorted(to_refresh.difference(self.state.refreshing))
 
     def _note_contests(self, assembly: Assembly, changes: Sequence[Change]) -> None:
@@ -249,12 +269,14 @@ class Writer:
 
     def _fail(self, change: Change, reason: str) -> None:
         """List a row as failed, under the id of its document. A key that is NULL or too long is not recorded."""
-        table, key = change.table, _root_key(change)
+        table = change.table
+        key = _root_key(change)
         row_key = table.key(change.values, table.places[-1]) or (change.keys or [()])[-1]
         error = f"row ({', '.join(row_key)[:100]}) of {table.source.title}: {reason[:_ERROR_LENGTH_MAX]}"
         is_short = key is not None and len(id := document_id(table.collection, key)) <= 2 * limits.ID_SIZE_BYTES_MAX
         if not is_short:
-            id, key = document_id(table.collection, key or ("NULL",))[: limits.ID_SIZE_BYTES_MAX], None
+            id = document_id(table.collection, key or ("NULL",))[: limits.ID_SIZE_BYTES_MAX]
+            key = None
         self.failures[id] = FailedRow(table.collection, key, error)
 
     def _start(self, coroutine: Coroutine[Any, Any, Result]) -> concurrent.futures.Future[Result]:
@@ -264,6 +286,7 @@ class Writer:
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop)
 
     def _wait(self, future: concurrent.futures.Future[Result]) -> Result:
+        """Wait for the event loop's result, and check every second whether the run has been interrupted."""
         while not concurrent.futures.wait([future], 1).done:
             self.interrupt.check()
         self.interrupt.check()
@@ -290,11 +313,12 @@ class Writer:
         return results[-1].etag
 
 
-def _is_within(changes: Sequence[Change], end: int) -> bool:
+def _splits_transaction(changes: Sequence[Change], end: int) -> bool:
     """Return whether a commit that ends before the change at index `end` would divide a transaction of the source."""
     if end >= len(changes):
         return False
     last, following = changes[end - 1].position, changes[end].position
+    # The second item of a position is the commit LSN of its transaction.
     return last is not None and following is not None and last[1] == following[1]
 
 
@@ -304,9 +328,12 @@ def _end_of_commit(changes: Sequence[Change], start: int, count: int, may_split:
     may_split: if the first transaction has more changes than that, end within it.
     """
     wanted = min(start + count, len(changes))
-    if end := next((end for end in range(wanted, start, -1) if not _is_within(changes, end)), 0):
-        return end
-    return wanted if may_split else next(end for end in range(wanted, len(changes) + 1) if not _is_within(changes, end))
+    for end in range(wanted, start, -1):
+        if not _splits_transaction(changes, end):
+            return end
+    if may_split:
+        return wanted
+    return next(end for end in range(wanted, len(changes) + 1) if not _splits_transaction(changes, end))
 
 
 def _root_key(change: Change) -> Key | None:

@@ -42,7 +42,7 @@ class ManyCalls:
         self._program = program
         self._arguments = arguments
         self._plain = PlainCalls(scripts, program, arguments)
-        self._recent: list[str] = []
+        self._recent: list[str] = []  # The ids that the script has loaded lately.
         self._is_proven = False  # True if the latest calls succeeded, so that several may run at once.
 
     def run(self, documents: Sequence[bytes], load: Load) -> list[bytes]:
@@ -55,20 +55,26 @@ class ManyCalls:
         results = [b""] * len(documents)
         # A document with a number that JavaScript would alter goes through `PlainCalls`, which keeps a table of the
         # exact numbers for each document.
-        exact = [at for at, each in enumerate(documents) if has_fragile_number(each)]
-        for place, result in zip(exact, self._plain.run([documents[at] for at in exact]), strict=True):
-            results[place] = result
-        places = sorted(set(range(len(documents))).difference(exact)) if exact else range(len(documents))
-        common, left, parts = _texts(self._recent, load, limits.SCRIPT_MANY_SIZE_BYTES // 4), iter(places), list[Part]()
-        for texts in parts_of([documents[at] for at in places]):
-            parts.append(([next(left) for _ in texts], common))
+        fragile_indexes = [index for index, document in enumerate(documents) if has_fragile_number(document)]
+        for index, result in zip(
+            fragile_indexes, self._plain.run([documents[index] for index in fragile_indexes]), strict=True
+        ):
+            results[index] = result
+        other_indexes = (
+            sorted(set(range(len(documents))).difference(fragile_indexes)) if fragile_indexes else range(len(documents))
+        )
+        preloaded = _load_documents(self._recent, load, limits.SCRIPT_MANY_SIZE_BYTES // 4)
+        unassigned = iter(other_indexes)
+        parts: list[Part] = []
+        for texts in parts_of([documents[index] for index in other_indexes]):
+            parts.append(([next(unassigned) for _ in texts], preloaded))
         self._recent = []
         while parts:
             # Try an unproven script on a single part, so that an endless loop uses up the time of only one call.
             count = limits.ETL_SCRIPT_CALLS if self._is_proven else 1
             self._is_proven = self._run_parts(parts[:count], documents, load, results)
             parts = parts[count:] if self._is_proven else []
-        self._recent = list(dict.fromkeys((*self._recent, *common)))[: limits.ETL_RECENT_LOADS]
+        self._recent = list(dict.fromkeys((*self._recent, *preloaded)))[: limits.ETL_RECENT_LOADS]
         return results
 
     def _run_parts(self, parts: list[Part], documents: Sequence[bytes], load: Load, results: list[bytes]) -> bool:
@@ -77,21 +83,24 @@ class ManyCalls:
         Documents for which the script needed further documents are run again with those.
         """
         for _ in range(limits.SCRIPT_REPEATS):
-            calls, again = (
-                [self._call([documents[at] for at in places], texts) for places, texts in parts],
-                list[Part](),
-            )
-            for (places, texts), text in zip(parts, self._scripts.run_side_by_side(self._program, calls), strict=True):
-                answer = _decode(text) if isinstance(text, bytes) else _Answer()
-                if len(answer.value) != len(places):
+            calls = [self._call([documents[index] for index in indexes], preloaded) for indexes, preloaded in parts]
+            parts_to_repeat: list[Part] = []
+            for (indexes, preloaded), text in zip(
+                parts, self._scripts.run_side_by_side(self._program, calls), strict=True
+            ):
+                result = _decode(text) if isinstance(text, bytes) else _Answer()
+                if len(result.value) != len(indexes):
                     return False
-                for place, value in zip(places, map(bytes, answer.value), strict=True):
-                    results[place] = b"" if value == b"null" else value
-                if more := _texts(answer.wanted, load, limits.SCRIPT_AHEAD_SIZE_BYTES_MAX):
-                    self._recent += list(more)[: limits.ETL_RECENT_LOADS]
-                    again.append(([at for at in places if not results[at]], texts | more))
-            if not (parts := again):
+                for document_index, value in zip(indexes, map(bytes, result.value), strict=True):
+                    results[document_index] = b"" if value == b"null" else value
+                if newly_loaded := _load_documents(result.wanted, load, limits.SCRIPT_AHEAD_SIZE_BYTES_MAX):
+                    self._recent += list(newly_loaded)[: limits.ETL_RECENT_LOADS]
+                    parts_to_repeat.append(
+                        ([index for index in indexes if not results[index]], preloaded | newly_loaded)
+                    )
+            if not parts_to_repeat:
                 break
+            parts = parts_to_repeat
         return True
 
     def _call(self, documents: Sequence[bytes], texts: dict[str, str]) -> ProgramCall:
@@ -99,7 +108,7 @@ class ManyCalls:
         return ProgramCall(RUN, b'{"id":null,"args":%b,"documents":[%b],"texts":%b}' % fields)
 
 
-def _texts(ids: Iterable[str], load: Load, size_bytes: int) -> dict[str, str]:
+def _load_documents(ids: Iterable[str], load: Load, size_bytes: int) -> dict[str, str]:
     """Load documents until `size_bytes` is used up, and return their JSON by id ("null" for a missing one).
 
     Documents with a number that JavaScript would alter are left out.
@@ -107,7 +116,8 @@ def _texts(ids: Iterable[str], load: Load, size_bytes: int) -> dict[str, str]:
     texts = {}
     for id in ids:
         text = load(id) or b"null"
-        if (size_bytes := size_bytes - len(text)) < 0:
+        size_bytes -= len(text)
+        if size_bytes < 0:
             break
         if not has_fragile_number(text):
             texts[id] = text.decode()

@@ -76,22 +76,25 @@ class Script:
 
         A deletion does not go through the script, and gets an entry without loads. Raises: JavaScriptError.
         """
-        self.output, self.size_bytes = [], 0
-        documents = [each for each in changes if not isinstance(each, Departure)]
+        self.output = []
+        self.size_bytes = 0
+        documents = [change for change in changes if not isinstance(change, Departure)]
         if self._many is None or not documents:
-            return [(each, ()) for each in changes], []
-        results = self._many.run([each.json for each in documents], partial(_load, snapshot))
+            return [(change, ()) for change in changes], []
+        results = self._many.run([change.json for change in documents], partial(_load, snapshot))
         self.size_bytes = sum(map(len, results))
-        loads, failed = list[Any](), list[Failed]()
+        loads: list[Any] = []
+        failed: list[Failed] = []
         with suppress(msgspec.DecodeError, RecursionError):  # Some results may be missing or invalid.
             loads = self._decode(b"[%b]" % b",".join(results))
         if len(loads) != len(documents):
             loads, failed = self._run_singly(snapshot, documents, results)
         if len(documents) == len(changes) and not failed:
             return list(zip(changes, loads, strict=True)), []
-        made = iter(loads)
-        entries = [(each, () if isinstance(each, Departure) else next(made)) for each in changes]
-        return [each for each in entries if each[1] is not None], failed
+        # Put the deletions back among the documents, and leave out the documents that failed, whose loads are None.
+        document_loads = iter(loads)
+        entries = [(change, () if isinstance(change, Departure) else next(document_loads)) for change in changes]
+        return [entry for entry in entries if entry[1] is not None], failed
 
     def ask(self, snapshot: DocumentSnapshot, id: str, calls: Sequence[Sequence[Any]]) -> list[Any]:
         """Call behavior functions of the script, and return their results. Raises: JavaScriptError.
@@ -111,20 +114,24 @@ class Script:
 
         Return the loads of all documents, with None for those that failed, and the failures.
         """
-        loads, failed = [self._decoded(each) for each in results], []
-        left = [place for place, each in enumerate(loads) if each is None]
-        outcomes = self._call(snapshot, [(documents[at].json, documents[at].id) for at in left], self._arguments)
-        for place, outcome in zip(left, outcomes, strict=True):
+        loads = [self._decoded(result) for result in results]
+        failed = []
+        retried = [index for index, decoded in enumerate(loads) if decoded is None]
+        outcomes = self._call(
+            snapshot, [(documents[index].json, documents[index].id) for index in retried], self._arguments
+        )
+        for index, outcome in zip(retried, outcomes, strict=True):
             if isinstance(outcome, ScriptOutcome):
-                loads[place] = self._decoded(bytes(outcome.value))
+                loads[index] = self._decoded(bytes(outcome.value))
                 self.size_bytes += len(outcome.value)
                 self.output = [*self.output, *outcome.output] if len(documents) == 1 else []
-            if loads[place] is None:
+            if loads[index] is None:
                 reason = str(outcome) if isinstance(outcome, JavaScriptError) else "loadTo must be given an object"
-                failed.append(Failed(documents[place], TRANSFORMATION, reason))
+                failed.append(Failed(documents[index], TRANSFORMATION, reason))
         return loads, failed
 
     def _decoded(self, result: bytes) -> Any:
+        """Return the loads in one document's result, or None if the result is missing or invalid."""
         try:
             return self._decode(b"[%b]" % result)[0] if result else None
         except (msgspec.DecodeError, RecursionError):
@@ -134,7 +141,8 @@ class Script:
         self, snapshot: DocumentSnapshot, documents: Sequence[tuple[bytes, str]], arguments: bytes
     ) -> list[ScriptOutcome | JavaScriptError]:
         assert self._program is not None
-        database, inputs = self._database, [document_input(json, id, arguments) for json, id in documents]
+        database = self._database
+        inputs = [document_input(json, id, arguments) for json, id in documents]
         return call_all(database.scripts, self._program, inputs, partial(_load, snapshot), database.value_of)
 
 

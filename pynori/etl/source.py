@@ -55,11 +55,13 @@ class Position(NamedTuple):
         """Convert a stored position, which another instance may have written, to one for this instance."""
         if stored.get("Instance") == database.id and stored["Etag"] <= database.last_etag:
             return cls(stored["Etag"], stored["Seen"])
-        here, entries = counts_of(database.change_vector), []
+        # Lower each entry of the vector to what this instance has received itself.
+        local_counts = counts_of(database.change_vector)
+        entries = []
         for entry in filter(None, stored.get("Seen", "").split(",")):
             ((id, count),) = counts_of(entry).items()
-            if here.get(id):
-                entries.append(f"{entry.partition(':')[0].strip()}:{min(count, here[id])}-{id}")
+            if local_counts.get(id):
+                entries.append(f"{entry.partition(':')[0].strip()}:{min(count, local_counts[id])}-{id}")
         return cls(0, ", ".join(entries))
 
     def moved(self, etag: int, vector: str, database: Database) -> Position:
@@ -67,8 +69,8 @@ class Position(NamedTuple):
 
         `vector` covers any further versions that count as sent at that point.
         """
-        own = f"{database.node_tag}:{etag}-{database.id}" if etag else ""
-        return Position(etag, merge_vectors(merge_vectors(self.seen, vector), own))
+        local_entry = f"{database.node_tag}:{etag}-{database.id}" if etag else ""
+        return Position(etag, merge_vectors(merge_vectors(self.seen, vector), local_entry))
 
     def has_passed(self, etag: int, change_vector: str) -> bool:
         """Return whether a version of a document comes before this position."""
@@ -95,8 +97,8 @@ class Source:
 
     def __init__(self, database: Database, collections: Sequence[str], extensions: Sequence[Kind] = ()) -> None:
         self._database = database
-        self._collections = list({key_of(each): each for each in collections}.values())
-        self._keys = {key_of(each) for each in collections}
+        self._collections = list({key_of(name): name for name in collections}.values())
+        self._keys = {key_of(name) for name in collections}
         self._extensions = extensions
 
     def has(self, collection: str) -> bool:
@@ -107,21 +109,25 @@ class Source:
         self, snapshot: DocumentSnapshot, position: Position, count_max: int, size_bytes: int
     ) -> tuple[list[Change], int]:
         """Return the next changes after a position in etag order, and the etag up to which none is missing."""
-        end, start, seen = snapshot.counts()[2], position.etag, position.seen
-        found: list[Any] = []
+        start, seen = position
+        end = snapshot.counts()[2]  # The last etag. Each reader below lowers it if it stops at a limit.
+        changes: list[Any] = []
         for scan in self._scans(snapshot, seen, _ITEMS, count_max, size_bytes // (len(self._collections) or 1)):
             scan.read(start, end, True)
             end = scan.reached
-            found += scan.take_items()
-        if StreamItem in set(map(type, found)):
-            found = [_deletion(each) if isinstance(each, StreamItem) else each for each in found]
+            changes += scan.take_items()
+        if StreamItem in set(map(type, changes)):
+            changes = [_deletion(change) if isinstance(change, StreamItem) else change for change in changes]
         names = self._collections or [name for name, *_ in snapshot.collections() if name != _HILO]
         departures, end = with_departures(snapshot, start, ([], end), names, count_max)
-        first = [each for each in departures if not _is_covered(each.change_vector, seen)]
+        unsent_departures = [departure for departure in departures if not _is_covered(departure.change_vector, seen)]
         extensions, end = self._read_extensions(snapshot, position, end, size_bytes)
-        if first or extensions or len(self._collections) > 1 or (found and found[-1].etag > end):
-            found = sorted((each for each in (*first, *found, *extensions) if each.etag <= end), key=attrgetter("etag"))
-        return found, end
+        if unsent_departures or extensions or len(self._collections) > 1 or (changes and changes[-1].etag > end):
+            changes = sorted(
+                (change for change in (*unsent_departures, *changes, *extensions) if change.etag <= end),
+                key=attrgetter("etag"),
+            )
+        return changes, end
 
     def again(self, snapshot: DocumentSnapshot, id: str, collection: str) -> list[Change]:
         """Return the changes that bring the target up to date with one id, in order to retry it.
@@ -132,19 +138,20 @@ class Source:
         if document is None and (newest := snapshot.newest(id)) is not None and newest.kind == "CONFLICT":
             return []  # The item stream will deliver the document when the conflict is resolved.
         has_left = document is None or key_of(document.collection) != key_of(collection)
-        found: list[Change] = [Departure(0, id, collection, "")] if has_left else []
-        return found + ([document] if document is not None and self.has(document.collection) else [])
+        deletions: list[Change] = [Departure(0, id, collection, "")] if has_left else []
+        return deletions + ([document] if document is not None and self.has(document.collection) else [])
 
     def backlog(self, snapshot: DocumentSnapshot, position: Position) -> Backlog:
         """Count the changes after a position, without reading their documents."""
-        last_etag, scans = snapshot.counts()[2], list(self._scans(snapshot, position.seen, _COUNTS))
+        last_etag = snapshot.counts()[2]
+        scans = list(self._scans(snapshot, position.seen, _COUNTS))
         for scan in scans:
             scan.read(position.etag, last_etag, True)
         return Backlog(
-            sum(limits.ETL_READ_ITEMS_MAX - scan.count_left for scan in scans),
-            min((scan.first_ticks for scan in scans if scan.first_etag), default=0),
-            scans[0].tombstones,
-            all(scan.reached >= last_etag for scan in scans),
+            changes=sum(limits.ETL_READ_ITEMS_MAX - scan.count_left for scan in scans),
+            first_ticks=min((scan.first_ticks for scan in scans if scan.first_etag), default=0),
+            tombstones=scans[0].tombstones,
+            is_complete=all(scan.reached >= last_etag for scan in scans),
         )
 
     def done_until(self, snapshot: DocumentSnapshot, position: Position, now_ticks: int) -> int:
@@ -164,23 +171,33 @@ class Source:
         return end
 
     def _scans(
-        self, snapshot: DocumentSnapshot, seen: str, form: int, count_max: int = limits.ETL_READ_ITEMS_MAX,
+        self,
+        snapshot: DocumentSnapshot,
+        seen: str,
+        form: int,
+        count_max: int = limits.ETL_READ_ITEMS_MAX,
         size_bytes: int = 1,
-    ) -> Iterator[SubscriptionScan]:  # fmt: skip
+    ) -> Iterator[SubscriptionScan]:
+        """Yield a scan for each collection, or one for all. A scan skips the versions that `seen` covers."""
         seen_etag = counts_of(seen).get(self._database.id, 0)
         for name in self._collections or [""]:
             scan = SubscriptionScan(snapshot, name, seen, seen_etag, form, _WITH_ARCHIVED, True, None, None)
-            scan.count_left, scan.size_left, scan.steps_left = count_max, size_bytes, limits.ETL_READ_ITEMS_MAX
+            scan.count_left = count_max
+            scan.size_left = size_bytes
+            scan.steps_left = limits.ETL_READ_ITEMS_MAX
             yield scan
 
     def _read_extensions(
         self, snapshot: DocumentSnapshot, position: Position, end: int, size_bytes: int
     ) -> tuple[list[Change], int]:
         """Return the changes of extensions up to the etag `end`, and that etag, lowered if a limit was reached."""
-        start, rows = max(position.etag, counts_of(position.seen).get(self._database.id, 0)), []
+        start = max(position.etag, counts_of(position.seen).get(self._database.id, 0))
+        rows = []
         for kind in self._extensions:
-            rows += (found := snapshot.extensions_since(kind, start, limits.ETL_EXTENSION_ITEMS))
-            end = min(end, found[-1].etag) if len(found) == limits.ETL_EXTENSION_ITEMS else end
+            page = snapshot.extensions_since(kind, start, limits.ETL_EXTENSION_ITEMS)
+            rows += page
+            if len(page) == limits.ETL_EXTENSION_ITEMS:
+                end = min(end, page[-1].etag)
         changes: list[Change] = []
         for row in sorted(rows, key=attrgetter("etag")):
             if row.etag > end or size_bytes < 0:

@@ -1,8 +1,8 @@
 """Rewrites a LINQ query (`from ... where ... select`) as the equivalent chain of methods, as a C# compiler does.
 
 A lambda receives only one item. So when a query has several variables in scope, for example after `let` or a second
-`from`, the item becomes an object with one member for each variable. For example, `from o in docs let t = o.Total select t`
-becomes `docs.Select(o => new { o, t = o.Total }).Select(item => item.t)`.
+`from`, the item becomes an object with one member for each variable. For example,
+`from o in docs let t = o.Total select t` becomes `docs.Select(o => new { o, t = o.Total }).Select(item => item.t)`.
 """
 
 from __future__ import annotations

@@ -81,6 +81,7 @@ _IGNORED = re.compile(
     r"|convertzerodatetime|treattinyasboolean|guidformat|use(affectedrows|compression)|version|cache"
 )
 _URL = re.compile(r"\s*(?:jdbc:)?([A-Za-z][A-Za-z0-9]*)(?:\+\w+)?://(.*?)\s*", re.DOTALL)
+# `Name=value;`. The groups are the name, and then the value in double quotes, in single quotes, or without quotes.
 _PAIR = re.compile(r"""[\s;]*([^=;]*?)\s*=\s*(?:"((?:[^"]|"")*)"|'((?:[^']|'')*)'|(?!["'\s])([^;]*?)|)\s*(?:;|\Z)""")
 
 
@@ -113,7 +114,8 @@ class SqlAddress:
         if self.kind == "sqlite":
             return f"sqlite:///{self.database}"
         host = f"[{self.host}]" if ":" in self.host else self.host
-        user, port = self.user and f"{self.user}@", self.port and f":{self.port}"
+        user = f"{self.user}@" if self.user else ""
+        port = f":{self.port}" if self.port else ""
         return f"{self.kind}://{user}{host}{port}/{self.database}"
 
 
@@ -122,8 +124,8 @@ def parse_address(text: str, factory_name: str | None = None) -> SqlAddress:
 
     Raises: InvalidArgument, also for other kinds of database.
     """
-    kind = None
-    if factory_name and (kind := FACTORIES.get(factory_name.lower()) or SCHEMES.get(factory_name.lower())) is None:
+    kind = (FACTORIES.get(factory_name.lower()) or SCHEMES.get(factory_name.lower())) if factory_name else None
+    if factory_name and kind is None:
         raise InvalidArgument(
             f"the SQL provider '{factory_name}' is not supported. "
             "Use Npgsql, MySqlConnector.MySqlConnectorFactory or Microsoft.Data.Sqlite."
@@ -148,6 +150,7 @@ def is_sql_url(text: str) -> bool:
 
 
 def _url_pairs(kind: Kind, rest: str) -> Iterator[tuple[str, str]]:
+    """Yield the options in the part of a URL after `://`, as (name, value)."""
     rest, _, query = rest.partition("?")
     if kind == "sqlite":  # as in SQLAlchemy: three slashes before a relative path, four before an absolute one
         yield "filename", unquote(rest.removeprefix("/"))
@@ -170,6 +173,7 @@ def _url_pairs(kind: Kind, rest: str) -> Iterator[tuple[str, str]]:
 
 
 def _ado_pairs(text: str) -> Iterator[tuple[str, str]]:
+    """Yield the options of an ADO.NET connection string, as (name, value). A doubled quote stands for one."""
     offset = 0
     while text[offset:].strip("; \t\r\n"):
         pair = _PAIR.match(text, offset)
@@ -183,21 +187,23 @@ def _ado_pairs(text: str) -> Iterator[tuple[str, str]]:
 
 
 def _address(kind: Kind, pairs: Iterator[tuple[str, str]]) -> SqlAddress:
+    """Validate the options of a connection string, and build the address from them."""
     names = {spelling: name for name, spellings in _OPTIONS[kind].items() for spelling in spellings.split()}
     options: dict[str, str] = {}
     name = ""
     for written, value in pairs:
-        if _plain(written) in names:
-            options[name := names[_plain(written)]] = value
-        elif not _IGNORED.fullmatch(_plain(written)):
+        if _normalize(written) in names:
+            name = names[_normalize(written)]
+            options[name] = value
+        elif not _IGNORED.fullmatch(_normalize(written)):
             # Do not show the name. After a password with an unquoted semicolon, it may be the rest of that password.
             shown = "after the password" if name.endswith("password") else f"'{written}'"
             raise InvalidArgument(f"the option {shown} is not supported in a {TITLES[kind]} connection string")
     if "sslmode" in options:
-        if _plain(options["sslmode"]) not in SSL_MODES:
+        if _normalize(options["sslmode"]) not in SSL_MODES:
             modes = ", ".join(dict.fromkeys(SSL_MODES.values()))
             raise InvalidArgument(f"the SSL mode must be one of {modes}, got '{options['sslmode']}'")
-        options["sslmode"] = SSL_MODES[_plain(options["sslmode"])]
+        options["sslmode"] = SSL_MODES[_normalize(options["sslmode"])]
     for name in ("connect_timeout", "command_timeout"):
         if not re.fullmatch(r"[0-9]{1,6}", options.get(name, "0")):
             raise InvalidArgument(f"a timeout must be a number of seconds, got '{options[name]}'")
@@ -210,7 +216,8 @@ def _address(kind: Kind, pairs: Iterator[tuple[str, str]]) -> SqlAddress:
     return SqlAddress(kind, database, host, port, user, password, options)
 
 
-def _plain(word: str) -> str:
+def _normalize(word: str) -> str:
+    """Return a word in lower case, without spaces, hyphens and underscores."""
     return re.sub(r"[\s_-]", "", word.lower())
 
 
@@ -218,9 +225,9 @@ def _hosts_and_ports(hosts: str, port: str) -> tuple[str, str]:
     """Split ports off the hosts, as Npgsql allows `Host=a:5432,b:5433`. Return both as comma-separated lists."""
     host_matches = [re.fullmatch(r"(?:\[(.*)\]|([^:/]+)):(\d+)", host.strip()) for host in hosts.split(",")]
     if any(host_matches):
-        port = ",".join(each[3] if each else port for each in host_matches)
+        port = ",".join(match[3] if match else port for match in host_matches)
         pairs = zip(host_matches, hosts.split(","), strict=True)
-        hosts = ",".join((each[1] or each[2]) if each else host.strip() for each, host in pairs)
-    if not all(re.fullmatch(r"[0-9]{0,5}", each) and 0 < int(each or 1) < 65536 for each in port.split(",")):
+        hosts = ",".join((match[1] or match[2]) if match else host.strip() for match, host in pairs)
+    if not all(re.fullmatch(r"[0-9]{0,5}", number) and 0 < int(number or 1) < 65536 for number in port.split(",")):
         raise InvalidArgument(f"the port must be a number from 1 to 65535, got '{port}'")
     return hosts, port if port.strip(",") else ""

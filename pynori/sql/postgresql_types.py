@@ -60,6 +60,7 @@ def json_column(to_json: ToJson, cells: Cells) -> list[str]:
     if None in cells:
         return ["null" if cell is None else to_json(cell) for cell in cells]
     values = cast(list[str], cells)
+    # NaN and the infinities are not JSON numbers. All but "-Infinity" begin with a letter, and so sort above the rest.
     is_json = to_json is str or (to_json is _numeric and max(values, default="") < "A" and "-Infinity" not in values)
     return values if is_json else list(map(to_json, values))
 
@@ -68,8 +69,12 @@ def duration_json(microseconds: int) -> str:
     """As .NET writes a TimeSpan: `1.02:03:04.5000000`."""
     seconds, fraction = divmod(abs(microseconds), 1_000_000)
     days, seconds = divmod(seconds, 86_400)
-    text = f"{seconds // 3_600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}" + f".{fraction:06}0" * bool(fraction)
-    return '"' + "-" * (microseconds < 0) + f"{days}." * bool(days) + text + '"'
+    text = f"{seconds // 3_600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}"
+    if fraction:
+        text += f".{fraction:06}0"
+    if days:
+        text = f"{days}.{text}"
+    return f'"-{text}"' if microseconds < 0 else f'"{text}"'
 
 
 def literals_of(column_type: ColumnType, text: str) -> list[str]:
@@ -104,12 +109,18 @@ def _array_literal(type_name: str, items: Any) -> str:
 
 
 def _column_type(session: Session, oid: int) -> ColumnType:
-    name, title, is_built_in, base, element, delimiter = (each or "" for each in session.query(_TYPES, str(oid))[0])
-    if int(base):
-        return _column_type(session, int(base))
-    if int(element):
+    """Look up a type in the catalog, and choose its converter. A domain is treated as its base type."""
+    name, title, is_built_in, domain_base_oid, element_oid, delimiter = (
+        cell or "" for cell in session.query(_TYPES, str(oid))[0]
+    )
+    if int(domain_base_oid):
+        return _column_type(session, int(domain_base_oid))
+    if int(element_oid):
+        # A token of an array is a quoted element (group 1), a bare element (group 2), a brace or the delimiter.
         tokens = re.compile(rf'"((?:[^"\\]++|\\.)*+)"|([^{{}}{re.escape(delimiter)}]+)|.', re.DOTALL)
-        return ColumnType(name, "array", functools.partial(_array, tokens, _column_type(session, int(element)).to_json))
+        return ColumnType(
+            name, "array", functools.partial(_array, tokens, _column_type(session, int(element_oid)).to_json)
+        )
     if is_built_in == "f":  # pgvector prints JSON arrays
         return ColumnType(name, "user-defined", _vector if name in ("vector", "halfvec") else encode_basestring)
     if name == "money":
@@ -118,6 +129,8 @@ def _column_type(session: Session, oid: int) -> ColumnType:
 
 
 def _array(tokens: re.Pattern[str], element: ToJson, text: str) -> str:
+    """Convert an array such as `{1,NULL}` to JSON, using `element` for each of its elements."""
+
     def converted(token: re.Match[str]) -> str:
         if token[1] is not None:
             return element(_UNESCAPE(token[1]))
@@ -137,10 +150,12 @@ def _numeric(text: str) -> str:
 
 
 def _float(text: str) -> str:
+    """Return a float as JSON, with ".0" after a whole number so that it is read as a float again."""
     return _numeric(text) if "." in text or "e" in text or text[-1] > "9" else text + ".0"
 
 
 def _money(scale: int, text: str) -> str:
+    """Convert an amount in any locale's format, such as `($1,234.50)`, to a number with `scale` decimal places."""
     digits = re.sub(r"[^0-9]", "", text).zfill(scale + 1)
     number = f"{int(digits[:-scale])}.{digits[-scale:]}" if scale else digits
     return "-" + number if "-" in text or "(" in text else number
@@ -165,16 +180,18 @@ def _timestamptz(text: str) -> str:
 
 
 def _time(text: str) -> str:
+    """Return a time with seven decimal places. A zone of whole hours, such as `+02`, becomes `+02:00`."""
     return _TIME.sub(lambda time: f'"{time[1]}.{time[2]:0<7}{time[3]}{":00" * (len(time[3]) == 3)}"', text)
 
 
 def _interval(text: str) -> str:
-    found = _INTERVAL.fullmatch(text)
-    if found is None:  # months have no fixed length
+    """Convert an interval from the ISO 8601 form to that of a TimeSpan."""
+    match = _INTERVAL.fullmatch(text)
+    if match is None:  # months have no fixed length
         return f'"{text}"'
-    days, hours, minutes, minus, seconds, fraction = found.groups("")
-    whole = (int(days or 0) * 24 + int(hours or 0)) * 3_600 + int(minutes or 0) * 60
-    return duration_json(whole * 1_000_000 + int(f"{minus}{seconds}{fraction:0<6}"))
+    days, hours, minutes, minus, seconds, fraction = match.groups("")
+    whole_seconds = (int(days or 0) * 24 + int(hours or 0)) * 3_600 + int(minutes or 0) * 60
+    return duration_json(whole_seconds * 1_000_000 + int(f"{minus}{seconds}{fraction:0<6}"))
 
 
 def _bytea(text: str) -> str:

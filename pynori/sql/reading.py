@@ -63,14 +63,15 @@ class SqlSource(ABC):
         spellings = [(spelling, table) for table in self.tables() for spelling in self._spellings(table)]
         plain = name.lower().replace('"', "").replace("`", "")
         exact = {table for spelling, table in spellings if spelling == name}
-        found = exact or {table for spelling, table in spellings if spelling.lower() == plain}
-        return found.pop() if len(found) == 1 else None
+        matches = exact or {table for spelling, table in spellings if spelling.lower() == plain}
+        return matches.pop() if len(matches) == 1 else None
 
     def select_all(self, table: Table) -> tuple[str, Sequence[str]]:
         """Return the statement that selects a whole table, and the columns of its primary key."""
         return f"SELECT * FROM {quote_name(self.address.kind, *table)}", self.primary_key(table)
 
     def _spellings(self, table: Table) -> list[str]:
+        """Return the names by which a user may refer to a table."""
         return [".".join(table)]
 
 
@@ -99,7 +100,10 @@ class _PostgreSql(SqlSource):
             "relnamespace WHERE relkind IN ('r', 'p', 'v', 'm', 'f') AND nspname !~ '^(pg_|information_schema$)' "
             "ORDER BY 3 DESC, 1, 2"
         )
-        self._schemas = {(schema or "", name or "")[visible == "t" :]: schema or "" for schema, name, visible in rows}
+        self._schemas = {}
+        for schema, name, is_in_search_path in rows:
+            table = (name or "",) if is_in_search_path == "t" else (schema or "", name or "")
+            self._schemas[table] = schema or ""
         return list(self._schemas)
 
     def primary_key(self, table: Table) -> list[str]:
@@ -113,7 +117,7 @@ class _PostgreSql(SqlSource):
 
     def columns(self, statement: str) -> list[tuple[str, str]]:
         try:
-            found = self._session.describe(statement)
+            described = self._session.describe(statement)
         except StatementFailed as error:
             if error.sqlstate != "42501" or "row-level security" not in str(error):
                 raise
@@ -121,9 +125,9 @@ class _PostgreSql(SqlSource):
                 f"{str(error).rstrip('.')}. Use a role with BYPASSRLS, or import only the visible rows by adding "
                 "options=-crow_security%3Don to the URL."
             ) from None
-        types = column_types(self._session, (oid for _, oid in found))
-        self._converters = [str.strip if types[oid].is_json else types[oid].to_json for _, oid in found]
-        return [(name, types[oid].name) for name, oid in found]
+        types = column_types(self._session, (oid for _, oid in described))
+        self._converters = [str.strip if types[oid].is_json else types[oid].to_json for _, oid in described]
+        return [(name, types[oid].name) for name, oid in described]
 
     def pieces(self, statement: str) -> Iterator[list[list[str]]]:
         for piece in self._session.copy(statement, len(self._converters), PIECE_ROWS_MAX, PIECE_SIZE_BYTES):
@@ -136,7 +140,7 @@ class _PostgreSql(SqlSource):
         return [".".join(table), f"{self._schemas[table]}.{table[-1]}"]
 
 
-class _Cursors(SqlSource):
+class _CursorSource(SqlSource):
     """The base class for MySQL and SQLite, which are read through a DB-API cursor that fetches rows on demand."""
 
     def __init__(self, address: SqlAddress) -> None:
@@ -169,7 +173,7 @@ class _Cursors(SqlSource):
         return cursor
 
 
-class _Sqlite(_Cursors):
+class _Sqlite(_CursorSource):
     def __init__(self, address: SqlAddress) -> None:
         super().__init__(address)
         self._connection.text_factory = lambda data: data.decode(errors="surrogateescape")
@@ -184,11 +188,11 @@ class _Sqlite(_Cursors):
 
     def columns(self, statement: str) -> list[tuple[str, str]]:
         self._cursor = self._execute(statement)
-        self._converters = [_dynamic for _ in self._cursor.description or ()]
-        return [(each[0], "any") for each in self._cursor.description or ()]
+        self._converters = [_json_by_python_type for _ in self._cursor.description or ()]
+        return [(column[0], "any") for column in self._cursor.description or ()]
 
 
-class _MySql(_Cursors):
+class _MySql(_CursorSource):
     """MySQL. The driver's conversions are turned off, so a value is a string, or bytes if its column is binary."""
 
     def __init__(self, address: SqlAddress) -> None:
@@ -206,6 +210,7 @@ class _MySql(_Cursors):
 
     def primary_key(self, table: Table) -> list[str]:
         keys = self._execute(f"SHOW KEYS FROM {quote_name('mysql', *table)} WHERE Key_name = 'PRIMARY'")
+        # The columns 3 and 4 of SHOW KEYS are Seq_in_index and Column_name.
         return [row[4] for row in sorted(keys, key=lambda row: int(row[3]))]
 
     def select_all(self, table: Table) -> tuple[str, Sequence[str]]:
@@ -214,6 +219,7 @@ class _MySql(_Cursors):
         `*` is still used for the others, because it fails if the user may not read every column.
         """
         name = quote_name("mysql", *table)
+        # The columns 0 and 5 of SHOW COLUMNS are Field and Extra.
         extras = {row[0]: str(row[5]).upper() for row in self._execute(f"SHOW COLUMNS FROM {name}")}
         invisible = [quote_name("mysql", column) for column, extra in extras.items() if "INVISIBLE" in extra]
         key = [column for column in self.primary_key(table) if column in extras]  # not that of system versioning
@@ -226,11 +232,11 @@ class _MySql(_Cursors):
         self._cursor = self._connection.cursor(SSCursor)
         with sql_errors(self.address):
             self._cursor.execute(statement)
-        found = _mysql_columns(self._cursor)
-        self.rounded_columns = [name for name, kind in found if kind == "float"]
-        found = [(name, "float" if name in floats else kind) for name, kind in found]
-        self._converters = [_MYSQL.get(kind, _dynamic) for _, kind in found]
-        return [(name, _MYSQL_TITLES.get(kind, kind if kind in _MYSQL else "string")) for name, kind in found]
+        described = _mysql_columns(self._cursor)
+        self.rounded_columns = [name for name, kind in described if kind == "float"]
+        described = [(name, "float" if name in floats else kind) for name, kind in described]
+        self._converters = [_MYSQL.get(kind, _json_by_python_type) for _, kind in described]
+        return [(name, _MYSQL_TITLES.get(kind, kind if kind in _MYSQL else "string")) for name, kind in described]
 
     def close(self) -> None:
         """Close the connection, and keep the driver from trying to read the rest of an unfinished result."""
@@ -265,16 +271,19 @@ def _mysql_columns(cursor: Any) -> list[tuple[str, str]]:
     return [(column[0], names[column[1]]) for column in cursor.description or ()]
 
 
-def _dynamic(value: str | bytes | int | float) -> str:
+def _json_by_python_type(value: str | bytes | int | float) -> str:
     """Convert a value to JSON by its Python type."""
     if isinstance(value, str):
         return encode_basestring(value)
     if isinstance(value, bytes):
         return f'"{base64.b64encode(value).decode()}"'
-    return repr(value) if math.isfinite(value) else '"Infinity"' if value > 0 else '"-Infinity"'
+    if math.isfinite(value):
+        return repr(value)
+    return '"Infinity"' if value > 0 else '"-Infinity"'
 
 
 def _mysql_number(text: str) -> str:
+    """Return a number as JSON, which does not allow the leading zeros of a ZEROFILL column."""
     if text[0] != "0" or len(text) == 1 or not text[1].isdigit():
         return text
     digits = text.lstrip("0")  # ZEROFILL
@@ -293,6 +302,7 @@ def _mysql_float(text: str) -> str:
 
 
 def _mysql_timestamp(text: str, zone: str = "") -> str:
+    """Return a timestamp as JSON in RavenDB's format. One with a zero month or day stays as it is spelt."""
     return f'"{text}"' if "-00" in text else f'"{text[:10]}T{text[11:19]}.{text[20:]:0<7}{zone}"'
 
 
@@ -315,5 +325,5 @@ _MYSQL: dict[str, Converter] = {
     "timestamp": lambda text: _mysql_timestamp(text, "Z"),
     "time": _mysql_time,
     "json": _mysql_json,
-    "bit": lambda value: str(int.from_bytes(value)) if isinstance(value, bytes) else _dynamic(value),
+    "bit": lambda value: str(int.from_bytes(value)) if isinstance(value, bytes) else _json_by_python_type(value),
 }
