@@ -6,7 +6,7 @@ their JSON as strings. If the collection has a class, called `kind` here, its an
 types that the values leave open.
 
 The general path decodes each document in Python, and builds the columns with `_array`. For many documents,
-`_like_a_sample` is tried first, which leaves the parsing to Arrow.
+`_table_by_sampled_schema` is tried first, which leaves the parsing to Arrow.
 """
 
 from __future__ import annotations
@@ -51,28 +51,35 @@ DATE = re.compile(r"\d{4}-\d\d-\d\d(T\d\d:\d\d:\d\d[.\d]*(Z|[+-]\d\d:\d\d)?)?")
 def table_of(documents: Sequence[msgspec.Raw], kind: Any) -> Any:
     """Return an Arrow table with a row for each document. `kind` is the class of the documents, or Any."""
     fields = fields_of(kind)
-    if len(documents) > SAMPLE_ROWS and not any(
-        each is Decimal or shapes.is_vector(each) for each in shapes.types_within(kind)
-    ):
+    if len(documents) > SAMPLE_ROWS and not _has_decimal_or_vector(kind):
         with contextlib.suppress(pa.ArrowException, TypeError):
-            return _like_a_sample(documents, kind)
-    kinds = {"id": str} | {name: each.kind for name, each in fields.items()}
-    return pa.table({name: _array(each, 0, kinds.get(name, Any)) for name, each in columns_of(documents, kind).items()})
+            return _table_by_sampled_schema(documents, kind)
+    kinds = {"id": str} | {name: field.kind for name, field in fields.items()}
+    columns = columns_of(documents, kind)
+    return pa.table({name: _array(values, 0, kinds.get(name, Any)) for name, values in columns.items()})
+
+
+def _has_decimal_or_vector(kind: Any) -> bool:
+    return any(inner is Decimal or shapes.is_vector(inner) for inner in shapes.types_within(kind))
 
 
 def frame_of(table: Any) -> Any:
     """Convert a table to a pandas data frame. Integer columns with nulls stay integers, instead of becoming floats."""
     frame = table.to_pandas(integer_object_nulls=True)
-    gaps = [each.name for each in table.schema if pa.types.is_integer(each.type) and table[each.name].null_count]
-    return frame.astype(dict.fromkeys(gaps, "Int64")) if gaps else frame
+    nullable_integers = [
+        field.name for field in table.schema if pa.types.is_integer(field.type) and table[field.name].null_count
+    ]
+    return frame.astype(dict.fromkeys(nullable_integers, "Int64")) if nullable_integers else frame
 
 
 def shows_as_json(values: list[Any]) -> bool:
     """Return whether a column with these values would hold them as JSON strings."""
-    return any(not isinstance(each, str | NoneType) for each in values) and _array(values, 0).type == pa.large_string()
+    return (
+        any(not isinstance(value, str | NoneType) for value in values) and _array(values, 0).type == pa.large_string()
+    )
 
 
-def _like_a_sample(documents: Sequence[msgspec.Raw], kind: Any) -> Any:
+def _table_by_sampled_schema(documents: Sequence[msgspec.Raw], kind: Any) -> Any:
     """The fast path of `table_of`: infer the schema from a sample, and have Arrow's JSON parser read all documents.
 
     Raises TypeError or an ArrowException wherever the result could differ from that of the general path, such as for a
@@ -82,20 +89,21 @@ def _like_a_sample(documents: Sequence[msgspec.Raw], kind: Any) -> Any:
     from pyarrow import json
 
     step = len(documents) // SAMPLE_ROWS | 1
-    row = _array([decode(bytes(each)) for each in chain(documents[:SAMPLE_ROWS], documents[::step])], -1, kind).type
-    strictly = json.ParseOptions(pa.schema(_as_in_json(row)), unexpected_field_behavior="error")
-    read = json.read_json(pa.BufferReader(b"\n".join(documents)), parse_options=strictly)
-    columns = {each.name: read[each.name].cast(each.type) for each in row if each.name != METADATA}
-    defaulted = [name for name, each in fields_of(kind).items() if each.default and each.default() is not None]
+    sample = [decode(bytes(document)) for document in chain(documents[:SAMPLE_ROWS], documents[::step])]
+    row_type = _array(sample, -1, kind).type
+    parse_options = json.ParseOptions(pa.schema(_as_in_json(row_type)), unexpected_field_behavior="error")
+    parsed = json.read_json(pa.BufferReader(b"\n".join(documents)), parse_options=parse_options)
+    columns = {field.name: parsed[field.name].cast(field.type) for field in row_type if field.name != METADATA}
+    defaulted = [name for name, field in fields_of(kind).items() if field.default and field.default() is not None]
     if any(columns[name].null_count for name in (*defaulted, *{"id"} & fields_of(kind).keys())):
         raise TypeError("a document may lack a field that has a default")
     if any(name[1:].endswith("@class") for name in columns):
         raise TypeError("the dtype of an array is no column")
     for chunk in (chunk for column in columns.values() for chunk in column.chunks):
         _check_exact(chunk)
-    known = read.select([name for name in read.column_names if name == METADATA]).flatten()
+    metadata = parsed.select([name for name in parsed.column_names if name == METADATA]).flatten()
     id_name = f"{METADATA}.@id"
-    return pa.table(with_ids(known[id_name], columns) if id_name in known.column_names else columns)
+    return pa.table(with_ids(metadata[id_name], columns) if id_name in metadata.column_names else columns)
 
 
 def _as_in_json(kind: Any, is_item: bool = False) -> Any:
@@ -104,9 +112,9 @@ def _as_in_json(kind: Any, is_item: bool = False) -> Any:
     Raises TypeError for a list of nulls, whose items Arrow's parser miscounts.
     """
     if pa.types.is_struct(kind):
-        return pa.struct([(each.name, _as_in_json(each.type)) for each in kind])
+        return pa.struct([(field.name, _as_in_json(field.type)) for field in kind])
     if pa.types.is_list(kind):
-        return pa.list_(_as_in_json(kind.value_type, True))
+        return pa.list_(_as_in_json(kind.value_type, is_item=True))
     if is_item and pa.types.is_null(kind):
         raise TypeError("the sample does not tell the type of a list")
     return pa.large_string() if pa.types.is_temporal(kind) else kind
@@ -131,42 +139,44 @@ def write_parquet(table: Any, file: BinaryIO) -> None:
 
 def _array(values: list[Any], depth: int, kind: Any = Any) -> Any:
     """Return an Arrow array for decoded JSON values. `depth` is their nesting, and `kind` their annotation, if any."""
-    kinds = set(map(type, values))
-    has_nulls = NoneType in kinds
-    kinds.discard(NoneType)
-    fields, kind = fields_of(kind), shapes.sole(kind)
-    if (declared := _as_declared(values, kinds, kind)) is not None:
+    value_types = set(map(type, values))
+    has_nulls = NoneType in value_types
+    value_types.discard(NoneType)
+    fields = fields_of(kind)
+    kind = shapes.sole(kind)
+    if (declared := _as_declared(values, value_types, kind)) is not None:
         return declared
-    if not kinds and depth < NESTING_MAX and (fields or shapes.is_sequence(kind)):
-        kinds = {dict if fields else list}
-    if not kinds:
+    if not value_types and depth < NESTING_MAX and (fields or shapes.is_sequence(kind)):
+        value_types = {dict if fields else list}
+    if not value_types:
         return pa.nulls(len(values))
-    if kinds == {str}:
+    if value_types == {str}:
         return _texts(values)
-    if Decimal in kinds:  # These were decoded exactly only because a field beside them is a Decimal.
-        return _array([float(each) if type(each) is Decimal else each for each in values], depth)
-    if frozenset(kinds) in PLAIN_TYPES:
+    if Decimal in value_types:  # These were decoded exactly only because a field beside them is a Decimal.
+        return _array([float(value) if type(value) is Decimal else value for value in values], depth)
+    if frozenset(value_types) in PLAIN_TYPES:
         try:
             return pa.array(
-                values, pa.float64() if kind is float and bool not in kinds else PLAIN_TYPES[frozenset(kinds)]
+                values,
+                pa.float64() if kind is float and bool not in value_types else PLAIN_TYPES[frozenset(value_types)],
             )
         except (OverflowError, pa.ArrowException):
             return _json_texts(values)
-    if depth == NESTING_MAX or kinds not in ({list}, {dict}):
+    if depth == NESTING_MAX or value_types not in ({list}, {dict}):
         return _json_texts(values)
-    mask = pa.array([each is None for each in values], pa.bool_()) if has_nulls else None
-    filled = [each or {} for each in values] if has_nulls else values
-    if kinds == {list}:
-        offsets = pa.array(list(accumulate(map(len, filled), initial=0)), pa.int32())
+    mask = pa.array([value is None for value in values], pa.bool_()) if has_nulls else None
+    without_nulls = [value or {} for value in values] if has_nulls else values
+    if value_types == {list}:
+        offsets = pa.array(list(accumulate(map(len, without_nulls), initial=0)), pa.int32())
         item = shapes.item_of(kind) if shapes.is_sequence(kind) else Any
-        items = list(chain.from_iterable(filled))
+        items = list(chain.from_iterable(without_nulls))
         return pa.ListArray.from_arrays(offsets, _array(items, depth + 1, _unless_endless(item, items)), mask=mask)
-    names = list(dict.fromkeys(chain(fields, *filled)))
+    names = list(dict.fromkeys(chain(fields, *without_nulls)))
     if not 0 < len(names) <= limits.TABLE_COLUMNS_MAX:
         return _json_texts(values)
     children = []
     for name in names:
-        column = [each.get(name) for each in filled]
+        column = [value.get(name) for value in without_nulls]
         children.append(
             _array(column, depth + 1, _unless_endless(fields[name].kind, column) if name in fields else Any)
         )
@@ -178,9 +188,9 @@ def _unless_endless(kind: Any, values: list[Any]) -> Any:
 
     Such a class would otherwise describe an endlessly nested column.
     """
-    if any(each is not None for each in values) or (shape := shapes.shape_of(shapes.sole(kind))) is None:
+    if any(value is not None for value in values) or (shape := shapes.shape_of(shapes.sole(kind))) is None:
         return kind
-    return Any if any(shape.of in shapes.types_within(each.kind) for each in shape.fields) else kind
+    return Any if any(shape.of in shapes.types_within(field.kind) for field in shape.fields) else kind
 
 
 def _as_declared(values: list[Any], kinds: set[type], kind: Any) -> Any:
@@ -190,13 +200,13 @@ def _as_declared(values: list[Any], kinds: set[type], kind: Any) -> Any:
             return pa.array(values, pa.large_string())
         if shapes.is_vector(kind):
             return pa.array(
-                [None if each is None else as_vector(each, None) for each in values], pa.list_(pa.float32())
+                [None if value is None else as_vector(value, None) for value in values], pa.list_(pa.float32())
             )
         if shapes.is_array(kind) and (dtype := shapes.dtype_of(kind)) is not None:
             return pa.array(values, pa.list_(pa.from_numpy_dtype(dtype)))
         if kind is Decimal and kinds <= {Decimal, int, float, str}:
-            exact = [None if each is None else Decimal(str(each)) for each in values]
-            places = max((-int(each.as_tuple().exponent) for each in exact if each is not None), default=0)
+            exact = [None if value is None else Decimal(str(value)) for value in values]
+            places = max((-int(value.as_tuple().exponent) for value in exact if value is not None), default=0)
             return pa.array(exact, pa.decimal128(38, max(places, 0)))
         if not kinds and isinstance(kind, type) and kind in EMPTY_TYPES:
             return pa.nulls(len(values), EMPTY_TYPES[kind])
@@ -206,16 +216,16 @@ def _as_declared(values: list[Any], kinds: set[type], kind: Any) -> Any:
 def _texts(values: list[Any]) -> Any:
     """Return an array for strings: of dates or timestamps if all of them are such, and otherwise of strings."""
     texts = pa.array(values, pa.large_string())
-    form = DATE.fullmatch(next(each for each in values if each is not None))
-    if form is None:
+    first_match = DATE.fullmatch(next(value for value in values if value is not None))
+    if first_match is None:
         return texts
-    if not form[1]:
+    if not first_match[1]:  # The first string has no time of day.
         with contextlib.suppress(pa.ArrowInvalid):
             return texts.cast(pa.date32())
         return texts
     from pyarrow import compute
 
-    zone = "UTC" if form[2] else None
+    zone = "UTC" if first_match[2] else None
     # .NET writes seven decimal places, but the seventh is mostly 0. Drop it, so that microseconds are enough.
     with contextlib.suppress(pa.ArrowInvalid):
         return compute.replace_substring_regex(texts, r"(\.\d{6})0+($|\D)", r"\1\2").cast(pa.timestamp("us", zone))
@@ -228,7 +238,7 @@ def _texts(values: list[Any]) -> Any:
 
 
 def _json_texts(values: list[Any]) -> Any:
-    return pa.array([None if each is None else json_text(each) for each in values], pa.large_string())
+    return pa.array([None if value is None else json_text(value) for value in values], pa.large_string())
 
 
 def rows_of(table: Any, vectors: Container[str] = ()) -> Iterator[dict[str, Any]]:
@@ -243,19 +253,24 @@ def rows_of(table: Any, vectors: Container[str] = ()) -> Iterator[dict[str, Any]
         reader = pa.RecordBatchReader.from_stream(table.collect() if type(table).__name__ == "LazyFrame" else table)
         # pandas gives this name to an index without one. A single index of integers only holds the row numbers of a
         # filtered frame, and is dropped.
-        unnamed = [each for each in reader.schema if re.fullmatch(r"__index_level_\d+__", each.name)]
-        renamed = {each.name: "index" if len(unnamed) == 1 else each.name[8:-2] for each in unnamed}
-        positions = [each.name for each in unnamed if len(unnamed) == 1 and pa.types.is_integer(each.type)]
-        kept = [name for name in reader.schema.names if name not in positions]
-        names = _unique([renamed.get(name, name) for name in kept])
-        if periods := [
-            each.name for each in reader.schema if getattr(each.type, "extension_name", "") == "pandas.period"
-        ]:
+        unnamed = [field for field in reader.schema if re.fullmatch(r"__index_level_\d+__", field.name)]
+        renamed = {field.name: "index" if len(unnamed) == 1 else field.name[8:-2] for field in unnamed}
+        row_number_columns = [field.name for field in unnamed if len(unnamed) == 1 and pa.types.is_integer(field.type)]
+        column_names = [name for name in reader.schema.names if name not in row_number_columns]
+        names = _unique([renamed.get(name, name) for name in column_names])
+        periods = [
+            field.name for field in reader.schema if getattr(field.type, "extension_name", "") == "pandas.period"
+        ]
+        if periods:
             raise InvalidArgument(f"the column '{periods[0]}' holds periods. Pass the pandas frame itself.")
         for batch in reader:
             for start in range(0, len(batch), limits.PUT_MANY_DOCUMENTS):
-                columns = zip(names, batch.select(kept).slice(start, limits.PUT_MANY_DOCUMENTS).columns, strict=True)
-                yield from _rows(names, [_vectors_of(c) if name in vectors else c.to_pylist() for name, c in columns])
+                columns = zip(
+                    names, batch.select(column_names).slice(start, limits.PUT_MANY_DOCUMENTS).columns, strict=True
+                )
+                yield from _rows(
+                    names, [_vectors_of(column) if name in vectors else column.to_pylist() for name, column in columns]
+                )
     except (pa.ArrowException, ValueError, OverflowError) as error:
         raise InvalidArgument(f"the table cannot be read: {error}") from error
 
@@ -277,26 +292,28 @@ def _rows_of_pandas(frame: Any) -> Iterator[dict[str, Any]]:
         is_copy = index.name in frame.columns and index.tolist() == frame[index.name].tolist()
         frame = frame.reset_index(drop=is_copy)
     names = _unique(
-        ["_".join(filter(None, map(str, each))) if isinstance(each, tuple) else str(each) for each in frame.columns]
+        ["_".join(filter(None, map(str, label))) if isinstance(label, tuple) else str(label) for label in frame.columns]
     )
     for start in range(0, len(frame), limits.PUT_MANY_DOCUMENTS):
         part = frame.iloc[start : start + limits.PUT_MANY_DOCUMENTS]
-        yield from _rows(names, [_cells_of(part.iloc[:, at]) for at in range(len(names))])
+        yield from _rows(names, [_cells_of(part.iloc[:, position]) for position in range(len(names))])
 
 
 def _cells_of(column: Any) -> list[Any]:
+    """Return the cells of a pandas column as Python values, with None for the missing ones."""
     if not str(column.dtype).startswith(("object", "period", "interval", "category")):
         return list(pa.array(column, from_pandas=True).to_pylist())
     return [
-        None if is_missing else _cell(each) for each, is_missing in zip(column.tolist(), column.isna(), strict=True)
+        None if is_missing else _cell(cell) for cell, is_missing in zip(column.tolist(), column.isna(), strict=True)
     ]
 
 
 def _cell(value: Any) -> Any:
+    """Convert the NumPy values and intervals within a cell to plain Python values."""
     if isinstance(value, dict):
-        return {name: _cell(each) for name, each in value.items()}
+        return {name: _cell(inner) for name, inner in value.items()}
     if getattr(value, "ndim", 0) or isinstance(value, list):
-        return [_cell(each) for each in value]
+        return [_cell(inner) for inner in value]
     if type(value).__name__ == "Interval":
         return str(value)
     return plain(value) if type(value).__module__ == "numpy" else value
@@ -307,6 +324,7 @@ def _rows(names: list[str], columns: list[list[Any]]) -> Iterator[dict[str, Any]
 
 
 def _unique(names: list[str]) -> list[str]:
+    """Return the column names, or raise InvalidArgument if one occurs twice."""
     if len(set(names)) < len(names):
         raise InvalidArgument(f"column names must be unique, got '{max(names, key=names.count)}' twice")
     return names

@@ -41,8 +41,8 @@ class BulkPut:
         self._documents = documents
         self._column = column
         self._table = table
-        self._spellings: dict[str, str] = {}
-        self._row = 0
+        self._spellings: dict[str, str] = {}  # The string keys so far, by their lower case.
+        self._row = 0  # The number of the row that an error would be about, counted from 1.
 
     def run(self, rows: Iterator[Any]) -> list[str]:
         try:
@@ -62,14 +62,16 @@ class BulkPut:
         return part
 
     def _store(self, values: list[Any]) -> None:
-        documents, first = self._documents, len(self.ids)
+        """Write one chunk by the fast path if it applies, and whatever that leaves by the general path."""
+        documents = self._documents
+        stored_before = len(self.ids)
         if self._column is None and (bodies := documents.model.usual_bodies(values, documents.name)):
             try:
                 self._write_new(bodies)
                 return
             except (ConcurrencyError, InvalidArgument, LimitExceeded):  # the general path retries, or finds the row
                 pass
-        self._store_each(values[len(self.ids) - first :])
+        self._store_each(values[len(self.ids) - stored_before :])
 
     def _write_new(self, bodies: list[bytes]) -> None:
         """Write documents under new ids, with no work in Python for each."""
@@ -85,20 +87,22 @@ class BulkPut:
 
     def _store_each(self, values: list[Any]) -> None:
         """Write a chunk by the general path: encode each value, find its key, and retry after conflicts."""
-        documents, first = self._documents, len(self.ids)
+        documents = self._documents
+        stored_before = len(self.ids)
         model = documents.model
         keys: list[Key | None] = []
         members: list[Members | bytes | None] = []
         texts = model.usual_texts(values) if self._column is None else None
-        for self._row, value in enumerate(values, first + 1):
+        for self._row, value in enumerate(values, stored_before + 1):
             if self._column is None:
                 members.append(texts[len(members)] if texts else model.usual_text(value) or model.members(value))
-                keys.append(self._spelt_once(documents.own_key(value)))
+                keys.append(self._check_spelling(documents.own_key(value)))
             else:
-                members.append(own := None if self._table else model.members(value))
-                keys.append(self._spelt_once(self._key_in(self._column, value, own)))
+                row_members = None if self._table else model.members(value)
+                members.append(row_members)
+                keys.append(self._check_spelling(self._key_in(self._column, value, row_members)))
         for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
-            done = len(self.ids) - first
+            done = len(self.ids) - stored_before
             try:
                 self._write(values[done:], members[done:], keys[done:])
                 return
@@ -107,17 +111,18 @@ class BulkPut:
                     raise
 
     def _key_in(self, column: str, value: Any, members: Members | None) -> Key:
-        given = value.get(column) if members is None else members.get(column)
-        if given is None and isinstance(value, Mapping):
-            given = value.get(column)  # a column that the class lacks
-        key: Key | None = msgspec.json.decode(given) if isinstance(given, msgspec.Raw) else given
+        """Return the key in a row's id column. Raises InvalidArgument if it is empty or only a prefix."""
+        cell = value.get(column) if members is None else members.get(column)
+        if cell is None and isinstance(value, Mapping):
+            cell = value.get(column)  # a column that the class lacks
+        key: Key | None = msgspec.json.decode(cell) if isinstance(cell, msgspec.Raw) else cell
         if key is None or key == "":
             raise InvalidArgument(f"each row must have an id in the column '{column}', got an empty value")
         if isinstance(key, str) and key.endswith(("/", "|")):
             raise InvalidArgument(f"the id must not end with '{key[-1]}', got {key!r:.60}")
         return key
 
-    def _spelt_once(self, key: Key | None) -> Key | None:
+    def _check_spelling(self, key: Key | None) -> Key | None:
         """Return a key unchanged. Raise InvalidArgument if an earlier row had it in another case, and would be
         replaced.
         """
@@ -155,17 +160,24 @@ class BulkPut:
         return {ids[1]: "" for key in keys if key not in used and len(ids := self._ids_for(key)) > 1}
 
     def _write(self, values: list[Any], prepared: list[Members | bytes | None], keys: list[Key | None]) -> None:
-        documents, first = self._documents, len(self.ids)
+        """Write rows in as many transactions as their size requires.
+
+        `prepared` has the encoded form of each row, or None if it depends on the stored document. A key of None gets a
+        new id.
+        """
+        documents = self._documents
+        stored_before = len(self.ids)
         given_keys = [key for key in keys if key is not None]
         with_other_ids = self._with_other_ids(given_keys)
         checks = self._free_other_ids(given_keys, with_other_ids)
-        asked = given_keys if self._table else with_other_ids
-        found = dict(zip(asked, documents.find_many(asked, is_for_write=True), strict=True))
+        keys_to_read = given_keys if self._table else with_other_ids
+        stored_by_key = dict(zip(keys_to_read, documents.find_many(keys_to_read, is_for_write=True), strict=True))
         new_ids = iter(documents.database.backend.new_ids(documents.prefix, keys.count(None)))
         backend = documents.database.backend
-        transaction, written = backend.transaction(checks), set()
-        for self._row, (value, members, key) in enumerate(zip(values, prepared, keys, strict=True), first + 1):
-            stored = None if key is None else found.get(key)
+        transaction = backend.transaction(checks)
+        written = set()  # The ids that a row has replaced already, whose change vectors are therefore out of date.
+        for self._row, (value, members, key) in enumerate(zip(values, prepared, keys, strict=True), stored_before + 1):
+            stored = None if key is None else stored_by_key.get(key)
             id = next(new_ids) if key is None else self._ids_for(key)[0]
             id = id if stored is None or folded(stored.id) == folded(id) else stored.id
             if self._table is not None and stored is not None:

@@ -35,7 +35,7 @@ class _Identity(msgspec.Struct, gc=False, frozen=True):
 def fields_of(kind: Any) -> dict[str, FieldShape]:
     """Return the stored fields of a class, or of all members of a union, by their names in documents."""
     declared = filter(None, map(shapes.shape_of, shapes.options_of(kind)))
-    return {each.name: each for shape in declared for each in shape.fields if each.is_stored}
+    return {field.name: field for shape in declared for field in shape.fields if field.is_stored}
 
 
 def columns_of(documents: Sequence[msgspec.Raw], kind: Any = Any) -> dict[str, list[Any]]:
@@ -46,21 +46,28 @@ def columns_of(documents: Sequence[msgspec.Raw], kind: Any = Any) -> dict[str, l
     fields = fields_of(kind)
     if not documents:
         return {name: [] for name in (ID, *fields)}
-    ids, found = _properties_of(documents)
-    own = {name: _filled(documents, kind, each, found.get(name)) for name, each in fields.items()}
-    if ID in own and any(ids) and shapes.sole(fields[ID].kind) is str:
-        own[ID] = ids
-    columns = own | {
-        name: each for name, each in found.items() if name not in own and not name[1:].endswith(codec.CLASS)
+    ids, stored_columns = _properties_of(documents)
+    declared_columns = {
+        name: _complete_column(documents, kind, field, stored_columns.get(name)) for name, field in fields.items()
+    }
+    if ID in declared_columns and any(ids) and shapes.sole(fields[ID].kind) is str:
+        declared_columns[ID] = ids
+    # A property `NAME@class` only records the dtype of an array, and is no column.
+    columns = declared_columns | {
+        name: values
+        for name, values in stored_columns.items()
+        if name not in declared_columns and not name[1:].endswith(codec.CLASS)
     }
     return with_ids(ids, columns) if any(ids) else columns
 
 
-def _filled(documents: Sequence[msgspec.Raw], kind: Any, field: FieldShape, values: list[Any] | None) -> list[Any]:
+def _complete_column(
+    documents: Sequence[msgspec.Raw], kind: Any, field: FieldShape, values: list[Any] | None
+) -> list[Any]:
     """Return the values of a field with exact decimals, and with its default where a document lacks the field."""
     values = values or [None] * len(documents)
-    if any(each is Decimal for each in shapes.types_within(field.kind)):
-        values = [_decode_exactly(members_of(each).get(field.name, b"null")) for each in documents]
+    if any(inner is Decimal for inner in shapes.types_within(field.kind)):
+        values = [_decode_exactly(members_of(document).get(field.name, b"null")) for document in documents]
     shape = shapes.shape_of(kind)
     if shape is None or None not in values or (default := codec.default_of(shape, field)) in (None, msgspec.UNSET):
         return values
@@ -76,32 +83,32 @@ def array_of(documents: Sequence[msgspec.Raw], kind: Any, attribute: str) -> Any
     import numpy
 
     fields = fields_of(kind)
-    field = next((each for each in fields.values() if attribute in (each.attribute, each.name)), None)
-    row = msgspec.defstruct(
+    field = next((declared for declared in fields.values() if attribute in (declared.attribute, declared.name)), None)
+    row_type = msgspec.defstruct(
         "Row", [("value", Any, None)], rename={"value": field.name if field else attribute}, gc=False
     )
-    values = list(map(attrgetter("value"), map(msgspec.json.Decoder(row).decode, documents)))
+    values = list(map(attrgetter("value"), map(msgspec.json.Decoder(row_type).decode, documents)))
     if field is not None:
-        values = _filled(documents, kind, field, values)
-    elif documents and not any(attribute in members_of(each) for each in documents):
+        values = _complete_column(documents, kind, field, values)
+    elif documents and not any(attribute in members_of(document) for document in documents):
         raise InvalidArgument(no_such_field("the result", attribute, fields or _names_in(documents[:1])))
-    wanted: Any = Any if field is None else shapes.sole(field.kind)
-    first = next((each for each in values if each is not None), None)
+    declared_type: Any = Any if field is None else shapes.sole(field.kind)
+    first = next((value for value in values if value is not None), None)
     try:
-        if shapes.is_vector(wanted):
-            size = wanted.dimensions or (0 if first is None else as_vector(first, None).size)
-            gap = numpy.full(size, numpy.nan, "f4")
-            rows = [gap if each is None else as_vector(each, size) for each in values]
+        if shapes.is_vector(declared_type):
+            size = declared_type.dimensions or (0 if first is None else as_vector(first, None).size)
+            missing_vector = numpy.full(size, numpy.nan, "f4")
+            rows = [missing_vector if value is None else as_vector(value, size) for value in values]
             return numpy.array(rows, "f4").reshape(len(rows), size)
-        if shapes.is_a(wanted, date) or (wanted is Any and moment_of(first)):
-            moments = (each and each.astimezone(UTC).replace(tzinfo=None) for each in map(moment_of, values))
-            return numpy.array(list(moments), "M8[D]" if wanted is date else "M8[us]")
-        if wanted is float or (None in values and type(first) in (int, float)):
+        if shapes.is_a(declared_type, date) or (declared_type is Any and moment_of(first)):
+            moments = (value and value.astimezone(UTC).replace(tzinfo=None) for value in map(moment_of, values))
+            return numpy.array(list(moments), "M8[D]" if declared_type is date else "M8[us]")
+        if declared_type is float or (None in values and type(first) in (int, float)):
             return numpy.array(values, float)
         kinds = set(map(type, values))
         if len(kinds) > 1 and kinds != {int, float}:
             return numpy.fromiter(values, object)
-        return numpy.array(values, shapes.dtype_of(wanted) if shapes.is_array(wanted) else None)
+        return numpy.array(values, shapes.dtype_of(declared_type) if shapes.is_array(declared_type) else None)
     except (TypeError, ValueError) as error:
         raise InvalidArgument(f"the values of '{attribute}' do not form an array: {error}") from error
 
@@ -117,15 +124,15 @@ def _properties_of(documents: Sequence[msgspec.Raw]) -> tuple[list[Any], dict[st
         return _by_structs(documents, _names_in(documents[:SAMPLE_ROWS]))
     except (ValueError, msgspec.ValidationError):
         # A document after the sample has further properties, or a name is not allowed in a struct.
-        rows = [decode(bytes(each)) for each in documents]
+        rows = [decode(bytes(document)) for document in documents]
     ids = [row.get(METADATA, {}).get("@id") for row in rows]
     return ids, {name: [row.get(name) for row in rows] for name in _names_in(documents)}
 
 
 def _names_in(documents: Sequence[msgspec.Raw]) -> list[str]:
     names: dict[str, Any] = {}
-    for each in documents:
-        names |= members_of(each)
+    for document in documents:
+        names |= members_of(document)
     names.pop(METADATA, None)
     if len(names) > limits.TABLE_COLUMNS_MAX:
         raise LimitExceeded(
@@ -138,17 +145,19 @@ def _names_in(documents: Sequence[msgspec.Raw]) -> list[str]:
 def _by_structs(documents: Sequence[msgspec.Raw], names: list[str]) -> tuple[list[Any], dict[str, list[Any]]]:
     """The fast path of `_properties_of`, for known names. Decoding into a struct takes half the time of a dict."""
     attributes = {f"field{index}": name for index, name in enumerate(names)}
-    fields: list[Any] = [("metadata", _Identity, _Identity()), *((each, Any, None) for each in attributes)]
+    fields: list[Any] = [("metadata", _Identity, _Identity()), *((attribute, Any, None) for attribute in attributes)]
     rename = {"metadata": METADATA, **attributes}
-    row = msgspec.defstruct("Row", fields, rename=rename, forbid_unknown_fields=True, gc=False)
-    rows = list(map(msgspec.json.Decoder(row).decode, documents))
-    columns = {name: list(map(attrgetter(each), rows)) for each, name in attributes.items()}
+    row_type = msgspec.defstruct("Row", fields, rename=rename, forbid_unknown_fields=True, gc=False)
+    rows = list(map(msgspec.json.Decoder(row_type).decode, documents))
+    columns = {name: list(map(attrgetter(attribute), rows)) for attribute, name in attributes.items()}
     return list(map(attrgetter("metadata.id"), rows)), columns
 
 
 def cell_text(value: Any) -> str:
     """Return a value as a table shows it: a string as it is, "" for null, and anything else as JSON."""
-    return value if isinstance(value, str) else "" if value is None else json_text(value)
+    if isinstance(value, str):
+        return value
+    return "" if value is None else json_text(value)
 
 
 def json_text(value: Any) -> str:

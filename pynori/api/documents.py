@@ -64,6 +64,7 @@ class Documents(Generic[T]):
     # ---- ids
 
     def id_of(self, key: Key) -> str:
+        """Return the usual id for a key. Raises InvalidArgument if the key is not of a suitable type."""
         if isinstance(key, str):
             return key if type(key) is str else str.__str__(key)
         if not self.name or isinstance(key, bool) or not (isinstance(key, UUID) or hasattr(key, "__index__")):
@@ -79,18 +80,21 @@ class Documents(Generic[T]):
         return (id, self.prefix + id) if "/" not in id and self._is_short(id) else (id,)
 
     def _is_short(self, id: str) -> bool:
+        """Return whether a string is not empty, and is short enough to be an id with the collection's prefix too."""
         return 0 < (len(id) if id.isascii() else len(id.encode(errors="replace"))) <= self._short_size_max
 
     def existing_id(self, key: Key, is_for_write: bool = False) -> str:
         """Return the id of the document that a key names or, if there is none, the id that a new one would get."""
         if len(ids := self.ids_for(key)) == 1:
             return ids[0]
-        (usual, other), database = ids, self.database
+        usual, other = ids
+        database = self.database
         if not database.backend.is_local:
-            found = self.find_many([key], is_for_write)[0]
+            existing = self.find_many([key], is_for_write)[0]
         else:
-            found = database.read(other) and self.find(key, database.read)
-        return usual if found is None or folded(found.id) == folded(usual) else other
+            # The other id is nearly always free, and then the usual one need not be read.
+            existing = database.read(other) and self.find(key, database.read)
+        return usual if existing is None or folded(existing.id) == folded(usual) else other
 
     def place_of(self, key: Key) -> tuple[str, str]:
         """Return the id under which to write a short key, and its second id if that is free, or else "".
@@ -104,7 +108,7 @@ class Documents(Generic[T]):
             return usual, ""
         if (under_usual := self._read_unless_expired(usual)) is None:
             return other, usual
-        return usual if self.holds(under_usual) else other, ""
+        return (usual if self.holds(under_usual) else other), ""
 
     def _read_unless_expired(self, id: str) -> Stored | None:
         stored = self.database.backend.read_latest(id)
@@ -123,12 +127,13 @@ class Documents(Generic[T]):
         """Return the key that the caller has given, or else the value's own, or None if an id has to be generated."""
         if key is None:
             key = self.own_key(value)
-        elif not isinstance(key, str) and (own := self.model.fixed_key_of(value)) not in (None, key):
+        elif not isinstance(key, str) and (fixed_key := self.model.fixed_key_of(value)) not in (None, key):
             # The object would be read back with its own id, and its next put would replace the document with that id.
-            raise InvalidArgument(f"the id must match the object's own id {own}, got {key}")
+            raise InvalidArgument(f"the id must match the object's own id {fixed_key}, got {key}")
         return None if key == "" else key
 
     def own_key(self, value: Any) -> Key | None:
+        """Return the key that a value carries, or None if it has none or only the collection's prefix."""
         key = self.model.key_of(value, self.name)
         if isinstance(key, str) and key.endswith(("/", "|")):
             if folded(key) != folded(self.prefix):
@@ -185,6 +190,7 @@ class Documents(Generic[T]):
                 running.note_outside(id, "" if (stored := received(text)) is None else stored.change_vector)
 
     def required(self, key: Key) -> Stored:
+        """Return the latest version of the document that a key names. Raises DocumentDoesNotExist."""
         stored = self.find(key, self.database.backend.read_latest)
         if stored is None:
             raise self.missing(key)
@@ -197,15 +203,15 @@ class Documents(Generic[T]):
         """Read the documents of some keys in one request. With `is_for_write`, ask the node that the write will
         go to.
         """
-        wanted = [self.ids_for(each) for each in keys]
-        load = Load(tuple({folded(id): id for ids in wanted for id in ids}.values()))
-        if not wanted:
+        ids_by_key = [self.ids_for(key) for key in keys]
+        load = Load(tuple({folded(id): id for ids in ids_by_key for id in ids}.values()))
+        if not ids_by_key:
             return []
         backend = self.database.backend
         text = backend.ask_latest(load) if is_for_write else backend.ask([load])[0]
         stored = map(received, read_answer(text).results)
-        found = {folded(each.id): each for each in stored if each is not None and self.holds(each)}
-        return [found.get(folded(ids[0])) or found.get(folded(ids[-1])) for ids in wanted]
+        by_id = {folded(document.id): document for document in stored if document is not None and self.holds(document)}
+        return [by_id.get(folded(ids[0])) or by_id.get(folded(ids[-1])) for ids in ids_by_key]
 
     def translated(self, text: str, parameters: Mapping[str, Any]) -> str:
         """Return an RQL query adapted to the collection's class, if it has one (`querying/translation.py`)."""
@@ -250,7 +256,8 @@ class Documents(Generic[T]):
         Unless a change vector is `expected`, this is repeated if another write intervenes.
         """
         if isinstance(change, Mapping):
-            fields, change = {**change, **fields}, None
+            fields = {**change, **fields}
+            change = None
         elif change is not None and not callable(change):
             raise InvalidArgument(f"update() expects a function or a dict of fields, got {change!r:.60}")
         assignments, fields = self.divided(fields)
@@ -301,11 +308,12 @@ class Documents(Generic[T]):
                 metadata |= members_of(members.pop(METADATA, b"{}"))
                 stored = ReceivedDocument.written(stored, body_of(members | {METADATA: metadata}, stored.collection))
             value = model.read(stored)
-            baseline, known = Baseline(members, model.dump(value)), _metadata_of(value)
+            baseline = Baseline(members, model.dump(value))
+            metadata_before = _metadata_of(value)
             result = _result_of(change, value, model)
-            members = model.with_changes(baseline, result, stored.id, result is not value)
+            members = model.with_changes(baseline, result, stored.id, is_new=result is not value)
             if isinstance(result, Document):
-                metadata = merged_members(metadata, known, _metadata_of(result))
+                metadata = merged_members(metadata, metadata_before, _metadata_of(result))
         if METADATA in members:
             metadata |= members_of(members.pop(METADATA))
         return body_of(members | {METADATA: metadata}, stored.collection)
@@ -335,11 +343,11 @@ def _result_of(change: Change, value: Any, model: Model[Any]) -> Any:
     A result that looks accidental, such as that of `lambda d: d.pop("x")`, is refused, so that it cannot replace the
     document.
     """
-    parts = _parts_of(value)
+    parts_before = _parts_of(value)
     returned = change(value)
     if returned is None or returned is value:
         return value
-    if id(returned) in parts | _parts_of(value) or (isinstance(returned, Mapping) and not returned):
+    if id(returned) in parts_before | _parts_of(value) or (isinstance(returned, Mapping) and not returned):
         raise InvalidArgument(
             "an update function must return None or the new object, got a part of the document or an empty dict. "
             "pop(), get() and setdefault() return such values; call them in a function that returns None."
@@ -349,23 +357,27 @@ def _result_of(change: Change, value: Any, model: Model[Any]) -> Any:
             return members_of(returned.encode() if isinstance(returned, str) else returned)
         except InvalidJson:
             pass
-    classes = tuple(dict if each.library == "typed dict" else each.of for each in model.shapes)
-    if isinstance(returned, classes) if classes else isinstance(returned, Mapping) or shape_of(type(returned)):
+    classes = tuple(dict if shape.library == "typed dict" else shape.of for shape in model.shapes)
+    if classes:
+        is_acceptable = isinstance(returned, classes)
+    else:
+        is_acceptable = isinstance(returned, Mapping) or shape_of(type(returned)) is not None
+    if is_acceptable:
         return returned
     raise InvalidArgument(f"an update function must return None or the new object, got {returned!r:.60}")
 
 
 def _parts_of(value: Any) -> dict[int, Any]:
     """Return the objects inside a value at any depth, and the strings that may be JSON objects, by their `id()`."""
-    found: dict[int, Any] = {}
+    parts: dict[int, Any] = {}
     waiting = [value]
     while waiting:
-        each = waiting.pop()
-        if id(each) in found or type(each) in (int, float, bool) or (type(each) is str and "{" not in each):
+        part = waiting.pop()
+        if id(part) in parts or type(part) in (int, float, bool) or (type(part) is str and "{" not in part):
             continue
-        found[id(each)] = each
-        if isinstance(each, dict | list | tuple):
-            waiting += each.values() if isinstance(each, dict) else each
-        elif each is not None and (shape := shape_of(type(each))) is not None:
-            waiting += [shape.value_of(each, field) for field in shape.fields]
-    return found
+        parts[id(part)] = part
+        if isinstance(part, dict | list | tuple):
+            waiting += part.values() if isinstance(part, dict) else part
+        elif part is not None and (shape := shape_of(type(part))) is not None:
+            waiting += [shape.value_of(part, field) for field in shape.fields]
+    return parts

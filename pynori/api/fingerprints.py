@@ -51,11 +51,9 @@ def _described(value: Any, depth: int) -> Any:
         return sorted(repr(_described(item, depth + 1)) for item in value)
     if (parts := _parts_of(value, is_called=depth == 0)) is not None:
         return [_described(part, depth + 1) for part in islice(parts, _ITEMS_MAX)]
-    return (
-        getattr(value, "__qualname__", None)
-        if inspect.isroutine(value) or inspect.isclass(value)
-        else type(value).__name__
-    )
+    if inspect.isroutine(value) or inspect.isclass(value):
+        return getattr(value, "__qualname__", None)
+    return type(value).__name__
 
 
 def _parts_of(value: Any, is_called: bool) -> list[Any] | None:
@@ -108,5 +106,6 @@ def _code_of(function: FunctionType) -> str:
         return repr([function.__code__.co_names, constants])
     statements = definition.body[0 if ast.get_docstring(definition) is None else 1 :]
     code = "".join(filter(str.isalnum, "".join(map(ast.unparse, statements))))  # Python versions differ in brackets
+    # That has dropped the operators too, so add them. They are among the nodes without fields.
     operators = [type(node).__name__ for statement in statements for node in ast.walk(statement) if not node._fields]
     return f"{code} {operators}"

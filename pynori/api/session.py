@@ -185,18 +185,18 @@ class Session:
         objects.
         """
         collection = self._collection(kind)
-        ids = [collection.ids_for(each) for each in keys]
-        asked = {folded(id): id for each in ids for id in each if include or not self._has(folded(id))}
+        ids_by_key = [collection.ids_for(key) for key in keys]  # A short key may name either of two ids.
+        ids_to_load = {folded(id): id for ids in ids_by_key for id in ids if include or not self._has(folded(id))}
         paths = (include,) if isinstance(include, str) else tuple(include)
-        answered = self._later(Load(tuple(asked.values()), paths)) if asked else None
+        get_response = self._later(Load(tuple(ids_to_load.values()), paths)) if ids_to_load else None
 
         def objects() -> list[Any]:
-            if answered is not None:
-                answer = read_answer(answered())
-                found = {folded(each.id): each for each in map(received, answer.results) if each is not None}
-                self._note({key: found.get(key) for key in asked})
+            if get_response is not None:
+                answer = read_answer(get_response())
+                loaded = {folded(stored.id): stored for stored in map(received, answer.results) if stored is not None}
+                self._note({key: loaded.get(key) for key in ids_to_load})
                 self._note_included(answer.includes)
-            return [self._object_among(collection, each) for each in ids]
+            return [self._object_among(collection, ids) for ids in ids_by_key]
 
         return objects
 
@@ -207,6 +207,7 @@ class Session:
         self._note({folded(id): received(text) for id, text in included.items()})
 
     def _note(self, read: Mapping[str, Stored | None]) -> None:
+        """Remember the documents that were read, by lower-case id, and have a transaction check their versions."""
         self._known.update(read)
         if self._is_guarded:
             for key, stored in read.items():
@@ -220,6 +221,7 @@ class Session:
         return self._guards_reads or self._database.is_in_transaction()
 
     def _guard_read(self, id: str, change_vector: str) -> None:
+        """Have the commit of this session's transaction, or of the surrounding one, check a version that was read."""
         if self._guards_reads:
             if change_vector or is_possible_id(id):
                 self._first_read.setdefault(folded(id), change_vector)
@@ -235,7 +237,11 @@ class Session:
                 self._first_read.pop(key, None)
 
     def _object_among(self, collection: Documents[Any], ids: Iterable[str]) -> Any:
-        return next((each for id in ids if (each := self._object_at(collection, folded(id))) is not None), None)
+        """Return the session's object for the first of these ids that has one, or None."""
+        for id in ids:
+            if (value := self._object_at(collection, folded(id))) is not None:
+                return value
+        return None
 
     def _object_at(self, collection: Documents[Any], key: str) -> Any:
         """Return the session's object for a lower-case id in a collection, or None. A loaded document is tracked from
@@ -262,14 +268,15 @@ class Session:
         """Prepare a query, and return a function that gives its results. A `page_size` of 0 only counts."""
         if not isinstance(condition, str):
             return self.where(kind, condition, **parameters).all
-        collection, options = self._collection(kind), self._database.options
+        collection = self._collection(kind)
+        options = self._database.options
         event = QueryEvent(queries.over(collection.name, condition), parameters)
         for hook in self.hooks.before_query:
             hook(event)
         text = collection.translated(event.text, event.parameters)
         request = queries.request(text, event.parameters, options, page_size)
         sources = queries.sources_of(text, is_count=page_size == 0) if self._guards_reads else None
-        answered = None if sources else self._later(request)
+        get_response = None if sources else self._later(request)
 
         def results() -> Results[Any]:
             # Record the versions of the source documents first, so that any later change to one of them fails the
@@ -277,12 +284,12 @@ class Session:
             if sources:
                 guard = queries.request(sources, queries.used_in(sources, event.parameters), options)
                 self._guard(fresh_answer(self._later(guard)(), options))
-            answer = fresh_answer((answered or self._later(request))(), options)
+            answer = fresh_answer((get_response or self._later(request))(), options)
             self._guard(answer)
-            found = Results(answer, partial(self._found, collection), collection.model.kind)
-            found.read_related = self._related
-            iter(found)  # Build the objects now, so that the session tracks them.
-            return found
+            query_results = Results(answer, partial(self._found, collection), collection.model.kind)
+            query_results.read_related = self._related
+            iter(query_results)  # Build the objects now, so that the session tracks them.
+            return query_results
 
         return results
 
@@ -296,6 +303,10 @@ class Session:
                 self._guard_read(version.id, version.change_vector)
 
     def _found(self, collection: Documents[Any], stored: Stored) -> Any:
+        """Note a document that a query has returned, and return the session's object for it, if it has one.
+
+        If it has none, because it has deleted the document for example, an untracked object is returned.
+        """
         self._note({folded(stored.id): stored})
         tracked = self._object_at(collection, folded(stored.id))
         return collection.model.read(stored) if tracked is None else tracked
@@ -315,7 +326,7 @@ class Session:
 
         def answered() -> bytes:
             if not answer:
-                others = [each for each in self._waiting if each[1] is not answer]
+                others = [(other, slot) for other, slot in self._waiting if slot is not answer]
                 self._waiting = []
                 try:
                     self._ask([(question, answer), *others])
@@ -348,30 +359,33 @@ class Session:
 
         An existing document with that id is replaced. A dict needs `collection`, or an id such as `"users/1"`.
         """
-        known = self._tracked_of(value)
-        if known is not None:
-            if id is not None and folded(known.id) not in map(folded, known.collection.ids_for(id)):
-                raise InvalidArgument(f"this object is already in the session as '{known.id}'")
-            return known.id
-        into = self._collection_for(value, id, collection)
-        whole_id = into.given_id(value, id)
-        if is_generated := whole_id.endswith("/"):
+        already_tracked = self._tracked_of(value)
+        if already_tracked is not None:
+            if id is not None and folded(already_tracked.id) not in map(folded, already_tracked.collection.ids_for(id)):
+                raise InvalidArgument(f"this object is already in the session as '{already_tracked.id}'")
+            return already_tracked.id
+        documents = self._collection_for(value, id, collection)
+        whole_id = documents.given_id(value, id)
+        is_generated = whole_id.endswith("/")
+        if is_generated:
             whole_id = self._database.backend.new_id(whole_id, self)
-        into.model.note_id(value, {}, whole_id)
+        documents.model.note_id(value, {}, whole_id)
         key = folded(whole_id)
         if (earlier := self._tracked.get(key)) is not None:
             self._forget(earlier)
-            earlier.value, earlier.collection = value, into
+            earlier.value = value
+            earlier.collection = documents
             return self._track(earlier).id
-        tracked = self._track(Tracked(whole_id, value, into, None))
+        tracked = self._track(Tracked(whole_id, value, documents, None))
         if is_generated:
-            tracked.expected, tracked.is_generated = "", True
+            tracked.expected = ""  # The write must not replace a document.
+            tracked.is_generated = True
         elif key in self._known and key not in self._deleted:
             stored = self._known[key]
-            tracked.expected = "" if stored is None or into.has_expired(stored) else stored.change_vector
+            tracked.expected = "" if stored is None or documents.has_expired(stored) else stored.change_vector
         elif self._first_read.get(key) and key not in self._deleted:  # The transaction has read it without the session.
             stored = self._database.backend.read_latest(whole_id)
-            tracked.expected = "" if stored is not None and into.has_expired(stored) else None
+            tracked.expected = "" if stored is not None and documents.has_expired(stored) else None
         return whole_id
 
     def _collection_for(self, value: Any, id: Key | None, kind: Kind | None) -> Documents[Any]:
@@ -415,8 +429,10 @@ class Session:
 
     def changes(self) -> dict[str, Differences | None]:
         """Return the unsaved changes by id: `{field: (old, new)}` for a write, and `None` for a delete."""
-        found: dict[str, Differences | None] = {command.id: None for command, _ in self._deleted.values()}
-        return found | {each.id: each.differences() for each in self._tracked.values() if each.has_changed}
+        deletions: dict[str, Differences | None] = {command.id: None for command, _ in self._deleted.values()}
+        return deletions | {
+            tracked.id: tracked.differences() for tracked in self._tracked.values() if tracked.has_changed
+        }
 
     def save(self) -> None:
         """Write all changes in one transaction. The session remains usable afterwards.
@@ -426,22 +442,23 @@ class Session:
         """
         for _, event in list(self._deleted.values()):
             _call(self.hooks.before_delete, event)
-        for each in self._changed() if self.hooks.before_store else ():
-            _call(self.hooks.before_store, each.event())
+        if self.hooks.before_store:
+            for tracked in self._changed():
+                _call(self.hooks.before_store, tracked.event())
         changed = self._changed()  # with what the hooks have put
         deletes = [command for command, _ in self._deleted.values()]
         if not changed and not deletes and not self._first_read:
             return
         self._count_request()
-        puts = [each.command() for each in changed]
+        puts = [tracked.command() for tracked in changed]
         results = self._database.write(Transaction([*deletes, *puts], dict(self._first_read)))
         self._first_read = {}
         self._known |= dict.fromkeys(self._deleted)
         self._deleted.clear()
-        for each, command, written in zip(changed, puts, results[len(deletes) :], strict=True):
-            each.note_saved(written, command.body)
-        for each in changed:
-            _call(self.hooks.after_save, each.event())
+        for tracked, command, written in zip(changed, puts, results[len(deletes) :], strict=True):
+            tracked.note_saved(written, command.body)
+        for tracked in changed:
+            _call(self.hooks.after_save, tracked.event())
 
     def _check_reads(self) -> None:
         """Raise ConcurrencyError if a document has changed since the transaction read it."""
@@ -449,7 +466,7 @@ class Session:
             self._database.backend.write(Transaction([], self._first_read))
 
     def _changed(self) -> list[Tracked]:
-        return [each for each in self._tracked.values() if each.has_changed]
+        return [tracked for tracked in self._tracked.values() if tracked.has_changed]
 
 
 class _Scope:
@@ -464,7 +481,8 @@ class _Scope:
         from pynori.rql.format import format_expression
 
         self._session._count_request()
-        event = QueryEvent(text := queries.over(documents.name, ""), {})
+        text = queries.over(documents.name, "")
+        event = QueryEvent(text, {})
         for hook in self._session.hooks.before_query:
             hook(event)
         where = None if event.text == text else parse(event.text).where

@@ -67,7 +67,8 @@ class Link:
         self._database = database
         self._options = options
         self._socket: socket.socket | None = None
-        self._received, self._start = b"", 0
+        self._received = b""
+        self._start = 0  # The offset in `_received` of the first byte that is not parsed yet.
         self._turn = 0  # The number of failed attempts, which chooses the next node.
         self._closed = threading.Event()
         self._process_id = os.getpid()
@@ -94,7 +95,7 @@ class Link:
         when no documents are left. Raises PynoriError. NodesNotReachable is raised only if `quiet_ms` is finite.
         """
         deadline_ms = now_ms() + quiet_ms if quiet_ms else math.inf
-        patience_ms = now_ms() + max(quiet_ms, self._database.options.timeout_ms)
+        give_up_ms = now_ms() + max(quiet_ms, self._database.options.timeout_ms)
         failures = 0
         while not self._closed.is_set():
             try:
@@ -108,9 +109,10 @@ class Link:
                 self._disconnect()
                 if isinstance(error, DatabaseDoesNotExist):
                     raise
-                if now_ms() > patience_ms:
+                if now_ms() > give_up_ms:
                     raise NodesNotReachable(f"no node serves the subscription: {error}") from error
-            self._turn, failures = self._turn + 1, failures + 1
+            self._turn += 1
+            failures += 1
             self._closed.wait(min(failures * failures * 5, limits.NODE_PROBE_MS) / 1_000)
         return None
 
@@ -127,8 +129,10 @@ class Link:
         return False
 
     def _connect(self, deadline_ms: float) -> None:
+        """Open a socket and do the handshake. `deadline_ms` applies only to waiting for another worker to leave."""
         backend = self._database.backend
-        self._received, self._start = b"", 0
+        self._received = b""
+        self._start = 0
         self._socket = backend.worker_socket(self._turn)
         self._send({"DatabaseName": backend.name, "Operation": "Subscription", "OperationVersion": VERSION})
         if (response := self._next(math.inf)).status != "Ok":
@@ -155,9 +159,17 @@ class Link:
         """Return the next message. Raises OSError, or the error with which the server ends the connection."""
         from pynori_core.bulk import object_end
 
-        while (start := self._received.find(b"{", self._start)) < 0 or (end := object_end(self._received, start)) < 0:
-            self._receive(deadline_ms if start < 0 else math.inf)
-        message, self._start = _decode(self._received[start:end]), end
+        while True:
+            start = self._received.find(b"{", self._start)
+            if start < 0:
+                self._receive(deadline_ms)
+                continue
+            end = object_end(self._received, start)
+            if end >= 0:
+                break
+            self._receive(math.inf)  # The deadline does not apply to a message that has begun.
+        message = _decode(self._received[start:end])
+        self._start = end
         if message.type == "Error" or (message.type == "ConnectionStatus" and message.status != "Accepted"):
             raise _reason_in(message)
         return message
@@ -173,12 +185,14 @@ class Link:
             raise
         if not data:
             raise ConnectionResetError("the server has closed the connection")
-        self._received, self._start = self._received[self._start :] + data, 0
+        self._received = self._received[self._start :] + data
+        self._start = 0
 
 
 def _reason_in(message: Message) -> Exception:
     """Return the exception for a message with which the server ends the connection."""
-    text, data = message.message or message.exception or "", msgspec.json.decode(message.data) or {}
+    text = message.message or message.exception or ""
+    data = msgspec.json.decode(message.data) or {}
     if data.get("NoDocsLeft"):
         return _Finished()
     if data.get("IsForbidden"):

@@ -46,7 +46,7 @@ class Tracked:
         else:
             self.metadata = own_metadata(stored.json)
         self.is_generated = False
-        self._saved: Members | None = None
+        self._saved: Members | None = None  # The `_state` when it was last read or saved. None if it never was.
         self._baseline: Baseline | None = None  # the stored version, or what an update by fields has made of it
         self._baseline_value = value
         self._stored_metadata: Members = {}
@@ -55,13 +55,16 @@ class Tracked:
             self._note_version(stored.json)
 
     def _note_version(self, text: bytes) -> None:
+        """Record that the object, as it is now, corresponds to this stored JSON."""
         members, self._stored_metadata = stored_members(text)
-        self._saved, self._is_assigned = self._state(), False
+        self._saved = self._state()
+        self._is_assigned = False
         before = {name: member for name, member in self._saved.items() if name != METADATA}
         self._note_baseline(members, before)
 
     def _note_baseline(self, stored: Members, before: Members) -> None:
-        self._baseline, self._baseline_value = Baseline(stored, before), self.value
+        self._baseline = Baseline(stored, before)
+        self._baseline_value = self.value
 
     def _state(self) -> Members:
         """Return the JSON of each property of the object as it is now, including its metadata."""
@@ -72,7 +75,8 @@ class Tracked:
         return self._is_assigned or self._state() != self._saved
 
     def differences(self) -> Differences:
-        before, now = self._saved or {METADATA: msgspec.Raw(b"{}")}, self._state()
+        before = self._saved or {METADATA: msgspec.Raw(b"{}")}
+        now = self._state()
         return {
             name: (decode(before.get(name, b"null")), decode(now.get(name, b"null")))
             for name in before | now
@@ -88,8 +92,9 @@ class Tracked:
         if self._saved is None:
             body = self.collection.body_for(self.value, model.members(self.value) | {METADATA: self.metadata}, self.id)
             return Command(self.id, body, self.expected, False, self.is_generated)
-        known, now = members_of(self._saved[METADATA]), members_of(to_json(self.metadata))
-        members = self._members() | {METADATA: merged_members(self._stored_metadata, known, now)}
+        metadata_before = members_of(self._saved[METADATA])
+        metadata_now = members_of(to_json(self.metadata))
+        members = self._members() | {METADATA: merged_members(self._stored_metadata, metadata_before, metadata_now)}
         return Command(self.id, body_of(members, self.collection.name), self.expected)
 
     def _members(self) -> Members:
@@ -97,7 +102,7 @@ class Tracked:
         model = self.collection.model
         if self._baseline is None:
             return model.dump(self.value)
-        return model.with_changes(self._baseline, self.value, self.id, self.value is not self._baseline_value)
+        return model.with_changes(self._baseline, self.value, self.id, is_new=self.value is not self._baseline_value)
 
     def _unchecked_members(self) -> Members:
         """As `_members`, but also for an object that is not valid, since an update may be about to repair it."""
@@ -113,8 +118,8 @@ class Tracked:
 
     def assign(self, assignments: Assignments) -> None:
         """Update fields of the object, and of the text that will be stored."""
-        model, earlier = self.collection.model, self._unchecked_members()
-        members = assignments.apply(model, earlier, self.value, self.id)
+        model = self.collection.model
+        members = assignments.apply(model, self._unchecked_members(), self.value, self.id)
         if METADATA in members:
             self.metadata.update(decode(bytes(members.pop(METADATA))))
             self.value.pop(METADATA)

@@ -26,8 +26,10 @@ def _content(text: bytes) -> bytes:
     """Return a canonical form of a document's JSON, without the metadata that the database sets."""
     document = decode(text)
     metadata: dict[str, Any] = document.get(METADATA) or {}
-    given = (WRITE_ID, "@expires", "@refresh")
-    document[METADATA] = {name: each for name, each in metadata.items() if name in given or not name.startswith("@")}
+    set_by_client = (WRITE_ID, "@expires", "@refresh")
+    document[METADATA] = {
+        name: value for name, value in metadata.items() if name in set_by_client or not name.startswith("@")
+    }
     return msgspec.json.encode(document, order="sorted", enc_hook=str)
 
 

@@ -71,11 +71,11 @@ def definition_of(collection: str, fields: Sequence[str]) -> dict[str, Any]:
     """Return the definition of the index that declares some fields unique together. It names them v0, v1 and so on."""
     spelt = "/".join([collection, *fields])
     name = re.sub(r"[^A-Za-z0-9_/-]", "_", spelt)[:NAME_LENGTH_MAX]
-    values = ", ".join(f"v{at} = d[{to_json(each).decode()}]" for at, each in enumerate(fields))
+    values = ", ".join(f"v{position} = d[{to_json(field).decode()}]" for position, field in enumerate(fields))
     return {
         "Name": UNIQUE_PREFIX + (name if name == spelt else f"{name}-{unique_mark(spelt)}"),
         "Maps": [f"from d in docs[{to_json(collection).decode()}] select new {{ {values} }}"],
-        "Fields": {f"v{at}": {"Indexing": "Exact"} for at in range(len(fields))},
+        "Fields": {f"v{position}": {"Indexing": "Exact"} for position in range(len(fields))},
     }
 
 
@@ -84,13 +84,13 @@ def rules_of(definitions: Iterable[Mapping[str, Any]]) -> Rules:
     declaration.
     """
     rules: Rules = {}
-    for index in (each for each in definitions if each["Name"].startswith(UNIQUE_PREFIX)):
+    for index in (definition for definition in definitions if definition["Name"].startswith(UNIQUE_PREFIX)):
         with contextlib.suppress(msgspec.DecodeError, ValueError):
             texts = re.findall(r'"(?:\\.|[^"\\])*"', "".join(index["Maps"]))
             collection, *fields = map(msgspec.json.decode, texts)
-            own = definition_of(collection, fields)
-            if (own["Name"], own["Maps"]) == (index["Name"], list(index["Maps"])):
-                rules.setdefault(folded(collection), {})[tuple(fields)] = own["Name"]
+            expected = definition_of(collection, fields)
+            if (expected["Name"], expected["Maps"]) == (index["Name"], list(index["Maps"])):
+                rules.setdefault(folded(collection), {})[tuple(fields)] = expected["Name"]
     return rules
 
 
@@ -103,7 +103,7 @@ def declare(backend: Backend, collection: str, fields: Sequence[str]) -> str | N
         return None
     definition = definition_of(collection, fields)
     name: str = definition["Name"]
-    rivals = [each for each in backend.indexes() if each["Name"].lower() == name.lower()]
+    rivals = [index for index in backend.indexes() if index["Name"].lower() == name.lower()]
     if rivals and tuple(fields) not in rules_of(rivals).get(folded(collection), ()):
         raise InvalidArgument(f"a unique field needs the index name '{name}', which another index has. Rename that.")
     backend.put_indexes([definition])
@@ -119,19 +119,24 @@ def claims_of(backend: Backend, rules: Rules, transaction: Transaction) -> dict[
     The result is empty if the transaction changes no unique value. Raises DuplicateValue if two of its documents have
     the same value.
     """
-    last = {folded(each.id) or str(at): each for at, each in enumerate(transaction.commands)}
-    ruled = [
-        (place, command, collection, members_of(command.body))
-        for place, command in last.items()
+    # Only the last command for each document counts. A put without an id is known by its position.
+    last_commands = {
+        folded(command.id) or str(position): command for position, command in enumerate(transaction.commands)
+    }
+    ruled_puts = [
+        (key, command, collection, members_of(command.body))
+        for key, command in last_commands.items()
         if command.body is not None and (collection := folded(metadata_of(command.body).collection or "")) in rules
     ]
-    if not ruled or _keep_values(backend, [(each, rules[name], members) for _, each, name, members in ruled]):
+    if not ruled_puts or _values_are_unchanged(
+        backend, [(command, rules[name], members) for _, command, name, members in ruled_puts]
+    ):
         return {}
     claims: dict[Value, Claim] = {}
-    for place, command, collection, members in ruled:
+    for key, command, collection, members in ruled_puts:
         for fields in rules[collection]:
             if (value := _value_of(backend, collection, fields, members, strictly=True)) is not None:
-                claim = Claim(command.id or place, [members[name] for name in fields])
+                claim = Claim(command.id or key, [members[name] for name in fields])
                 if value in claims:
                     backend.require_versions(transaction)
                     raise duplicate(value, claim, claims[value].id)
@@ -139,7 +144,9 @@ def claims_of(backend: Backend, rules: Rules, transaction: Transaction) -> dict[
     return claims
 
 
-def _keep_values(backend: Backend, writes: list[tuple[Command, Iterable[tuple[str, ...]], dict[str, Any]]]) -> bool:
+def _values_are_unchanged(
+    backend: Backend, writes: list[tuple[Command, Iterable[tuple[str, ...]], dict[str, Any]]]
+) -> bool:
     """Return whether each write replaces a known version of its document, and leaves its unique fields unchanged.
 
     A write that renews an expired version does not count. That version has given up its values, and another node may
@@ -151,7 +158,9 @@ def _keep_values(backend: Backend, writes: list[tuple[Command, Iterable[tuple[st
         texts = read_answer(backend.ask([Load(tuple(command.id for command, _, _ in writes))])[0]).results
     except DocumentConflict:  # a document in conflict has no values, so its resolution claims them
         return False
-    versions = {(folded(each.id), each.change_vector): each.json for each in map(received, texts) if each}
+    versions = {
+        (folded(version.id), version.change_vector): version.json for version in map(received, texts) if version
+    }
     for command, rules, members in writes:
         stored = versions.get((folded(command.id), command.expected or ""))
         if stored is None:
@@ -175,7 +184,7 @@ def _value_of(
     parts, spellings = [], []
     for name in fields:
         value = _decode(members.get(name, b"null"))
-        if type(value) is str and value[4:5] != "-":
+        if type(value) is str and value[4:5] != "-":  # The usual case: a string that cannot be a timestamp.
             parts.append(repr(value))
             continue
         if isinstance(value, dict | list) and strictly:
@@ -187,6 +196,7 @@ def _value_of(
             if not has_zone or (collection, name) in backend.spelt_fields:
                 spellings.append(value)
             value = moment.astimezone(UTC).isoformat()
+        # As a fraction, 1 and 1.0 are equal. The limit on the exponent keeps that fraction small.
         is_number = type(value) in (int, Decimal) and abs(Decimal(value).adjusted()) < 400
         parts.append(str(value.as_integer_ratio()) if is_number else repr(value))
     return Value(collection, fields, tuple(parts), tuple(spellings))
@@ -207,31 +217,39 @@ def are_alike(
     backend: Backend, collection: str, fields: tuple[str, ...], first: dict[str, Any], second: dict[str, Any]
 ) -> bool:
     """Return whether two documents have the same value in some unique fields. Missing values are never the same."""
-    texts = ({name: to_json(each[name]) for name in fields if name in each} for each in (first, second))
-    one, other = (_value_of(backend, folded(collection), fields, each, strictly=False) for each in texts)
+    texts = ({name: to_json(document[name]) for name in fields if name in document} for document in (first, second))
+    one, other = (_value_of(backend, folded(collection), fields, members, strictly=False) for members in texts)
     return one is not None and one == other
 
 
 def check(
-    ask: Callable[[Query], bytes], backend: Backend, rules: Rules, transaction: Transaction,
-    claims: dict[Value, Claim], timeout_ms: int,
-) -> None:  # fmt: skip
+    ask: Callable[[Query], bytes],
+    backend: Backend,
+    rules: Rules,
+    transaction: Transaction,
+    claims: dict[Value, Claim],
+    timeout_ms: int,
+) -> None:
     """Raise DuplicateValue if a document outside the transaction has one of the claimed values. `ask` runs a query.
 
     Also raises RequestTimeout if the index does not catch up in time, and IndexDoesNotExist if it has been deleted.
     """
-    rewritten = {folded(each.id) for each in transaction.commands}
+    rewritten = {folded(command.id) for command in transaction.commands}
     owners = []
-    for collection, fields in dict.fromkeys(each[:2] for each in claims):
-        texts = [claim.texts for value, claim in claims.items() if value[:2] == (collection, fields)]
-        condition = " and ".join(f"v{at} in ($v{at})" for at in range(len(fields)))
-        parameters = {f"v{at}": [each[at] for each in texts] for at in range(len(fields))}
+    for collection, fields in dict.fromkeys((claimed.collection, claimed.fields) for claimed in claims):
+        texts = [
+            claim.texts for value, claim in claims.items() if (value.collection, value.fields) == (collection, fields)
+        ]
+        condition = " and ".join(f"v{position} in ($v{position})" for position in range(len(fields)))
+        parameters = {
+            f"v{position}": [claimed_texts[position] for claimed_texts in texts] for position in range(len(fields))
+        }
         index = quoted(rules[collection][fields])
         body = {"Query": f"from index {index} where {condition}", "QueryParameters": parameters}
-        found = msgspec.json.decode(ask(Query(msgspec.json.encode({**body, **waiting(timeout_ms)}))), type=_Found)
-        if found.is_stale:
+        result = msgspec.json.decode(ask(Query(msgspec.json.encode({**body, **waiting(timeout_ms)}))), type=_Found)
+        if result.is_stale:
             raise RequestTimeout(f"the index of the unique field {', '.join(fields)} is still stale. Retry the write.")
-        for text in found.results:
+        for text in result.results:
             value = _value_of(backend, collection, fields, members_of(text), strictly=False)
             if value is not None and value in claims and folded(metadata_of(text).id or "") not in rewritten:
                 owners.append(_Owner(ReceivedDocument.of(text), value))
@@ -270,11 +288,11 @@ def _has(backend: Backend, document: ReceivedDocument, value: Value) -> bool:
 
 
 def _is_expiration_enabled(operations: Operations) -> bool:
-    known = operations.configuration("Expiration")
-    return known is not None and not known.get("Disabled")
+    configuration = operations.configuration("Expiration")
+    return configuration is not None and not configuration.get("Disabled")
 
 
 def duplicate(value: Value, claim: Claim, owner: str) -> DuplicateValue:
-    shown = ", ".join(bytes(each).decode()[:60] for each in claim.texts)
+    shown = ", ".join(bytes(text).decode()[:60] for text in claim.texts)
     message = f"{', '.join(value.fields)} must be unique, got {shown}, which document '{owner}' already has"
     return DuplicateValue(message, owner, list(value.fields))

@@ -39,25 +39,28 @@ class DefaultsCheck:
         self._collection = collection
         self._model = model
         self._fields = fields
-        owners = {name: shape for shape in reversed(model.shapes) for name in fields if name in shape.by_name}
-        self._attributes = {name: shape.by_name[name].attribute for name, shape in owners.items()}
-        defaults = {name: codec.default_of(shape, shape.by_name[name]) for name, shape in owners.items()}
+        declaring_shapes = {name: shape for shape in reversed(model.shapes) for name in fields if name in shape.by_name}
+        self._attributes = {name: shape.by_name[name].attribute for name, shape in declaring_shapes.items()}
+        defaults = {name: codec.default_of(shape, shape.by_name[name]) for name, shape in declaring_shapes.items()}
         self.defaults = {name: value for name, value in defaults.items() if value not in (None, msgspec.UNSET)}
-        if len(owners) < len(fields):  # a field of a subclass, which the other documents do not have
+        if len(declaring_shapes) < len(fields):  # a field of a subclass, which the other documents do not have
             self.defaults = {}
 
     def __call__(self, database: Connected, commands: Sequence[Command]) -> None:
         """Raise DuplicateValue if a put would give its object the same values as another document's object."""
-        if not (versions := list(self._with_defaults(commands))):
+        versions = list(self._with_defaults(commands))
+        if not versions:
             return
         documents = Documents(database, self._collection, self._model)
         paths = {name: documents.root.child(self._attributes[name]) for name in self._fields}
         matching = partial(Matching, documents, options=database.options, is_for_write=True)
         lacking = any_of(*(bounds.missing(paths[name]) for name in self.defaults))
         is_complete = all(self.defaults.keys() <= members_of(version.json).keys() for version in versions)
+        # If neither the puts nor any stored document lacks a field, the ordinary check of the index is enough.
         if is_complete and not matching(AllOf([])).count_in(lacking):
             return
-        rewritten, owners = {folded(command.id) for command in commands}, dict[bytes, str]()
+        rewritten = {folded(command.id) for command in commands}
+        owners: dict[bytes, str] = {}  # For the JSON of some values, the first of these puts that has them.
         for version in versions:
             values = self._values_of(version, paths)
             if values is None:
@@ -65,8 +68,8 @@ class DefaultsCheck:
             owner = owners.setdefault(to_json(values), version.id)
             before = database.backend.read_latest(version.id) if version.id and version.id[-1] not in "/|" else None
             if before is not None and self._values_of(before, paths) == values:
-                continue
-            if owner == version.id:
+                continue  # The put does not change the values.
+            if owner == version.id:  # No earlier put has them, so look among the stored documents.
                 tests = [Among(path, [value]) for path, value in zip(paths.values(), values, strict=True)]
                 ids = (row.stored.id for row in matching(AllOf(tests)).stream(wanted=2))
                 owner = next((id for id in ids if folded(id) not in rewritten), owner)

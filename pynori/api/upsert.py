@@ -34,8 +34,8 @@ class Upsert:
         """Write the value, and return its id. `put_alone` writes it under its own id, or a new one."""
         # After a conflict, concurrent upserts in this process share a lock under this name, as updates of one document
         # do.
-        turn_name = f"{self._documents.name} by {self._fields}"
-        return self._database.backend.retried(turn_name, partial(self._attempt, put_alone))
+        lock_name = f"{self._documents.name} by {self._fields}"
+        return self._database.backend.retried(lock_name, partial(self._attempt, put_alone))
 
     def _attempt(self, put_alone: Callable[[], str]) -> str:
         """Try the upsert once, and return the id. Raises ConcurrencyError if it has to start again."""
@@ -48,8 +48,8 @@ class Upsert:
         if owner is not None and self._database.sweep(owner):
             raise ConcurrencyError(f"document '{id}' has expired")
         version = {id: "" if owner is None else owner.change_vector}
-        theirs = {} if owner is None else members_of(owner.json)
-        if not are_alike(self._database.backend, self._documents.name, self._fields, theirs, self._members):
+        owner_members = {} if owner is None else members_of(owner.json)
+        if not are_alike(self._database.backend, self._documents.name, self._fields, owner_members, self._members):
             # The owner may have changed since the error. It may also have the value by default, or on another node.
             # If the same error occurs again without a change of the owner, it is about this version.
             if version != self._unconfirmed:
@@ -57,7 +57,7 @@ class Upsert:
                 raise ConcurrencyError(f"document '{id}' keeps changing")
             if tuple(duplicate.fields) != self._fields:
                 raise duplicate
-        return self._replace(id, version, theirs)
+        return self._replace(id, version, owner_members)
 
     def _replace(self, id: str, version: dict[str, str], theirs: Members) -> str:
         """Write the value over the owner, whose members are `theirs`, if that still has the given version."""

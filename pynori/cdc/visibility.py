@@ -22,10 +22,8 @@ class Visibility:
     def __init__(self, session: Session, interrupt: Interrupt) -> None:
         self._session = session
         self._interrupt = interrupt
-        self._delivered: deque[int] = deque(
-            maxlen=limits.CDC_BATCH_ROWS_MAX
-        )  # Streamed since the last `_update_hidden`.
-        # The transactions that were still invisible at the last `_update_hidden`. Each occupies a connection of the source,
+        self._delivered: deque[int] = deque(maxlen=limits.CDC_BATCH_ROWS_MAX)  # Streamed since the last check.
+        # The transactions that were still invisible at the last check. Each occupies a connection of the source,
         # which bounds their number.
         self._hidden: set[int] = set()
 

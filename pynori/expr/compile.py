@@ -11,6 +11,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable
 from decimal import Decimal
+from typing import NamedTuple
 
 from pynori_core.expressions import FUNCTIONS, MATCH_PROPERTIES, OPERATIONS, PROPERTIES, Program
 
@@ -54,6 +55,14 @@ def program_bytes(node: Node) -> bytes:
     return writer.finish(root)
 
 
+class _Binding(NamedTuple):
+    """The number of the first variable that `_Writer.bind` has added, and the writer's state from before that."""
+
+    first_variable: int
+    outer_scope: dict[str, int]
+    outer_next_variable: int
+
+
 class _Writer:
     """Collects the parts of one program."""
 
@@ -65,17 +74,19 @@ class _Writer:
         self.shapes: dict[tuple[int, ...], int] = {}  # of records, by their names
         self.scope: dict[str, int] = {tree.INPUT: 0, tree.PARAMETERS: 1}
         self.next_variable = FIRST_VARIABLE
-        self.variables = FIRST_VARIABLE
+        self.variables = FIRST_VARIABLE  # The most variables that are in scope at once.
         self.labels: list[str] = []  # The labels that enclose the current node. A label's number is its index here.
         self.invoked: list[tuple[int, tree.Routine]] = []  # by the number of the node
         self.depth_reached = 0
 
     def text(self, value: str) -> int:
+        """Return the index of a string in the pool, adding it if it is new."""
         return self.texts.setdefault(value, len(self.texts))
 
     def add(
         self, operation: str, node: Node, a: int = 0, b: int = 0, c: int = 0, number: int = 0, flags: int = 0
     ) -> int:  # fmt: skip
+        """Append a node and return its index. The meaning of the slots, `number` and `flags` depends on the operation."""
         self.nodes.append(NODE.pack(OPERATIONS[operation][0], flags, number, a, b, c, node.position & 0xFFFFFFFF))
         return len(self.nodes) - 1
 
@@ -90,20 +101,21 @@ class _Writer:
 
     # ---- scopes
 
-    def bind(self, names: tuple[str, ...]) -> tuple[int, dict[str, int], int]:
+    def bind(self, names: tuple[str, ...]) -> _Binding:
         """Give consecutive variables their numbers; returns what `leave` needs to end their scope."""
-        before = self.scope, self.next_variable
         first = self.next_variable
+        binding = _Binding(first, self.scope, self.next_variable)
         self.scope = dict(self.scope)
         for offset, name in enumerate(names):
             if name:
                 self.scope[name] = first + offset
         self.next_variable += len(names)
         self.variables = max(self.variables, self.next_variable)
-        return first, *before
+        return binding
 
-    def leave(self, bound: tuple[int, dict[str, int], int]) -> None:
-        _, self.scope, self.next_variable = bound
+    def leave(self, bound: _Binding) -> None:
+        self.scope = bound.outer_scope
+        self.next_variable = bound.outer_next_variable
 
     # ---- nodes
 
@@ -134,10 +146,12 @@ class _Writer:
         written: dict[tree.Routine, int] = {}
         for number, routine in self.invoked:  # which grows meanwhile
             if routine not in written:
-                bound, self.depth_reached = self.bind(tuple(routine.variables)), 0
+                bound = self.bind(tuple(routine.variables))
+                self.depth_reached = 0
                 body = self.write(fold(routine.body), 2)
                 self.leave(bound)
                 written[routine] = self.add("routine", routine.body, body, flags=self.depth_reached)
+            # The Invoke node points to its routine in the slot `c`, which comes just before the position.
             *before, _, position = NODE.unpack(self.nodes[number])
             self.nodes[number] = NODE.pack(*before, written[routine], position)
         if self.variables > VARIABLES_MAX:
@@ -147,7 +161,7 @@ class _Writer:
         """Nodes whose operands are its children, in order."""
         operands = [self.write(child, depth + 1) for child in tree.children(node)]
         a, b, c = (*operands, *[0] * (3 - len(operands)))
-        absent = NO_OPERAND if len(operands) < 2 else b
+        optional_b = NO_OPERAND if len(operands) < 2 else b
         match node:
             case tree.Member():
                 number = 0 if node.every else PROPERTIES.get(node.name) or MATCH_PROPERTIES.get(node.name, 0)
@@ -163,16 +177,17 @@ class _Writer:
             case tree.Cast():
                 return self.add("cast", node, a, flags=tree.CASTS[node.type])
             case tree.Load():
-                return self.add("load", node, a, absent, flags=not node.is_followed)
+                return self.add("load", node, a, optional_b, flags=not node.is_followed)
             case tree.Assign():
                 return self.add("assign", node, a, number=self.scope[node.name])
             case tree.Jump():
                 return self.add("jump", node, a, number=self.labels.index(node.name))
             case tree.Mark():
-                return self.add("mark", node, a, absent, flags=tree.MARKS[node.kind])
+                return self.add("mark", node, a, optional_b, flags=tree.MARKS[node.kind])
         return self.add(_PLAIN[type(node)], node, a, b, c)
 
     def literal(self, node: tree.Literal) -> int:
+        """Write a constant. A 64-bit number is split over the slots `a` and `b`, low half first."""
         value = node.value
         if value is None:
             return self.add("null", node)
@@ -191,6 +206,7 @@ class _Writer:
         return self.add("double", node, *struct.unpack("<II", struct.pack("<d", float(value))))
 
     def listed(self, node: tree.Record | tree.Array | tree.Call | tree.Block | tree.Invoke, depth: int) -> int:
+        """Write a node that has a variable number of operands, which go into the words."""
         if isinstance(node, tree.Record):
             words = []
             for name, child in node.fields:
@@ -217,7 +233,7 @@ class _Writer:
         second = NO_OPERAND if node.second is None else self.write(node.second, depth + 1)
         self.leave(bound)
         flags = tree.SEQUENCES[node.function]
-        return self.add("sequence", node, source, body, second, number=bound[0], flags=flags)
+        return self.add("sequence", node, source, body, second, number=bound.first_variable, flags=flags)
 
     def stage(self, node: Stage, depth: int) -> int:
         if isinstance(node, tree.Output):
@@ -234,14 +250,18 @@ class _Writer:
         bound = self.bind(names)
         following = self.write(node.next, depth + 1)
         self.leave(bound)
-        return self.add("let" if isinstance(node, tree.Let) else "each", node, value, following, number=bound[0])
+        return self.add(
+            "let" if isinstance(node, tree.Let) else "each", node, value, following, number=bound.first_variable
+        )
 
     def finish(self, root: int) -> bytes:
+        """Assemble the bytes of the program, whose top node has the index `root`."""
         words = [self.text(name) for name in self.fields]
-        places, pool = [], bytearray()
+        offsets_and_sizes = []
+        pool = bytearray()
         for text in self.texts:
             encoded = text.encode("utf-8", "surrogatepass")
-            places += [len(pool), len(encoded)]
+            offsets_and_sizes += [len(pool), len(encoded)]
             pool += encoded
         header = HEADER.pack(
             b"PXP1", len(self.nodes), len(words) + len(self.words), len(self.texts), len(pool), self.variables,
@@ -250,7 +270,7 @@ class _Writer:
         nodes = b"".join(_moved(node, len(words)) for node in self.nodes)
         words += self.words
         lists = struct.pack(f"<{len(words)}I", *words)
-        return b"".join((header, nodes, lists, struct.pack(f"<{len(places)}I", *places), pool))
+        return b"".join((header, nodes, lists, struct.pack(f"<{len(offsets_and_sizes)}I", *offsets_and_sizes), pool))
 
 
 def _moved(node: bytes, words: int) -> bytes:

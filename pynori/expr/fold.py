@@ -29,6 +29,7 @@ def fold(node: Node, depth: int = 0) -> Node:
 
 
 def _fold_part(value: Any, depth: int) -> Any:
+    """Fold one attribute of a node. Return the very same object if nothing in it has changed."""
     if isinstance(value, tree.NODES):
         return fold(value, depth + 1)
     if not isinstance(value, tuple):
@@ -39,12 +40,14 @@ def _fold_part(value: Any, depth: int) -> Any:
 
 def _fold_item(item: Any, depth: int) -> Any:
     if isinstance(item, tuple):
-        child = fold(item[1], depth + 1)
-        return item if child is item[1] else (item[0], child)
+        name, child = item  # a field of a record or of an output
+        folded = fold(child, depth + 1)
+        return item if folded is child else (name, folded)
     return fold(item, depth + 1) if isinstance(item, tree.NODES) else item
 
 
 def _fold_node(node: Node) -> Node:
+    """Simplify one node whose children are folded already. Any value but `true` counts as false."""
     match node:
         case tree.Filter(condition=Literal(value=True)):
             return node.next

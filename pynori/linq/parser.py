@@ -65,14 +65,14 @@ class Parser:
     @cached_property
     def closers(self) -> dict[int, int]:
         """The index of the token that closes each bracket, by that of the bracket."""
-        found: dict[int, int] = {}
+        closer_indexes: dict[int, int] = {}
         opened: list[int] = []
-        for at, token in enumerate(self.tokens):
+        for index, token in enumerate(self.tokens):
             if token.kind == SYMBOL and token.text in ("(", "[", "?[", "{"):
-                opened.append(at)
+                opened.append(index)
             elif token.kind == SYMBOL and token.text in (")", "]", "}") and opened:
-                found[opened.pop()] = at
-        return found
+                closer_indexes[opened.pop()] = index
+        return closer_indexes
 
     def ahead(self, count: int = 1) -> Token:
         return self.tokens[min(self.at + count, len(self.tokens) - 1)]
@@ -94,6 +94,7 @@ class Parser:
         return token.kind == SYMBOL and token.text == symbol
 
     def take(self, symbol: str) -> bool:
+        """Consume this symbol if it comes next, and return whether it did."""
         if self.is_symbol(symbol):
             self.at += 1
             return True
@@ -104,6 +105,7 @@ class Parser:
             self.fail(f"expected '{symbol}', got {self.shown()}")
 
     def shown(self) -> str:
+        """Return the current token as an error message names it."""
         return "the end" if self.token.kind == END else f"'{self.token.text}'"
 
     def name(self) -> str:
@@ -129,11 +131,11 @@ class Parser:
     def whole(self) -> Expression:
         if self.token.kind == END:
             self.fail("the definition is empty")
-        made = self.expression()
+        node = self.expression()
         self.take(";")
         if self.token.kind != END:
             self.fail(f"{self.shown()} is not expected here")
-        return made
+        return node
 
     def is_query(self) -> bool:
         return self.is_word("from") and self.ahead().kind == NAME and not self.is_symbol("=>", self.ahead())
@@ -159,7 +161,7 @@ class Parser:
             elif word == "join":
                 clauses.append(self.join_clause(start))
             elif word == "group":
-                element, key = self.expression(), self.behind("by")
+                element, key = self.expression(), self.expression_after("by")
                 if not self.take_word("into"):
                     return ast.Query((*clauses, ast.GroupInto(element, key, "g", start)), ast.Name("g", start), place)
                 clauses.append(ast.GroupInto(element, key, self.name(), start))
@@ -172,25 +174,31 @@ class Parser:
                 self.at -= 1
                 self.fail(f"'{word}' is not expected here")
 
-    def behind(self, word: str) -> Expression:
+    def expression_after(self, word: str) -> Expression:
         """Require a keyword, and parse the expression after it."""
         if not self.take_word(word):
             self.fail(f"expected '{word}', got {self.shown()}")
         return self.expression()
 
     def from_clause(self, start: Place) -> Clause:
+        # Skip the type in `from Order o in ...`.
         if self.ahead().text != "in" and self.ahead(self.type_end(self.at) - self.at + 1).text == "in":
             self.type_name()
-        return ast.From(self.name(), self.behind("in"), start)
+        return ast.From(self.name(), self.expression_after("in"), start)
 
     def order_clause(self, start: Place) -> Clause:
         keys: list[tuple[Expression, bool]] = []
         while not keys or self.take(","):
-            keys.append((self.expression(), not self.take_word("ascending") and self.take_word("descending")))
+            key = self.expression()
+            is_descending = not self.take_word("ascending") and self.take_word("descending")
+            keys.append((key, is_descending))
         return ast.OrderBy(tuple(keys), start)
 
     def join_clause(self, start: Place) -> Clause:
-        name, source, outer, inner = self.name(), self.behind("in"), self.behind("on"), self.behind("equals")
+        name = self.name()
+        source = self.expression_after("in")
+        outer = self.expression_after("on")
+        inner = self.expression_after("equals")
         return ast.Join(name, source, outer, inner, self.name() if self.take_word("into") else None, start)
 
     # ---- expressions
@@ -199,9 +207,9 @@ class Parser:
         self.depth += 1
         if self.depth > LINQ_DEPTH_MAX:
             self.fail(f"expressions are nested deeper than {LINQ_DEPTH_MAX} levels")
-        made = self.query() if self.is_query() else self.ternary()
+        node = self.query() if self.is_query() else self.ternary()
         self.depth -= 1
-        return made
+        return node
 
     def ternary(self) -> Expression:
         lambda_ = self.lambda_expression()
@@ -211,33 +219,34 @@ class Parser:
         # does not count as deep nesting.
         cases: list[tuple[Expression, Expression, Place]] = []
         open_count = 0
-        made = self.binary(1)
+        node = self.binary(1)
         while self.is_symbol("?"):
             if len(cases) >= LINQ_MEMBERS_MAX:
                 self.fail(f"more than {LINQ_MEMBERS_MAX} conditions in a row")
             place = self.place(self.next())
-            cases.append((made, self.expression(), place))
+            cases.append((node, self.expression(), place))
             self.expect(":")
             while self.is_whole_rest():
                 self.next()
                 open_count += 1
-            made = self.expression() if self.is_query() else self.lambda_expression() or self.binary(1)
+            node = self.expression() if self.is_query() else self.lambda_expression() or self.binary(1)
         for _ in range(open_count):
             self.expect(")")
         for test, yes, place in reversed(cases):
-            made = ast.Ternary(test, yes, made, place)
-        return made
+            node = ast.Ternary(test, yes, node, place)
+        return node
 
     def is_whole_rest(self) -> bool:
         """Return whether a parenthesis opens here that encloses the whole rest of the expression."""
         if not self.is_symbol("(") or self.at not in self.closers:
             return False
-        behind = self.tokens[self.closers[self.at] + 1]
-        return behind.kind == END or (behind.kind == SYMBOL and behind.text in (")", ",", "}", "]", ";"))
+        following = self.tokens[self.closers[self.at] + 1]
+        return following.kind == END or (following.kind == SYMBOL and following.text in (")", ",", "}", "]", ";"))
 
     def binary(self, least: int) -> Expression:
+        """Parse operands joined by operators whose PRECEDENCE is at least `least`."""
         left = self.unary()
-        links = 0
+        operator_count = 0
         while True:
             token = self.token
             # Two tokens make `>>`, since they may also end type arguments.
@@ -248,8 +257,8 @@ class Parser:
                 continue
             if precedence < least:
                 return left
-            links += 1
-            if links > LINQ_MEMBERS_MAX:
+            operator_count += 1
+            if operator_count > LINQ_MEMBERS_MAX:
                 self.fail(f"more than {LINQ_MEMBERS_MAX} operators in a row")
             self.at += 2 if operator == ">>" else 1
             self.depth += 1
@@ -276,42 +285,43 @@ class Parser:
         self.depth += 1
         if self.depth > LINQ_DEPTH_MAX:
             self.fail(f"expressions are nested deeper than {LINQ_DEPTH_MAX} levels")
-        made = self.unary()
+        node = self.unary()
         self.depth -= 1
-        return made
+        return node
 
-    def postfix(self, made: Expression) -> Expression:
-        links = 0
+    def postfix(self, node: Expression) -> Expression:
+        """Parse the member accesses, indexes and calls that follow an expression."""
+        suffix_count = 0
         while True:
             token = self.token
-            links += 1
-            if links > LINQ_MEMBERS_MAX:
+            suffix_count += 1
+            if suffix_count > LINQ_MEMBERS_MAX:
                 self.fail(f"more than {LINQ_MEMBERS_MAX} members in a row")
             if self.take(".") or self.take("?."):
-                made = ast.Access(made, self.name(), self.place(token))
+                node = ast.Access(node, self.name(), self.place(token))
             elif self.take("[") or self.take("?["):
-                made = ast.Item(made, self.expression(), self.place(token))
+                node = ast.Item(node, self.expression(), self.place(token))
                 self.expect("]")
             elif (type_argument := self.type_argument()) or self.is_symbol("("):
-                if not isinstance(made, ast.Name | ast.Access):
+                if not isinstance(node, ast.Name | ast.Access):
                     self.fail("only a function can be called")
                 self.next()
-                made = ast.Invocation(made, self.arguments(")"), made.place, type_argument)
+                node = ast.Invocation(node, self.arguments(")"), node.place, type_argument)
             elif not self.take("!"):  # which only tells a compiler that the value is not null
-                return made
+                return node
 
     def arguments(self, end: str, read: Callable[[], Expression] | None = None) -> tuple[Expression, ...]:
         """Expressions with commas up to the closing symbol; a comma before it is allowed in braces."""
-        made: list[Expression] = []
+        items: list[Expression] = []
         while not self.take(end):
-            if made:
+            if items:
                 self.expect(",")
                 if end == "}" and self.take(end):
                     break
-            if len(made) >= LINQ_MEMBERS_MAX:
+            if len(items) >= LINQ_MEMBERS_MAX:
                 self.fail(f"more than {LINQ_MEMBERS_MAX} values in a row")
-            made.append((read or self.argument)())
-        return tuple(made)
+            items.append((read or self.argument)())
+        return tuple(items)
 
     def argument(self) -> Expression:
         if self.token.kind != NAME or not self.is_symbol(":", self.ahead()):
@@ -326,9 +336,9 @@ class Parser:
         if token.kind in (NUMBER, TEXT):
             return ast.Constant(token.value, place)
         if token.kind == SYMBOL and token.text == "(":
-            made = self.expression()
+            inner = self.expression()
             self.expect(")")
-            return made
+            return inner
         if token.kind == NAME:
             if token.text in ("true", "false"):
                 return ast.Constant(token.text == "true", place)
@@ -341,7 +351,8 @@ class Parser:
                 self.expect(")")
                 return ast.TypeOf(name, place) if token.text == "typeof" else ast.Default(short_name(name), place)
             return ast.Name(token.text, place)
-        self.at -= token.kind != END
+        if token.kind != END:
+            self.at -= 1  # The error is about the token that was just consumed.
         raise self.error(f"expected an expression, got {self.shown()}")
 
     # ---- new
@@ -413,6 +424,7 @@ class Parser:
         return ast.NewObject(tuple(members), place)
 
     def implied_name(self, value: Expression, token: Token) -> str:
+        """Return the name of a member without one, as `Total` for `new { o.Total }`."""
         if isinstance(value, ast.Access | ast.Name):
             return value.name
         raise self.error("this member of 'new { }' needs a name: name = value", token)

@@ -163,15 +163,15 @@ class StatementParser(Parser):
 
     def for_(self, place: Place) -> Expression:
         self.expect("(")
-        first = self.arguments(";", self.simple)
+        first = self.arguments(";", self.simple_statement)
         condition = ast.Constant(True, place) if self.take(";") else self.end_statement(self.expression())
-        return ast.Loop(first, condition, self.arguments(")", self.simple), self.statement(), place)
+        return ast.Loop(first, condition, self.arguments(")", self.simple_statement), self.statement(), place)
 
     def foreach(self, place: Place) -> Expression:
         self.expect("(")
         type_ = self.spelt_type()
         name = self.name()
-        source = self.behind("in")
+        source = self.expression_after("in")
         self.expect(")")
         return ast.ForEach(type_, name, source, self.statement(), place)
 
@@ -210,7 +210,7 @@ class StatementParser(Parser):
     def yield_(self, place: Place) -> Expression:
         if self.take_word("break"):
             return self.end_statement(ast.Leave("return", None, place))
-        return self.end_statement(ast.Leave("yield", self.behind("return"), place))
+        return self.end_statement(ast.Leave("yield", self.expression_after("return"), place))
 
     def leave(self, place: Place) -> Expression:
         """Parse the rest of `break;` or `continue;`."""

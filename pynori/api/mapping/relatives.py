@@ -27,6 +27,7 @@ _partners: dict[type, frozenset[type]] = {}  # For each class, the members of al
 
 
 def note_union(members: Sequence[Shape]) -> None:
+    """Record that these classes are members of one union, which makes them relatives of each other."""
     classes = frozenset(shape.of for shape in members)
     with _lock:
         for member in classes:
@@ -62,10 +63,10 @@ def _names_in(module: str) -> dict[str, Any]:
 
 def relatives_of(declared: Iterable[Shape]) -> set[str]:
     """Return the names of the relatives of some classes. Their own subclasses are not included."""
-    own = [shape for base in declared for shape in base.family()]
-    ancestors = {ancestor for shape in own for ancestor in shape.of.__mro__}
+    family = [shape for base in declared for shape in base.family()]
+    ancestors = {ancestor for shape in family for ancestor in shape.of.__mro__}
     related = _families_of(ancestors | _partners_of(ancestors))
-    return {shape.of.__name__ for shape in related} - {shape.of.__name__ for shape in own}
+    return {shape.of.__name__ for shape in related} - {shape.of.__name__ for shape in family}
 
 
 def is_view_of(view: Shape, relative: str) -> bool:
@@ -85,6 +86,7 @@ def _partners_of(classes: set[type]) -> set[type]:
 
 
 def _families_of(classes: set[type]) -> list[Shape]:
+    """Return the shapes of those of the classes that have fields, and of all their subclasses."""
     bases = (shape for shape in map(_shape_or_none, classes) if shape is not None and shape.fields)
     return [shape for base in bases for shape in base.family()]
 

@@ -36,21 +36,22 @@ def with_upgraded_fields(
 
     Raises: DocumentDoesNotFit if the class takes a changed field from a property that it does not write.
     """
-    before = None if shape.is_passive else _reading(stored, reread)
+    before = None if shape.is_passive else _try_read(stored, reread)
     if before is None:
         return updated
-    names = {field.name for field in changed}
+    changed_names = {field.name for field in changed}
     supplied = {
         name: text
         for name, text in before.items()
-        if name in shape.by_name and name not in names and stored.get(name) != text
+        if name in shape.by_name and name not in changed_names and stored.get(name) != text
     }
     if supplied:
-        again = _reading(stored | before, reread) or {}  # a validator may also change a value at every read
-        stable = {name: text for name, text in supplied.items() if again.get(name) == text}
-        updated = _with_upgrade(shape, stored, before, updated, stable, names, reread)
+        second_reading = _try_read(stored | before, reread) or {}  # a validator may also change a value at every read
+        stable = {name: text for name, text in supplied.items() if second_reading.get(name) == text}
+        updated = _with_upgrade(shape, stored, before, updated, stable, changed_names, reread)
+    # The document has properties that the class does not write, such as a former name, and one may override a field.
     if stored.keys() - (before.keys() & shape.by_name.keys()):
-        _refuse_overridden(shape, before, updated, names, reread)
+        _refuse_overridden(shape, before, updated, changed_names, reread)
     return updated
 
 
@@ -68,8 +69,8 @@ def _with_upgrade(
     `before` is what the class reads from `stored`. `supplied` holds the unchanged fields that it reads differently from
     how they are stored.
     """
-    actual = _reading(updated, reread)
-    intended = _reading(updated | supplied, reread)
+    actual = _try_read(updated, reread)
+    intended = _try_read(updated | supplied, reread)
     if intended is None:
         return updated
     kept_if_supplied = [name for name in changed if intended.get(name) == updated.get(name)]
@@ -103,7 +104,7 @@ def _with_needed(updated: Members, supplied: Members, changed: Collection[str], 
     """
 
     def values_of(members: Members) -> list[msgspec.Raw | None] | None:
-        reading = _reading(members, reread)
+        reading = _try_read(members, reread)
         return None if reading is None else [reading.get(name) for name in (*changed, *supplied)]
 
     upgraded = updated | supplied
@@ -116,17 +117,17 @@ def _with_needed(updated: Members, supplied: Members, changed: Collection[str], 
 
 def _refuse_overridden(shape: Shape, before: Members, updated: Members, changed: Iterable[str], reread: Reread) -> None:
     """Raise DocumentDoesNotFit if the class would read a changed field's old value from another stored property."""
-    actual = _reading(updated, reread) or {}
+    actual = _try_read(updated, reread) or {}
     for name in changed:
         old_text = before.get(name)
         if name not in updated or updated[name] == old_text or actual.get(name) != old_text:
             continue
         declared = {other: text for other, text in before.items() if other in shape.by_name}
-        as_put = _reading(declared | {name: updated[name]}, reread)
+        as_put = _try_read(declared | {name: updated[name]}, reread)
         if as_put is None or as_put.get(name) == old_text:
             continue
         # If the class uses the other property only as a fallback for an empty value, it will keep the probe.
-        with_probe = _reading(updated | {name: _PROBE}, reread)
+        with_probe = _try_read(updated | {name: _PROBE}, reread)
         if with_probe is not None and with_probe.get(name) == old_text:
             raise DocumentDoesNotFit(
                 f"`{name}` cannot be updated, because {shape.of.__name__} reads it from another stored property, such "
@@ -134,7 +135,7 @@ def _refuse_overridden(shape: Shape, before: Members, updated: Members, changed:
             )
 
 
-def _reading(members: Members, reread: Reread) -> Members | None:
+def _try_read(members: Members, reread: Reread) -> Members | None:
     """Return the properties as the class reads and writes them back, or None if it refuses them.
 
     These are trial reads, for which its validators may raise anything.

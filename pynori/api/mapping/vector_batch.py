@@ -38,7 +38,7 @@ class VectorBatch:
         self._others = [field for field in shape.fields if field not in self._vectors]
         kinds: Any = tuple(list[field.kind] for field in self._others)  # type: ignore[name-defined]
         self._read_others = msgspec.json.Decoder(tuple[kinds]).decode
-        names = {f"field{place}": field.name for place, field in enumerate(shape.fields)}
+        names = {f"field{index}": field.name for index, field in enumerate(shape.fields)}
         self._row = msgspec.defstruct("Row", [*names, "metadata"], rename=names | {"metadata": METADATA}, gc=False)
 
     @classmethod
@@ -64,14 +64,16 @@ class VectorBatch:
         return texts
 
     def _texts_of(self, values: Sequence[Any], metadata: object) -> list[bytes] | None:
-        kinds, fields = set(map(type, values)), self._shape.fields
+        kinds = set(map(type, values))
+        fields = self._shape.fields
         if kinds != {self._shape.of} and kinds != {dict}:
             return None
         getter = itemgetter if kinds == {dict} else attrgetter
         try:
             columns = {field.name: list(map(getter(field.attribute), values)) for field in fields}
             others = tuple(columns[field.name] for field in self._others)
-            if self._read_others(to_json(others)) != others or (getter is itemgetter and _has_more(values, fields)):
+            are_read_back_equal = self._read_others(to_json(others)) == others
+            if not are_read_back_equal or (getter is itemgetter and _has_more(values, fields)):
                 return None
             for field in self._vectors:
                 columns[field.name] = _rows_of(columns[field.name], shapes.origin_of(field.kind).dimensions)
@@ -81,6 +83,7 @@ class VectorBatch:
 
 
 def _is_plain(field: FieldShape) -> bool:
+    """Return whether a field is a vector, a scalar or a list of scalars, with no alias, constraint or serializer."""
     if field.name != field.attribute or field.name[0] == "_" or field.other_names:
         return False
     if field.is_custom or field.is_constrained or not field.is_stored:

@@ -133,19 +133,22 @@ def grouped(
     titles = [key.title for key in keys]
     paths = _aggregated_paths(root, titles, aggregates)
     groups: dict[tuple[Any, ...], _Group] = {}
-    nested = {place: key.steps for place, key in enumerate(keys) if _is_nested(key)}
+    nested_keys = {position: key.steps for position, key in enumerate(keys) if _is_nested(key)}
     for record in records:
-        for values in _keys_of(record, keys, nested):
-            group = groups.get(values) or groups.setdefault(values, _Group(paths))
+        for key_values in _keys_of(record, keys, nested_keys):
+            group = groups.get(key_values) or groups.setdefault(key_values, _Group(paths))
             group.count += 1
             for name, path in paths.items():
                 is_nested = _is_nested(path)
                 group.tallies[name].add(
-                    _values_in_group(record, path.steps, nested, values) if is_nested else path.values_of(record)
+                    _values_in_group(record, path.steps, nested_keys, key_values)
+                    if is_nested
+                    else path.values_of(record)
                 )
     rows = []
-    for values in sorted(groups, key=rank_of):
-        group, row = groups[values], dict(zip(titles, values, strict=True))
+    for key_values in sorted(groups, key=rank_of):
+        group = groups[key_values]
+        row = dict(zip(titles, key_values, strict=True))
         for name, aggregate in aggregates.items():
             row[name] = aggregate._result(group.count, group.tallies.get(name) or Tally(root))
         rows.append(row)
@@ -153,6 +156,7 @@ def grouped(
 
 
 def _aggregated_paths(root: FieldPath, titles: list[str], aggregates: Mapping[str, Aggregate]) -> dict[str, FieldPath]:
+    """Validate the aggregates of a grouping, and return the field of each by its name. A Count has none."""
     if not titles:
         raise InvalidArgument("group_by() expects at least one field")
     paths = {}
@@ -175,11 +179,11 @@ def _is_nested(path: FieldPath) -> bool:
 def _keys_of(record: Any, keys: Sequence[FieldPath], nested: NestedKeys) -> Iterable[tuple[Any, ...]]:
     """Return the key of each group that an object belongs to. A list gives one group for each distinct item."""
     choices = [_combinations(record, nested)]
-    for place, key in enumerate(keys):
-        if place not in nested:
-            choices.append([{place: value} for value in items_of(key.values_of(record))])
+    for position, key in enumerate(keys):
+        if position not in nested:
+            choices.append([{position: value} for value in items_of(key.values_of(record))])
     try:
-        return dict.fromkeys(tuple(values[place] for place in range(len(keys))) for values in _crossed(choices))
+        return dict.fromkeys(tuple(values[position] for position in range(len(keys))) for values in _crossed(choices))
     except TypeError as error:
         raise InvalidArgument(f"the key of a group must be hashable: {error}") from error
 
@@ -189,25 +193,26 @@ def _combinations(holder: Any, keys: NestedKeys) -> list[Combination]:
 
     Keys that lead through the same list take their values from the same item. Independent lists are crossed.
     """
-    onward = {steps[0].attribute: steps[0] for steps in keys.values() if steps}
-    if onward and isinstance(holder, LISTS):
-        sizes = {place: len(holder) for place, steps in keys.items() if steps and is_size_of(holder, steps[0])}
-        if not (others := {place: steps for place, steps in keys.items() if place not in sizes}):
+    next_steps = {steps[0].attribute: steps[0] for steps in keys.values() if steps}
+    if next_steps and isinstance(holder, LISTS):
+        sizes = {position: len(holder) for position, steps in keys.items() if steps and is_size_of(holder, steps[0])}
+        keys_of_items = {position: steps for position, steps in keys.items() if position not in sizes}
+        if not keys_of_items:
             return [sizes]
-        return [sizes | combination for item in holder for combination in _combinations(item, others)]
-    choices = [[{place: value} for value in items_of([holder])] for place, steps in keys.items() if not steps]
-    choices += [_combinations(_member(holder, step), _beyond(step, keys)) for step in onward.values()]
+        return [sizes | combination for item in holder for combination in _combinations(item, keys_of_items)]
+    choices = [[{position: value} for value in items_of([holder])] for position, steps in keys.items() if not steps]
+    choices += [_combinations(_member(holder, step), _beyond(step, keys)) for step in next_steps.values()]
     return _crossed(choices)
 
 
 def _crossed(choices: Sequence[list[Combination]]) -> list[Combination]:
     """Return the Cartesian product of some lists of combinations, with the parts of each merged into one."""
-    return [{place: value for part in parts for place, value in part.items()} for parts in product(*choices)]
+    return [{position: value for part in parts for position, value in part.items()} for parts in product(*choices)]
 
 
 def _beyond(step: Step, keys: NestedKeys) -> NestedKeys:
     """Return the keys that begin with this step, each without that step."""
-    return {place: steps[1:] for place, steps in keys.items() if steps and steps[0].attribute == step.attribute}
+    return {position: steps[1:] for position, steps in keys.items() if steps and steps[0].attribute == step.attribute}
 
 
 def _values_in_group(holder: Any, steps: Sequence[Step], keys: NestedKeys, group: tuple[Any, ...]) -> Iterator[Any]:
@@ -222,8 +227,8 @@ def _values_in_group(holder: Any, steps: Sequence[Step], keys: NestedKeys, group
     elif is_size_of(holder, steps[0]):
         yield len(holder)
     else:
-        keys = {place: rest for place, rest in keys.items() if not (rest and is_size_of(holder, rest[0]))}
-        wanted = {place: group[place] for place in keys}
+        keys = {position: rest for position, rest in keys.items() if not (rest and is_size_of(holder, rest[0]))}
+        wanted = {position: group[position] for position in keys}
         for item in holder:
             if wanted in _combinations(item, keys):
                 yield from _values_in_group(item, steps, keys, group)

@@ -40,11 +40,11 @@ def unambiguous(documents: Documents[Any], condition: Condition, options: Option
     """
     _refuse_sizes(documents, condition, options)
     item_tests: list[AnyItem | Among] = []
-    by_items = _by_items(condition, False, item_tests)
+    as_in_rql = _by_items(condition, is_negated=False, item_tests=item_tests)
     if not item_tests:
         return condition
-    suspects = AllOf.of(condition, AnyOf.of(*item_tests), Not(by_items))
-    for row in Matching(documents, suspects, options, is_for_write=True).stream(wanted=1):
+    matches_only_in_python = AllOf.of(condition, AnyOf.of(*item_tests), Not(as_in_rql))
+    for row in Matching(documents, matches_only_in_python, options, is_for_write=True).stream(wanted=1):
         test = next(test for test in item_tests if test._holds(row.record, ()))
         title = test.path.title
         if isinstance(test, Among):
@@ -57,12 +57,13 @@ def unambiguous(documents: Documents[Any], condition: Condition, options: Option
             f"holds for that list but not for its items. Add ~{title}.contains(item) to spare such documents, or "
             f"| {title}.contains(item) to include them."
         )
-    return AllOf.of(condition, by_items)
+    return AllOf.of(condition, as_in_rql)
 
 
 def _refuse_sizes(documents: Documents[Any], condition: Condition, options: Options) -> None:
     """Raise InvalidArgument if a match depends on whether a name such as `Count` is a missing key or a size."""
-    if not (tests := list(_tests_of_sizes(condition, False))):
+    tests = list(_tests_of_sizes(condition, is_negated=False))
+    if not tests:
         return
     for row in Matching(documents, condition, options, is_for_write=True).stream():
         for test in tests:

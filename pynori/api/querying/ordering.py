@@ -97,11 +97,11 @@ def page(matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: int
         if offset >= limits.BY_QUERY_BATCH and (order := settled_order(matching, keys)) is not None:
             return matching.matches_among(matching.rows_in(matching.upper, order, limit or EVERYTHING, offset))
         if keys and end is not None:
-            return _first(_contenders(matching, keys, end), keys, end)[offset:]
+            return _sort_and_take(_contenders(matching, keys, end), keys, end)[offset:]
     except InvalidQuery:  # The server cannot sort case-sensitively. Any other cause will be raised again below.
         pass
     if keys:
-        return _first(_every_match(matching) if end is None else matching.stream(), keys, end)[offset:]
+        return _sort_and_take(_every_match(matching) if end is None else matching.stream(), keys, end)[offset:]
     return list(islice(_every_match(matching) if end is None else matching.stream(wanted=end), offset, end))
 
 
@@ -111,21 +111,23 @@ def _every_match(matching: Matching[T]) -> Iterator[Row[T]]:
     return matching.stream(wanted=None if is_scan else EVERYTHING)
 
 
-def _first(rows: Iterable[Row[T]], keys: Sequence[SortKey], count: int | None) -> list[Row[T]]:
+def _sort_and_take(rows: Iterable[Row[T]], keys: Sequence[SortKey], count: int | None) -> list[Row[T]]:
     """Sort some rows, and return the first `count`, or all for None. Ties keep the order in which they came."""
-    waiting, step = iter(rows), None if count is None else max(count, limits.BY_QUERY_BATCH)
-    kept: list[Row[T]] = []
-    while part := list(islice(waiting, step)):
-        kept = list({row.stored.id: row for row in (*kept, *part)}.values())  # a write may move a row between runs
+    # Sort in chunks, and keep only the best so far, so that memory does not grow with the number of rows.
+    remaining = iter(rows)
+    chunk_size = None if count is None else max(count, limits.BY_QUERY_BATCH)
+    best: list[Row[T]] = []
+    while part := list(islice(remaining, chunk_size)):
+        best = list({row.stored.id: row for row in (*best, *part)}.values())  # a write may move a row between runs
         for key in reversed(keys):
-            kept.sort(key=key.of, reverse=key.is_descending)
-        kept = kept[:count]
-    return kept
+            best.sort(key=key.of, reverse=key.is_descending)
+        best = best[:count]
+    return best
 
 
 def settled_order(matching: Matching[Any], keys: Sequence[SortKey]) -> str | None:
     """Return the `order by` clause with which the database returns exactly the matches in Python's order, or None."""
-    doubts = []
+    doubts = []  # Clauses for the documents that the index may sort wrongly. There must be none among the matches.
     for key in keys:
         path = key.path
         if _irregular(key) is ALWAYS or path.reading is not Reading.PLAIN or Decimal in path.stored_types:
@@ -179,23 +181,24 @@ def _irregular(key: SortKey) -> Clause:
 
 def _contenders(matching: Matching[T], keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
     """Yield a set of matches that is certain to contain the first `count` in the order of the keys."""
-    first = keys[0]
-    if first.path.is_id and first.path.root is not Any:
-        ids = sorted(matching.ids_in(matching.upper), key=folded if first.ignores_case else None)
-        yield from islice(matching.loaded(reversed(ids) if first.is_descending else ids), count)
+    first_key = keys[0]
+    if first_key.path.is_id and first_key.path.root is not Any:
+        ids = sorted(matching.ids_in(matching.upper), key=folded if first_key.ignores_case else None)
+        yield from islice(matching.loaded(reversed(ids) if first_key.is_descending else ids), count)
         return
     irregular = any_of(*map(_irregular, keys), *(bounds.timestamps(key.path) for key in keys[1:] if _has_strings(key)))
     if irregular is ALWAYS:
         yield from matching.stream()
         return
-    timestamps = bounds.timestamps(first.path) if _has_strings(first) else NEVER
-    unusual, order = any_of(irregular, timestamps), _order_by(keys)
+    timestamps = bounds.timestamps(first_key.path) if _has_strings(first_key) else NEVER
+    unusual = any_of(irregular, timestamps)
+    order = _order_by(keys)
     if not matching.count_in(all_of(matching.upper, unusual)):
         yield from _run(matching.stream(ALWAYS, order, count + 1), keys, count)
         return
     yield from _run(matching.stream(negated(unusual), order, count + 1), keys, count)
     yield from _run_of_timestamps(
-        matching.stream(all_of(timestamps, negated(irregular)), order, count + 1), first, count
+        matching.stream(all_of(timestamps, negated(irregular)), order, count + 1), first_key, count
     )
     yield from matching.stream(irregular)
 
@@ -230,7 +233,7 @@ def _as_indexed(key: SortKey, row: Row[Any]) -> tuple[Any, bool]:
     value = rank[-1]
     if isinstance(value, str):
         return value[:EXACT_TEXT_LENGTH], len(value) < EXACT_TEXT_LENGTH and key.path.reading is Reading.PLAIN
-    if rank[0] == 1:
+    if rank[0] == 1:  # a number; see `rank_of`
         is_exact = Decimal not in key.path.stored_types and abs(value) < EXACT_NUMBER_MAX
         return max(-sys.float_info.max, min(float(Decimal(value)), sys.float_info.max)), is_exact
     return rank, True

@@ -134,8 +134,10 @@ class Selection(Generic[T]):
             conditions: Field expressions, or RQL conditions as strings.
             parameters: The values of the `$name` parameters in those strings.
         """
-        known, order, limit, offset, includes = self._query
-        query = _Query(known + conditions_of(self._documents, conditions, parameters), order, limit, offset, includes)
+        earlier_conditions, order, limit, offset, includes = self._query
+        query = _Query(
+            earlier_conditions + conditions_of(self._documents, conditions, parameters), order, limit, offset, includes
+        )
         return Selection(self._documents, self._scope, query)
 
     def order_by(self, *fields: Field) -> Selection[T]:
@@ -151,11 +153,11 @@ class Selection(Generic[T]):
 
     def limit(self, count: int) -> Selection[T]:
         """Keep at most this many documents."""
-        return self._with(limit=_amount("limit", count))
+        return self._with(limit=_validate_count("limit", count))
 
     def offset(self, count: int) -> Selection[T]:
         """Skip this many documents, for pagination."""
-        return self._with(offset=_amount("offset", count))
+        return self._with(offset=_validate_count("offset", count))
 
     def include(self, *fields: Field, of: type[Any] | None = None) -> Selection[T]:
         """Load the documents whose ids these fields contain, in the same request. Defaults and short keys need another.
@@ -209,6 +211,7 @@ class Selection(Generic[T]):
         return self._scope is not None and self._scope.guards_reads
 
     def _guarded(self, rows: Iterable[Row[T]]) -> Iterator[Row[T]]:
+        """Yield the rows, and in a transaction's session make the commit check the version of each."""
         for row in rows:
             if self._scope is not None and self._scope.guards_reads:
                 self._scope.guard(row.stored)
@@ -228,9 +231,12 @@ class Selection(Generic[T]):
     def all(self) -> Results[T]:
         """Return the matching objects."""
         matching, model = self._matching(), self._documents.model
-        rows, last = self._page(matching), matching.answer
+        rows = self._page(matching)
+        last_response = matching.answer
         included = without_expired(self._documents, self._included(matching, rows))
-        answer = Answer([row.text for row in rows], included, len(rows), last.index_name, last.is_stale)
+        answer = Answer(
+            [row.text for row in rows], included, len(rows), last_response.index_name, last_response.is_stale
+        )
         results = Results(answer, model.read, model.kind)
         if self._scope is not None or builtins.all(row.fits for row in rows):
             results.know(list(map(self._object, rows)))
@@ -298,7 +304,9 @@ class Selection(Generic[T]):
         if not fields:
             raise InvalidArgument("select() expects at least one field")
         columns = (f"{_selected(path)} as {quoted(path.title)}" for path in map(self._path, fields))
-        select, query, matching = f" select {', '.join(columns)}", self._query, self._matching()
+        select = f" select {', '.join(columns)}"
+        query = self._query
+        matching = self._matching()
         take = EVERYTHING if query.limit is None else query.limit
         database = self._documents.database
         is_guarded = self._is_guarded or database.is_in_transaction()
@@ -327,11 +335,11 @@ class Selection(Generic[T]):
 
     def min(self, field: Field) -> Any:
         """Return the smallest value of a field, or `None` without values."""
-        return self._extremes(self._path(field), False).least
+        return self._extremes(self._path(field), is_greatest=False).least
 
     def max(self, field: Field) -> Any:
         """Return the largest value of a field, or `None` without values."""
-        return self._extremes(self._path(field), True).greatest
+        return self._extremes(self._path(field), is_greatest=True).greatest
 
     def group_by(self, /, *fields: Field, **aggregates: Aggregate) -> list[dict[str, Any]]:
         """Return a dict for each combination of values of these fields, with its aggregates, ordered by the values.
@@ -363,6 +371,7 @@ class Selection(Generic[T]):
         return tally.total, tally.count
 
     def _extremes(self, path: FieldPath, is_greatest: bool) -> Tally:
+        """Return a tally that has a field's greatest or least value. Where possible, only one document is read."""
         if self._query.is_paged or self._scope or path.is_list or path.is_fanned_out or path.is_untyped:
             return _tallied(path, self._records())
         rows = ordering.page(self._matching(Not(Among(path, [None]))), [SortKey(path, is_greatest)], 0, 1)
@@ -371,7 +380,7 @@ class Selection(Generic[T]):
     def nearest(self, to: Any, k: int = 10, *, field: Field | None = None) -> list[Match[T]]:
         """Return the `k` nearest neighbours among the matching documents. See `Collection.nearest`."""
         path = vector_path(self._documents.root) if field is None else self._path(field)
-        if self._query.is_paged or self._query.order or _amount("k", k) == 0:
+        if self._query.is_paged or self._query.order or _validate_count("k", k) == 0:
             raise InvalidArgument("nearest() needs k of at least 1, and takes no order_by, limit or offset")
         rows = nearest_rows(self._matching(), path, to, int(k))
         return [Match(self._object(row), metadata_of(row.text).score, row.stored.id) for row in rows]
@@ -412,6 +421,7 @@ class Selection(Generic[T]):
             self._refuse_sibling(row)
 
     def _refuse_sibling(self, row: Row[T]) -> None:
+        """Raise InvalidArgument if a match belongs to another class. It returns None, which to `_write` means delete."""
         if self._documents.model.belongs_to_other_class(row.stored):
             raise InvalidArgument(
                 f"a delete by condition must match only objects of its own class, but document '{row.stored.id}' "
@@ -471,7 +481,8 @@ class Selection(Generic[T]):
         documents = self._documents
         if values is not None and not isinstance(values, Mapping):
             raise InvalidArgument(f"update() expects a dict of fields, got {values!r:.60}")
-        if not (fields := {**(values or {}), **fields}):
+        fields = {**(values or {}), **fields}
+        if not fields:
             raise InvalidArgument("update() expects at least one field")
         assignments, plain = documents.divided(fields)
         documents.model.check_fields(plain)
@@ -497,6 +508,7 @@ class Selection(Generic[T]):
         assert scope is not None
         expression = without_rql(matching.condition)
         end = None if limit is None else query.offset + limit
+        # The session may have deleted or changed some stored matches. Read twice as many until enough remain.
         count = end
         while True:
             rows = ordering.page(matching, query.order, 0, count)
@@ -534,10 +546,12 @@ def _projected(matching: Matching[Any], rows: list[Row[Any]], select: str) -> An
             results = [text for text in texts.values() if text is not None]
             return msgspec.structs.replace(answer, results=results)
         tested = {folded(row.stored.id): row.stored.change_vector for row in rows}
-        answer, changed = matching.ask(Clause("id() in ({})", (list(tested),)), select), []
+        answer = matching.ask(Clause("id() in ({})", (list(tested),)), select)
+        changed = []
         for text in answer.results:
             version = metadata_of(text)
-            if version.change_vector in (None, tested[key := folded(version.id or "")]):
+            key = folded(version.id or "")
+            if version.change_vector in (None, tested[key]):
                 texts[key] = text
             else:
                 changed.append(key)
@@ -582,7 +596,8 @@ def conditions_of(
     documents: Documents[Any], conditions: Iterable[Condition | str], parameters: Mapping[str, Any]
 ) -> tuple[Condition, ...]:
     """Convert field expressions and RQL strings to conditions for a collection. Raises InvalidArgument."""
-    unused, root = set(parameters), documents.root
+    unused = set(parameters)
+    root = documents.root
     result = []
     for condition in conditions:
         if isinstance(condition, str):
@@ -601,12 +616,13 @@ def _from_text(documents: Documents[Any], text: str, parameters: Mapping[str, An
     are removed from `unused`.
     """
     query = documents.translated(f"from Documents where ({text}\n)", parameters)
+    # The pieces at odd indexes are string literals and parameters. A `$` within a literal is thus left alone.
     pieces = re.split(r"""('(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|\$\w+)""", query.split("where", 1)[1].strip())
-    names = {place: piece[1:] for place, piece in enumerate(pieces) if place % 2 and piece[0] == "$"}
+    names = {index: piece[1:] for index, piece in enumerate(pieces) if index % 2 and piece[0] == "$"}
     if missing := [name for name in names.values() if name not in parameters]:
         raise InvalidArgument(f"the condition uses ${missing[0]}, which was not given")
     unused.difference_update(names.values())
-    text = "".join("{}" if place in names else escaped(piece) for place, piece in enumerate(pieces))
+    text = "".join("{}" if index in names else escaped(piece) for index, piece in enumerate(pieces))
     return Rql(Clause(f"({text})", tuple(parameters[name] for name in names.values())))
 
 
@@ -616,7 +632,8 @@ def _selected(path: FieldPath) -> str:
     return f"{ALIAS}.{path.rql}" if path.rql.startswith("'") else path.rql
 
 
-def _amount(name: str, count: int) -> int:
+def _validate_count(name: str, count: int) -> int:
+    """Return a count as an int, or raise InvalidArgument, which calls it `name`, if it is out of range."""
     if not hasattr(count, "__index__") or not 0 <= count < 2**31:
         raise InvalidArgument(f"{name} must be an integer from 0 to {2**31 - 1}, got {count!r:.60}")
     return int(count)
