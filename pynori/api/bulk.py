@@ -190,7 +190,9 @@ class BulkPut:
                     if self._column in ("id", "@id") and isinstance(key, str) and "/" in key:
                         members.pop(self._column, None)  # the column that the table of a query has for ids
                 is_new = key is None
-                command = Command(id, documents.body_for(value, members, id), "" if is_new else None, False, is_new)
+                command = Command(
+                    id, documents.body_for(value, members, id), "" if is_new else None, is_generated=is_new
+                )
             if transaction.commands and transaction.size_bytes + len(command.body or b"") > backend.batch_size_bytes:
                 self._commit(transaction)
                 self._row = len(self.ids) + 1

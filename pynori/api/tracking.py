@@ -91,7 +91,7 @@ class Tracked:
         model = self.collection.model
         if self._saved is None:
             body = self.collection.body_for(self.value, model.members(self.value) | {METADATA: self.metadata}, self.id)
-            return Command(self.id, body, self.expected, False, self.is_generated)
+            return Command(self.id, body, self.expected, is_generated=self.is_generated)
         metadata_before = members_of(self._saved[METADATA])
         metadata_now = members_of(to_json(self.metadata))
         members = self._members() | {METADATA: merged_members(self._stored_metadata, metadata_before, metadata_now)}

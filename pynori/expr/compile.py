@@ -86,7 +86,7 @@ class _Writer:
     def add(
         self, operation: str, node: Node, a: int = 0, b: int = 0, c: int = 0, number: int = 0, flags: int = 0
     ) -> int:  # fmt: skip
-        """Append a node and return its index. The meaning of the slots, `number` and `flags` depends on the operation."""
+        """Append a node and return its index. What the slots, `number` and `flags` mean depends on the operation."""
         self.nodes.append(NODE.pack(OPERATIONS[operation][0], flags, number, a, b, c, node.position & 0xFFFFFFFF))
         return len(self.nodes) - 1
 

@@ -195,7 +195,7 @@ def _is_receiver(code: Code, position: int) -> bool:
 
     That is another way to write `Math.max(...values)`, so the first `Math` alone says whether it is volatile.
     """
-    owner = position - 6
+    owner = position - 6  # The tokens before it are `Math`, `.`, `max`, `.`, `apply` and `(`.
     if not (code.has(owner, "Math", ".") and code.is_variable(owner)):
         return False
     is_passed = any(code.has(owner + 3, ".", method, "(", "Math") for method in ("apply", "call"))
@@ -203,11 +203,14 @@ def _is_receiver(code: Code, position: int) -> bool:
 
 
 def _assigned_properties(code: Code) -> Iterator[str]:
+    """Yield the names of the properties that are changed, as in `a.b = 1`, `a['b']++` and `delete a.b`."""
     for position, token in enumerate(code.tokens):
         if token.text in (".", "["):
             member = code.member_after(position - 1)
-            if member is not None and _changes_what_it_follows(code, member[1] + 1):
-                yield member[0]
+            if member is not None:
+                member_name, member_end = member
+                if _changes_what_it_follows(code, member_end + 1):
+                    yield member_name
         elif token.text in ("delete", "++", "--") and code[position + 1].kind == NAME:
             name = _last_member(code, position + 1)
             if name is not None and not _changes_what_it_follows(code, position):

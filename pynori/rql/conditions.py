@@ -70,7 +70,8 @@ class ConditionParser(TokenReader):
         start = self.position()
         first = self.conjunction()
         kind, token_text, _ = self.tokens[self.index]
-        if not (token_text == "||" if kind == OPERATOR else kind == NAME and token_text.lower() == "or"):
+        is_or = (kind == OPERATOR and token_text == "||") or (kind == NAME and token_text.lower() == "or")
+        if not is_or:
             return first
         operands = [self.boolean(first)]
         while self.take_word("or") or self._take_operator("||"):
@@ -82,7 +83,8 @@ class ConditionParser(TokenReader):
         start = self.position()
         first = self.negation()
         kind, token_text, _ = self.tokens[self.index]
-        if not (token_text == "&&" if kind == OPERATOR else kind == NAME and token_text.lower() == "and"):
+        is_and = (kind == OPERATOR and token_text == "&&") or (kind == NAME and token_text.lower() == "and")
+        if not is_and:
             return first
         operands = [self.boolean(first)]
         while self.take_word("and") or self._take_operator("&&"):
@@ -212,6 +214,7 @@ class ConditionParser(TokenReader):
         raise self.failed("a value, a field or a function")
 
     def _number(self, token_text: str, position: int) -> int | float:
+        """Return the value of a number token: an int if it is whole and fits 64 bits, and otherwise a float."""
         if token_text.lstrip("-").isdecimal():
             if len(token_text) <= _INTEGER_DIGITS_MAX:
                 return int(token_text)
@@ -243,7 +246,9 @@ class ConditionParser(TokenReader):
             if kind not in (NAME, STRING, NUMBER) or token_text in ("''", '""') or token_text[0] == "-":
                 raise self.failed("a name")
             names = (tokens.unquote(token_text),) if kind == STRING else split_path(token_text)
-            parts, written = parts + split_path(".".join(names)), written + names
+            # `written` keeps a quoted name with dots in one piece, while `parts` splits it.
+            parts += split_path(".".join(names))
+            written += names
             self.index += 1
         if "" in parts:
             raise InvalidQuery.at(self.text, start, "a path with an empty name", "a name between the dots")
@@ -342,8 +347,8 @@ class ConditionParser(TokenReader):
             if inner.tokens[inner.index][0] != END:
                 raise inner.failed("the end of the function")
         except InvalidQuery as error:
-            found = f"a function in quotes that cannot be read ({error.message.splitlines()[0]})"
-            raise InvalidQuery.at(self.text, node.position, found, " or ".join(names_of(Role.PLACE))) from None
+            description = f"a function in quotes that cannot be read ({error.message.splitlines()[0]})"
+            raise InvalidQuery.at(self.text, node.position, description, " or ".join(names_of(Role.PLACE))) from None
         assert isinstance(call, Call)
         return call
 

@@ -41,8 +41,8 @@ from pynori.rql.ast import (
 from pynori.rql.members import LENGTH, computed_name
 
 OPERATORS: Final = {"=": "==", "<": "<", "<=": "<=", ">": ">", ">=": ">="}
-# `name`, `name[]`, `name[0]`, `name[][]`: a property, and how its array is entered.
 DOTTED_DEPTH_MAX: Final = 3  # levels in which a filter looks for a name with dots that is not quoted
+# `name`, `name[]`, `name[0]`, `name[][]`: a property, and how its array is entered.
 _PART: Final = re.compile(r"(?P<name>.*?)(?P<items>(?:\[\d*\])*)\Z", re.DOTALL)
 NULL: Final = tree.Literal(None)
 Constant = None | bool | int | float | str
@@ -59,9 +59,13 @@ class Lowering:
     """
 
     def __init__(
-        self, alias: str | None = None, loads: Sequence[Load] = (),
-        constant: Callable[[Call], Constant] | None = None, *, is_grouped: bool = False,
-    ) -> None:  # fmt: skip
+        self,
+        alias: str | None = None,
+        loads: Sequence[Load] = (),
+        constant: Callable[[Call], Constant] | None = None,
+        *,
+        is_grouped: bool = False,
+    ) -> None:
         self._alias = alias
         self._loads: dict[str, Node] = {}
         self._constant = constant
@@ -75,9 +79,9 @@ class Lowering:
         self._depth += 1
         if self._depth > RQL_DEPTH_MAX:
             raise InvalidQuery(f"conditions can be nested at most {RQL_DEPTH_MAX} levels deep (RQL_DEPTH_MAX)")
-        made = self._condition(node, exact)
+        lowered = self._condition(node, exact)
         self._depth -= 1
-        return made
+        return lowered
 
     def _condition(self, node: Expression, exact: bool) -> Node:
         if isinstance(node, And | Or):
@@ -91,13 +95,13 @@ class Lowering:
         if isinstance(node, Between):
             item = tree.Variable("item")
             any_case = is_id(node.value) and not exact
-            at_least = tree.Compare(">=", item, self.value(node.low), any_case, True)
-            at_most = tree.Compare("<=", item, self.value(node.high), any_case, True)
+            at_least = tree.Compare(">=", item, self.value(node.low), any_case, terms=True)
+            at_most = tree.Compare("<=", item, self.value(node.high), any_case, terms=True)
             return self._any(self.field(node.value), tree.And(at_least, at_most))
         if isinstance(node, In):
             options = tuple(self.value(option) for option in node.options)
             any_case = is_id(node.value) and not exact
-            return tree.Call("all_in" if node.every else "in", (self.field(node.value), *options), any_case, True)
+            return tree.Call("all_in" if node.every else "in", (self.field(node.value), *options), any_case, terms=True)
         if isinstance(node, Call):
             return self._call(node, exact)
         raise InvalidQuery(f"expected a condition at position {getattr(node, 'position', 0)}")
@@ -116,13 +120,14 @@ class Lowering:
         left = self.field(node.left)
         any_case = is_id(node.left) and not exact
         if isinstance(node.right, Path) and not node.right.quoted:
-            compared = tree.Compare(operator, left, tree.Variable("item"), any_case, True)
+            compared = tree.Compare(operator, left, tree.Variable("item"), any_case, terms=True)
             return self._any(self.field(node.right), compared)
         value = self.value(node.right)
-        compared = tree.Compare(operator, left, value, any_case, True)
+        compared = tree.Compare(operator, left, value, any_case, terms=True)
         path = as_path(node.left)
         if node.operator != "=" or path is None or self._is_grouped or len(path.without(self._alias).parts) < 2:
             return compared
+        # `a.b = null` also holds if `a` itself is null, unless there is a property with the name "a.b".
         lacks_holder: Node = tree.Compare("==", self._at(Path(path.parts[:-1])), NULL)
         for dotted in self._dotted(path):
             lacks_holder = tree.And(lacks_holder, tree.Not(tree.Call("exists", (dotted,))))
@@ -139,7 +144,7 @@ class Lowering:
         return lower(self, call, exact)
 
     def _exact(self, call: Call, exact: bool) -> Node:
-        return self.condition(call.arguments[0], True)
+        return self.condition(call.arguments[0], exact=True)
 
     def _boost(self, call: Call, exact: bool) -> Node:
         return self.condition(call.arguments[0], exact)
@@ -154,7 +159,9 @@ class Lowering:
         return self._text_test("ends_with", call, exact)
 
     def _text_test(self, function: str, call: Call, exact: bool) -> Node:
-        test = tree.Call(function, (tree.Variable("item"), self.value(call.arguments[1])), not exact, True)
+        test = tree.Call(
+            function, (tree.Variable("item"), self.value(call.arguments[1])), ignore_case=not exact, terms=True
+        )
         return self._any(self.field(call.arguments[0]), test)
 
     # ---- fields and values
@@ -179,13 +186,13 @@ class Lowering:
 
         As in an automatic index, the dotted name wins if the query quotes it, or if the nested property does not exist.
         """
-        found = self._stored_or_computed(path)
+        value = self._stored_or_computed(path)
         for dotted in self._dotted(path):
             wins: Node = tree.Call("exists", (dotted,))
             if path.names == path.parts:
                 wins = tree.And(wins, tree.Not(tree.Call("exists", (self._at(path),))))
-            found = tree.Conditional(wins, dotted, found)
-        return found
+            value = tree.Conditional(wins, dotted, value)
+        return value
 
     def _dotted(self, path: Path) -> list[Node]:
         """Return the other readings of a path, in which a property's name contains dots.
@@ -194,11 +201,13 @@ class Lowering:
         """
         if path.names != path.parts and not path.quoted:
             return [self._at(Path(path.names))]
-        first = int(path.parts[0] == self._alias or path.parts[0] in self._loads)
+        alias_count = int(path.parts[0] == self._alias or path.parts[0] in self._loads)
         if "[" in path.parts[-1]:
             return []
-        starts = [at for at in range(first, len(path.parts) - 1) if "[" not in ".".join(path.parts[at:])]
-        return [self._at(Path((*path.parts[:at], ".".join(path.parts[at:])))) for at in starts[:DOTTED_DEPTH_MAX]]
+        starts = [start for start in range(alias_count, len(path.parts) - 1) if "[" not in ".".join(path.parts[start:])]
+        return [
+            self._at(Path((*path.parts[:start], ".".join(path.parts[start:])))) for start in starts[:DOTTED_DEPTH_MAX]
+        ]
 
     def _stored_or_computed(self, path: Path) -> Node:
         """Return the value at a path whose last part may be a computed property such as `Length` (see members.py)."""
@@ -211,13 +220,13 @@ class Lowering:
         """Return the value of `tags.length` or `at.Year`: the stored property `part` if it exists, or else computed."""
         computed: Node = tree.Member(holder, name)
         if name != LENGTH:
-            each = tree.Member(tree.Variable("item"), name)
-            computed = tree.Sequence("select", tree.Call("terms", (holder,)), ("item", "", ""), each)
+            of_item = tree.Member(tree.Variable("item"), name)
+            computed = tree.Sequence("select", tree.Call("terms", (holder,)), ("item", "", ""), of_item)
         elif part.islower():  # JavaScript's `length`, which an object does not have
-            is_array = tree.Compare("!=", tree.Member(holder, part, True), NULL)
-            is_text = tree.Call("starts_with", (holder, tree.Literal("")), False, True)
+            is_array = tree.Compare("!=", tree.Member(holder, part, every=True), NULL)
+            is_text = tree.Call("starts_with", (holder, tree.Literal("")), terms=True)
             computed = tree.Conditional(tree.Or(is_array, is_text), computed, tree.Member(holder, part))
-        stored = tree.Member(holder, part, name != LENGTH)
+        stored = tree.Member(holder, part, every=name != LENGTH)
         return tree.Conditional(tree.Call("exists", (stored,)), stored, computed)
 
     def _at(self, path: Path) -> Node:
@@ -234,8 +243,8 @@ class Lowering:
             ids = tree.Coalesce(ids, tree.Literal(load.written_id))
         if not load.array:
             return tree.Load(ids)
-        each = tree.Load(tree.Variable("item"))
-        return tree.Sequence("select", tree.Call("terms", (ids,)), ("item", "", ""), each)
+        load_item = tree.Load(tree.Variable("item"))
+        return tree.Sequence("select", tree.Call("terms", (ids,)), ("item", "", ""), load_item)
 
     def _root(self, path: Path | None) -> Node:
         """The document that an alias stands for."""
@@ -250,7 +259,7 @@ class Lowering:
         for part in parts:
             match = _PART.match(part)
             assert match is not None
-            source = tree.Member(source, match["name"], True)
+            source = tree.Member(source, match["name"], every=True)
             for index in re.findall(r"\[(\d+)\]", match["items"]):
                 source = tree.Index(source, tree.Literal(int(index)))
         return source

@@ -64,6 +64,7 @@ def _choose_each(nodes: tuple[Expression, ...], passed: set[Expression]) -> tupl
 
 
 def _holds(test: Expression, parameters: Mapping[str, Any]) -> bool:
+    """Evaluate the test of a `when()`. Raises InvalidQuery if its values cannot be compared."""
     if isinstance(test, And | Or):
         combine = all if isinstance(test, And) else any
         return combine(_holds(operand, parameters) for operand in test.operands)
@@ -94,18 +95,18 @@ def _items(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [value]
 
 
-def _compare(sign: str, left: Any, right: Any) -> bool:
+def _compare(comparison: str, left: Any, right: Any) -> bool:
     """Null equals only null, and is neither less nor greater than any value."""
-    if sign == "!=":
+    if comparison == "!=":
         return not _compare("=", left, right)
     if left is None or right is None:
-        return sign == "=" and left is right
+        return comparison == "=" and left is right
     (left_kind, left_key), (right_kind, right_key) = _key(left), _key(right)
     if isinstance(left, str) and isinstance(right, str):
-        return _OPERATORS[sign](left.upper(), right.upper())
+        return _OPERATORS[comparison](left.upper(), right.upper())
     if left_kind != right_kind or left_kind == "other":
         raise InvalidQuery(f"the test of when() cannot compare {left!r:.80} with {right!r:.80}")
-    return _OPERATORS[sign](left_key, right_key)
+    return _OPERATORS[comparison](left_key, right_key)
 
 
 def _key(value: Any) -> tuple[str, Any]:

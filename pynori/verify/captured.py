@@ -143,14 +143,19 @@ class CapturedComparison(Comparison):
 
     def _scan_rows(self) -> Iterator[Page]:
         """Compare all rows with their documents, in pages whose number of rows adapts to the rows' size."""
-        root, session, count = self._root, self._session, _FIRST_PAGE_ROWS
-        after = " AND ".join(f"{sql_names([column])} IS NOT NULL" for column in root.places[0])
+        root, session = self._root, self._session
+        count = _FIRST_PAGE_ROWS
+        remaining_condition = " AND ".join(f"{sql_names([column])} IS NOT NULL" for column in root.places[0])
         while True:
-            statement = f"{root.select(root.places[0], after)} ORDER BY {self._key_names} OFFSET {count - 1} LIMIT 1"
-            ends = session.query(statement, patient=True)
-            end = ", ".join(session.literal(value or "") for row in ends for value in row)
+            # Find the key of the page's last row. If there is none, the page is the last, and takes all that is left.
+            statement = f"{root.select(root.places[0], remaining_condition)} ORDER BY {self._key_names} OFFSET {count - 1} LIMIT 1"
+            last_rows = session.query(statement, patient=True)
+            last_key = ", ".join(session.literal(value or "") for row in last_rows for value in row)
+            in_page = (
+                f"{remaining_condition} AND ({self._key_names}) <= ({last_key})" if last_rows else remaining_condition
+            )
             try:
-                rows, failed = self._read(f"{after} AND ({self._key_names}) <= ({end})" if ends else after, count > 1)
+                rows, failed = self._read(in_page, is_bounded=count > 1)
             except _TooLarge:
                 count = max(1, count // 8)
                 continue
@@ -161,9 +166,9 @@ class CapturedComparison(Comparison):
             suspects = failed | {id: finding for id, finding in findings.items() if finding}
             settled = {id: unverified(suspects.pop(id), _NO_LOOKUP) for id in self._without_lookup(roots, suspects)}
             yield Page(len(roots), list(suspects), settled)
-            if not ends:
+            if not last_rows:
                 return
-            after = f"({self._key_names}) > ({end}) AND ({self._key_names}) IS NOT NULL"
+            remaining_condition = f"({self._key_names}) > ({last_key}) AND ({self._key_names}) IS NOT NULL"
             count = min(2 * count, count * PAGE_SIZE_BYTES // (self._size_bytes + 1) + 1, PAGE_ROWS)
 
     def _without_lookup(self, roots: dict[Key, Values], suspects: Findings) -> list[str]:
@@ -198,13 +203,15 @@ class CapturedComparison(Comparison):
         for ids in self._document_ids():
             jobs.check()
             self._add_to_balances(ids, -1)
-        for page in self._document_ids() if any(self._balances) else ():
+        if not any(self._balances):
+            return
+        for page in self._document_ids():
             ids = [id for id in page if self._balances[_hash_of(id) % BUCKETS]]
             rows = []
             if keys := self._keys_of(ids):
                 rows = self._session.query(root.select(root.places[0], among(self._session, root, keys)), patient=True)
-            known = (root.key(dict(zip(root.places[0], row, strict=True)), root.places[0]) for row in rows)
-            present = {lower(document_id(self.name, key)) for key in known if key}
+            row_keys = (root.key(dict(zip(root.places[0], row, strict=True)), root.places[0]) for row in rows)
+            present = {lower(document_id(self.name, key)) for key in row_keys if key}
             yield Page(0, [id for id in ids if lower(id) not in present])
 
     def _keys_of(self, ids: Sequence[str]) -> list[Key]:
@@ -265,19 +272,19 @@ class CapturedComparison(Comparison):
             etags = {id: etag_of(snapshot, id) for id in ids}
         keys = self._keys_of(ids)
         try:
-            rows, failed = self._read(among(self._session, root, keys) if keys else "false", len(ids) > 1)
+            rows, failed = self._read(among(self._session, root, keys) if keys else "false", is_bounded=len(ids) > 1)
         except _TooLarge:
             return self._compare_in_halves(ids[: len(ids) // 2]) | self._compare_in_halves(ids[len(ids) // 2 :])
         versions = _versions(root, rows)
         findings: Findings = {}
         with closing(self._database.snapshot()) as snapshot:
-            of_rows = dict(self._findings(snapshot, rows)) | failed
-            spellings = {lower(id) for id in of_rows}
-            possible = set(keys)
+            row_findings = dict(self._findings(snapshot, rows)) | failed
+            ids_with_rows = {lower(id) for id in row_findings}
+            possible_keys = set(keys)
             for id in ids:
-                finding = of_rows.get(id)
-                if lower(id) not in spellings:
-                    finding = self._extra(snapshot, id, key_in_id(root, id) in possible)
+                finding = row_findings.get(id)
+                if lower(id) not in ids_with_rows:
+                    finding = self._extra(snapshot, id, key_in_id(root, id) in possible_keys)
                 if finding is not None:
                     findings[id] = finding._replace(version=(etags[id], versions.get(id), etag_of(snapshot, id)))
         return findings
@@ -304,7 +311,8 @@ class CapturedComparison(Comparison):
         if document.id != id and normal_key(root, key_in_id(root, document.id)) != normal_key(root, key):
             raise RowFailed(f"the document '{document.id}' has its id, since ids are case-insensitive")
         differences = self._differences(snapshot, id, root, (key,), values, decode(document.json), rows)
-        if not (findings := list(islice(differences, 10))):
+        findings = list(islice(differences, 10))
+        if not findings:
             return None
         is_rebuilt = any(table.definition.patch for table in root.walk() if table is not root)
         obstacle = "with a script on an embedded table, the task would remove the properties that are not mapped"
@@ -337,7 +345,7 @@ class CapturedComparison(Comparison):
             if self._is_ignored(child.name):
                 continue
             listed = child.items(item)
-            items = {normal_key(child, child.key_of(each)): each for each in listed}
+            items = {normal_key(child, child.key_of(stored_item)): stored_item for stored_item in listed}
             embedded = rows[child].get(_place(table, keys), {})
             if child.definition.type == "Value":  # it holds any one of its rows
                 held = {key: row for key, row in embedded.items() if normal_key(child, key) in items}
@@ -349,8 +357,9 @@ class CapturedComparison(Comparison):
                     yield Finding(Kind.MISSING, f"item {attachment_prefix(child, (*keys, key))[:-1]}")
                 else:
                     yield from self._differences(snapshot, id, child, (*keys, key), row, stored, rows)
-            for key in () if child.definition.on_delete.ignore_deletes else items:
-                yield Finding(Kind.EXTRA, f"item {attachment_prefix(child, (*keys, key))[:-1]}")
+            if not child.definition.on_delete.ignore_deletes:
+                for key in items:  # What is left has no row.
+                    yield Finding(Kind.EXTRA, f"item {attachment_prefix(child, (*keys, key))[:-1]}")
 
     def _extra(self, snapshot: DocumentSnapshot, id: str, is_possible_key: bool) -> Finding | None:
         """Return the finding for an id without a row. If its properties give another id, it is never deleted."""
@@ -380,6 +389,7 @@ def _add_rows(
     rows: dict[Keys, dict[Key, Values]],
     failed: Findings,
 ) -> None:
+    """Add the rows of a piece to `rows`. One with a NULL or repeated key gives a finding in `failed`."""
     for row in zip(*piece, strict=True):
         values = dict(zip(columns, row, strict=True))
         try:
@@ -402,6 +412,7 @@ def _hash_of(id: str) -> int:
 
 
 def _place(table: MappedTable, keys: Keys) -> Keys:
+    """Return the keys of a row and of its ancestors in their normal spelling."""
     return tuple(map(normal_key, table.chain, keys))
 
 

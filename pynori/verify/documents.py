@@ -154,18 +154,18 @@ class DocumentComparison(OutgoingComparison):
         with closing(self.database.snapshot()) as snapshot:
             for id, collection in collections.items():
                 item = snapshot.newest(owners[id])
-                is_own = item is not None and self.source.has(item.collection)
+                is_of_this_script = item is not None and self.source.has(item.collection)
                 if self.is_exempt(item):
                     continue
-                if item is not None and is_own and item.kind == "DOCUMENT":
-                    planned = commands.get(lower(item.id), [])
+                if item is not None and is_of_this_script and item.kind == "DOCUMENT":
+                    planned_commands = commands.get(lower(item.id), [])
                 elif departure := self._departure(snapshot, id, collection):
-                    planned = self._deletions_and_puts(snapshot, (departure, ()))
+                    planned_commands = self._deletions_and_puts(snapshot, (departure, ()))
                 else:
                     continue
-                if self._is_written(collection) and any(_deletes(command, id) for command in planned):
-                    obstacle = "" if is_own else self.other_claim(snapshot, _possible_owners(id))
-                    findings[id] = Finding(Kind.EXTRA, f"document {id}", obstacle, is_unknown=not is_own)
+                if self._is_written(collection) and any(_deletes(command, id) for command in planned_commands):
+                    obstacle = "" if is_of_this_script else self.other_claim(snapshot, _possible_owners(id))
+                    findings[id] = Finding(Kind.EXTRA, f"document {id}", obstacle, is_unknown=not is_of_this_script)
         return findings
 
     def unlisted_deletions(self, entries: Sequence[Entry]) -> dict[str, str]:
@@ -223,7 +223,11 @@ class DocumentComparison(OutgoingComparison):
         return lower(collection) in self._loaded if self._loaded else self.source.has(collection)
 
     def _departure(self, snapshot: DocumentSnapshot, id: str, collection: str) -> Departure | None:
-        """Return the deletion that would remove a document of the target; None: the script cannot have made it."""
+        """Return the deletion that would remove a document of the target, or None if the script cannot have made it.
+
+        A copy under the owner's own id must be in the owner's collection, and an object with a derived id in another
+        one. If the source does not know the owner, a collection that fits this rule is assumed for it.
+        """
         owner = self.owner_of(snapshot, id)
         item = snapshot.newest(owner)
         if item is not None and self.source.has(item.collection):
@@ -231,8 +235,10 @@ class DocumentComparison(OutgoingComparison):
             return Departure(0, owner, item.collection, "") if is_fitting else None
         if owner == id:
             return Departure(0, id, collection, "") if self.source.has(collection) else None
-        others = (name for name in self.transform.collections or ("@empty",) if lower(name) != lower(collection))
-        return next((Departure(0, owner, name, "") for name in others), None)
+        other_collections = (
+            name for name in self.transform.collections or ("@empty",) if lower(name) != lower(collection)
+        )
+        return next((Departure(0, owner, name, "") for name in other_collections), None)
 
     def _deletions_and_puts(self, snapshot: DocumentSnapshot, entry: Entry) -> list[Command]:
         """Return the DELETE and PUT commands that the task would send for an entry, or none if it fails."""

@@ -119,7 +119,9 @@ class OutgoingComparison(Comparison):
 
     def other_claim(self, snapshot: DocumentSnapshot, ids: Sequence[str]) -> str:
         """Return why another script may have written what is made from one of these ids, or ""."""
-        for id in ids if self._sides.others else ():
+        if not self._sides.others:
+            return ""
+        for id in ids:
             item = snapshot.newest(id) if is_possible_id(id) else None
             if item is not None and any(other.has(item.collection) for other in self._sides.others):
                 return f"another script may have written it, since it reads {item.id} in {item.collection}"
@@ -134,19 +136,22 @@ class OutgoingComparison(Comparison):
         script = self._variants[0]
         self.volatile_by_id = {}
         entries, failed = script.run(snapshot, changes)
-        fitting = len(changes) * limits.ETL_BATCH_SIZE_BYTES // (script.size_bytes + 1) + 1
-        self._count = min(2 * self._count, fitting, PAGE_ITEMS) if changes else self._count
+        fitting_count = len(changes) * limits.ETL_BATCH_SIZE_BYTES // (script.size_bytes + 1) + 1
+        if changes:
+            self._count = min(2 * self._count, fitting_count, PAGE_ITEMS)
         findings = {change.id: Finding(Kind.FAILED, f"the script fails: {reason}") for change, _, reason, _ in failed}
         if len(self._variants) == 1:
             return entries, findings
-        other_loads = {change.id: loads for change, loads in self._variants[1].run(snapshot, changes)[0]}
+        # The second variant has another clock and other random numbers. Whatever it loads differently is volatile.
+        other_entries, _ = self._variants[1].run(snapshot, changes)
+        other_loads = {change.id: loads for change, loads in other_entries}
         for change, loads in entries:
-            others = other_loads.get(change.id)
-            if others is None or [load.name for load in loads] != [load.name for load in others]:
+            loads_of_variant = other_loads.get(change.id)
+            if loads_of_variant is None or [load.name for load in loads] != [load.name for load in loads_of_variant]:
                 reason = "whether the script loads it depends on the time or on random numbers"
                 findings[change.id] = Finding(Kind.UNVERIFIED, "not compared", reason)
                 continue
-            for load, other in zip(loads, others, strict=True):
+            for load, other in zip(loads, loads_of_variant, strict=True):
                 names = load.fields.keys() | other.fields.keys()
                 if volatile := {name for name in names if load.fields.get(name) != other.fields.get(name)}:
                     self._volatile.setdefault(load.name.lower(), set()).update(volatile)
@@ -182,7 +187,7 @@ class OutgoingComparison(Comparison):
             jobs.check()
             with closing(self.database.snapshot()) as snapshot:
                 part, documents, strays = self._read(snapshot, ids[start : start + self._count])
-                before = {id: self._version(snapshot, id) for id in part}
+                versions_before = {id: self._version(snapshot, id) for id in part}
                 entries, differing = self.expected(snapshot, documents)
                 differing |= {id: IN_CONFLICT for id in strays if self._is_in_conflict(snapshot, id)}
             differing |= self._compare_in_halves(entries)
@@ -192,7 +197,7 @@ class OutgoingComparison(Comparison):
                 for id, finding in differing.items():
                     obstacle = "another script writes the same id there" if id in shared else finding.obstacle
                     findings[id] = finding._replace(
-                        obstacle=obstacle, version=(before[id], self._version(snapshot, id))
+                        obstacle=obstacle, version=(versions_before[id], self._version(snapshot, id))
                     )
             start += len(part)
         return findings
@@ -202,7 +207,8 @@ class OutgoingComparison(Comparison):
         return lambda: not self._has_changes(self._followed, self._sides.task.position(), last_etag)
 
     def repair(self, findings: Findings) -> dict[str, str]:
-        ids, start = list(findings), 0
+        ids = list(findings)
+        start = 0
         refusals: dict[str, str] = {}
         while start < len(ids):
             with closing(self.database.snapshot()) as snapshot:
@@ -210,6 +216,7 @@ class OutgoingComparison(Comparison):
                 changes: dict[str, Change] = {}
                 for id in part:
                     version = self._version(snapshot, id)
+                    # Repair only what has not changed during or since the comparison.
                     if findings[id].version == (version, version):
                         changes |= {change.id: change for change in self._changes_for(snapshot, id)}
                 etags = {id: etag_of(snapshot, id) for id in changes}
@@ -256,6 +263,7 @@ class OutgoingComparison(Comparison):
         return ids[: len(documents) + len(strays)], documents, strays
 
     def _is_document(self, snapshot: DocumentSnapshot, id: str) -> bool:
+        """Return whether the script reads a document that has exactly this id, in the same case."""
         head = snapshot.head(id) if is_possible_id(id) else None
         return head is not None and head.id == id and self.source.has(head.collection)
 
@@ -278,7 +286,8 @@ class OutgoingComparison(Comparison):
             return self.compare_entries(entries) if entries else {}
         except Refused as refusal:
             if len(entries) == 1:
-                return {entries[0][0].id: Finding(Kind.FAILED, str(refusal))}
+                change, _ = entries[0]
+                return {change.id: Finding(Kind.FAILED, str(refusal))}
         middle = len(entries) // 2
         return self._compare_in_halves(entries[:middle]) | self._compare_in_halves(entries[middle:])
 

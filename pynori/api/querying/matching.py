@@ -181,11 +181,13 @@ class Matching(Generic[T]):
         if unconfirmed is None:
             unconfirmed = [part for part in parts if not any(part is operand for operand in required)]
         # The index is asked after the documents were read, so it has these versions or newer ones.
-        finds = {part: self._ids_among(rows, part) for part in unconfirmed}
+        ids_by_part = {part: self._ids_among(rows, part) for part in unconfirmed}
         needs_object = not all(isinstance(operand, Rql) for operand in required)
         matches = []
         for row in rows:
-            confirmed = [part for part in parts if part not in finds or folded(row.stored.id) in finds[part]]
+            confirmed = [
+                part for part in parts if part not in ids_by_part or folded(row.stored.id) in ids_by_part[part]
+            ]
             if condition._holds(row.record if needs_object else None, confirmed):
                 matches.append(row)
         return matches
@@ -202,30 +204,34 @@ class Matching(Generic[T]):
         `wanted` is how many matches the caller will probably take. The first page comes from one query. For later pages
         only the ids do, and the documents are loaded in chunks, so that few are in memory at a time.
         """
-        clause, take = self.upper if within is ALWAYS else all_of(self.upper, within), wanted or limits.BY_QUERY_BATCH
+        clause = self.upper if within is ALWAYS else all_of(self.upper, within)
+        take = wanted or limits.BY_QUERY_BATCH
         rows = self.rows_in(clause, order, take)
-        is_all, matches = self.answer.total_results <= take, self.matches_among(rows)
-        return iter(matches) if is_all else chain(matches, self._later(clause, order, wanted, rows))
+        is_only_page = self.answer.total_results <= take
+        matches = self.matches_among(rows)
+        return iter(matches) if is_only_page else chain(matches, self._later(clause, order, wanted, rows))
 
     def _later(self, clause: Clause, order: str, wanted: int | None, first_page: list[Row[T]]) -> Iterator[Row[T]]:
         """Yield the matches after the first page. Each query asks for more ids from the start, and skips those already
         seen.
         """
-        seen, take = {row.stored.id for row in first_page}, wanted or limits.BY_QUERY_BATCH
+        seen_ids = {row.stored.id for row in first_page}
+        take = wanted or limits.BY_QUERY_BATCH
         while take < EVERYTHING:
             take = min(max(take * _PAGE_GROWTH, LOAD_DOCUMENTS_MIN), EVERYTHING) if wanted else EVERYTHING
             answer = self.ask(clause, f"{order} select id()", take)
             ids = _ids_of(answer)
-            yield from self.loaded(id for id in ids if id not in seen)
+            yield from self.loaded(id for id in ids if id not in seen_ids)
             if answer.total_results <= take:
                 return
-            seen.update(ids)
+            seen_ids.update(ids)
 
     def loaded(self, ids: Iterable[str]) -> Iterator[Row[T]]:
         """Load some documents in chunks, and yield those that match, in the order of `ids`."""
-        waiting, count = iter(ids), LOAD_DOCUMENTS_MIN
-        while part := list(islice(waiting, count)):
-            rows = self.load(part)
+        remaining_ids = iter(ids)
+        count = LOAD_DOCUMENTS_MIN
+        while chunk := list(islice(remaining_ids, count)):
+            rows = self.load(chunk)
             yield from rows
             count = next_count(count, rows)
 

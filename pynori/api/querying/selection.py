@@ -421,7 +421,7 @@ class Selection(Generic[T]):
             self._refuse_sibling(row)
 
     def _refuse_sibling(self, row: Row[T]) -> None:
-        """Raise InvalidArgument if a match belongs to another class. It returns None, which to `_write` means delete."""
+        """Raise InvalidArgument if a match belongs to another class. Its result None tells `_write` to delete."""
         if self._documents.model.belongs_to_other_class(row.stored):
             raise InvalidArgument(
                 f"a delete by condition must match only objects of its own class, but document '{row.stored.id}' "

@@ -51,13 +51,17 @@ class Commands:
         self.has_delete_behavior = any(name.startswith("deletedocuments") for name in self._behaviors)
         # Whether the script adds extensions itself. Then a change of one sends the whole document again.
         self.adds = transform.mentions("addAttachment", "addCounter", "addTimeSeries")
-        self.script = Script(database, transform.program("raven", database.id), {}, True)  # for the behaviors
+        self.script = Script(database, transform.program("raven", database.id), {}, is_raw=True)  # for the behaviors
         self.extensions = [Kind.ATTACHMENT] if not self._loaded else []
         for prefix, adder, kinds in (
             ("loadcountersof", "addCounter", [Kind.COUNTER]),
             ("loadtimeseriesof", "addTimeSeries", [Kind.SERIES, Kind.SEGMENT]),
         ):
-            if not self._loaded or transform.mentions(adder) or any(e.startswith(prefix) for e in self._behaviors):
+            if (
+                not self._loaded
+                or transform.mentions(adder)
+                or any(behavior.startswith(prefix) for behavior in self._behaviors)
+            ):
                 self.extensions += kinds
 
     def of(
@@ -73,13 +77,14 @@ class Commands:
         """
         self.script.output = []
         if isinstance(change, Departure):
-            if self.may_delete(snapshot, change, True):
+            if self.may_delete(snapshot, change, is_deleted=True):
                 yield from self._deletions(change, keeps_own=False)
         elif not isinstance(change, Extension):
             yield from self._document(snapshot, change, loads, is_test)
         elif self.adds:
-            yield from self._document(snapshot, change.document, loads, is_test) if change.is_alone else ()
-        elif not self._loaded or any(_is_own(change, load.name) for load in loads):
+            if change.is_alone:
+                yield from self._document(snapshot, change.document, loads, is_test)
+        elif not self._loaded or any(_is_own_collection(change, load.name) for load in loads):
             yield from (self._series_deletion if change.row.kind == "SERIES" else self._extension)(snapshot, change)
 
     # ---- documents
@@ -93,12 +98,13 @@ class Commands:
             if "HasAttachments" in document.flags:
                 for row in snapshot.extensions(Kind.ATTACHMENT, document.id):
                     yield _attachment(document.id, Attachment.of(row.body, ""))
-            yield from self._behaving(snapshot, document)
+            yield from self._counters_and_series(snapshot, document)
             return
-        has_own = any(_is_own(document, loaded.name) for loaded in loads)
-        deletions = list(self._deletions(document, keeps_own=has_own and not self.adds))
-        replaces = bool(deletions) and self.may_delete(snapshot, document, False)
-        yield from deletions if replaces else ()
+        loads_to_own_collection = any(_is_own_collection(document, loaded.name) for loaded in loads)
+        deletions = list(self._deletions(document, keeps_own=loads_to_own_collection and not self.adds))
+        replaces = bool(deletions) and self.may_delete(snapshot, document, is_deleted=False)
+        if replaces:
+            yield from deletions
         # If the objects of earlier versions are not deleted, the version's timestamp keeps the new ids distinct from
         # theirs. Repeating the batch produces the same ids.
         version = "" if replaces else re.sub(r"\D", "", document.last_modified) + "-"
@@ -108,15 +114,16 @@ class Commands:
                 raise InvalidArgument(f"loadTo must be given its collection as a literal, got '{load.name[:60]}'")
             counts[key_of(load.name)] += 1
             suffix = "" if is_test else f"{version}{counts[key_of(load.name)]}"
-            id = document.id if _is_own(document, load.name) else self._prefix(document, load.name) + suffix
+            id = document.id if _is_own_collection(document, load.name) else self._prefix(document, load.name) + suffix
             yield _put(id, load.fields, load.name)
             yield from self._added(snapshot, document.id, id, load.options or ())
-        yield from self._behaving(snapshot, document) if has_own else ()
+        if loads_to_own_collection:
+            yield from self._counters_and_series(snapshot, document)
 
     def _deletions(self, change: Change, keeps_own: bool) -> Iterator[Command]:
         """Yield the commands that delete what a document has loaded. keeps_own: except the copy with its own id."""
         for name in self._loaded.values() or [change.collection]:
-            if not _is_own(change, name):
+            if not _is_own_collection(change, name):
                 yield {**delete_command(self._prefix(change, name)), "IdPrefixed": True}
             elif not keeps_own:
                 yield delete_command(change.id)
@@ -126,7 +133,8 @@ class Commands:
 
         As in RavenDB, the collection's name is put in lower case unless it has several capitals.
         """
-        name, postfix = self._loaded[key_of(name)], self._transform.id_postfix
+        name = self._loaded[key_of(name)]
+        postfix = self._transform.id_postfix
         shown = name.lower() if sum(map(str.isupper, name)) <= 1 else name
         return f"{change.id}/{shown}/{postfix.rstrip('/') + '/' if postfix else ''}"
 
@@ -150,10 +158,10 @@ class Commands:
                 yield _attachment(id, attachment._replace(name=more[0]) if more else attachment)
             elif kind == "counter" and (counter := find_counter(snapshot, source_id, name)):
                 yield _counters(id, [{"Type": "Put", "CounterName": counter.name, "Delta": counter.value}])
-            elif kind == "series" and _travels(name):
+            elif kind == "series" and _can_be_sent(name):
                 yield from _appends(id, Series(snapshot, source_id, name), *_range(*more[:2]))
 
-    def _behaving(self, snapshot: DocumentSnapshot, document: StoredDocument) -> Iterator[Command]:
+    def _counters_and_series(self, snapshot: DocumentSnapshot, document: StoredDocument) -> Iterator[Command]:
         """Yield the commands for all counters and time series that are sent with a document."""
         if Kind.COUNTER in self.extensions and "HasCounters" in document.flags:
             counters = counters_of(snapshot, document.id)
@@ -170,7 +178,8 @@ class Commands:
 
         If the document has changed later, it brings all its extensions along, so only a deletion has to be sent.
         """
-        row, id, name = change.row, change.id, change.row.name.decode(errors="replace")
+        row, id = change.row, change.id
+        name = row.name.decode(errors="replace")
         if row.kind == "ATTACHMENT" and find_attachment(snapshot, id, name) is None:
             yield {"Id": id, "Name": name, "ChangeVector": None, "Type": "AttachmentDELETE"}
         elif row.kind == "ATTACHMENT" and change.is_alone and (attachment := find_attachment(snapshot, id, name)):
@@ -193,7 +202,8 @@ class Commands:
             return
         series = Series(snapshot, change.id, name.series if row.deleted else Header.of(row.body).series)
         low, high = self._wanted_range(snapshot, change, series.name)
-        if (low := max(low, series.expired_until())) <= high:
+        low = max(low, series.expired_until())
+        if low <= high:
             yield _series(change.id, series.name, None, [{"From": time_text(low), "To": time_text(high)}])
             yield from _appends(change.id, series, low, high)
 
@@ -209,19 +219,19 @@ class Commands:
 
     def _wanted_range(self, snapshot: DocumentSnapshot, change: Change, name: str) -> tuple[int, int]:
         """Return the first and last timestamp of a series to send. The first is greater if the series is not sent."""
-        answer = _travels(name) and self._wanted(snapshot, change, "timeseries", [name])[0]
-        if isinstance(answer, dict):
-            bounds = {field.lower(): value for field, value in answer.items()}
+        result = _can_be_sent(name) and self._wanted(snapshot, change, "timeseries", [name])[0]
+        if isinstance(result, dict):
+            bounds = {field.lower(): value for field, value in result.items()}
             return _range(bounds.get("from"), bounds.get("to"))
-        return (0, TIME_MAX) if answer else (1, 0)
+        return (0, TIME_MAX) if result else (1, 0)
 
 
-def _is_own(change: Change, collection: str) -> bool:
+def _is_own_collection(change: Change, collection: str) -> bool:
     """Return whether a collection is that of the changed document itself."""
     return key_of(change.collection) == key_of(collection)
 
 
-def _travels(series: str) -> bool:
+def _can_be_sent(series: str) -> bool:
     """Return whether a series can be sent. A target makes its own rollups, and takes no appends to incremental ones."""
     return ROLLUP_SEPARATOR not in series and not is_incremental(series)
 

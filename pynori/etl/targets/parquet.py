@@ -72,7 +72,7 @@ class ParquetTarget(Target):
     def __init__(self, setting: Setting) -> None:
         super().__init__(setting)
         tables = setting.task.get("OlapTables") or ()
-        self._id_columns = {each["TableName"].lower(): each.get("DocumentIdColumn") for each in tables}
+        self._id_columns = {table["TableName"].lower(): table.get("DocumentIdColumn") for table in tables}
         self._declared = {table["TableName"].lower(): table.get("Columns") or {} for table in tables}
         self._format: int = setting.task.get(FORMAT) or 1
         self.takes_deletions = self._format > 1
@@ -99,17 +99,19 @@ class ParquetTarget(Target):
 
     @classmethod
     def paths(cls, task: Definition, string: Definition) -> list[str]:
-        return [str(each.get("FolderPath") or "") for kind, each in _destinations(string).items() if kind == "Local"]
+        return [
+            str(settings.get("FolderPath") or "") for kind, settings in _destinations(string).items() if kind == "Local"
+        ]
 
     @classmethod
     def address(cls, string: Definition) -> str:
-        found = _destinations(string)
-        bucket, folder = found.get("S3", {}), found.get("Local", {})
+        destinations = _destinations(string)
+        bucket, folder = destinations.get("S3", {}), destinations.get("Local", {})
         shown = {
             "Local": folder.get("FolderPath"),
             "S3": f"s3://{bucket.get('BucketName')}/{bucket.get('RemoteFolderName') or ''}",
         }
-        return " and ".join(str(shown.get(kind, kind)) for kind in found) or "no destination"
+        return " and ".join(str(shown.get(kind, kind)) for kind in destinations) or "no destination"
 
     @classmethod
     def shape(cls, string: Definition) -> dict[str, Any]:
@@ -117,8 +119,11 @@ class ParquetTarget(Target):
 
     @classmethod
     def is_encrypted(cls, string: Definition) -> bool:
-        found = _destinations(string)
-        return list(found) == ["S3"] and (not (url := found["S3"].get("CustomServerUrl")) or is_secure(str(url)))
+        destinations = _destinations(string)
+        if list(destinations) != ["S3"]:
+            return False
+        url = destinations["S3"].get("CustomServerUrl")
+        return not url or is_secure(str(url))
 
     @classmethod
     def flavour(cls, task: Definition) -> str:
@@ -143,12 +148,12 @@ class ParquetTarget(Target):
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         """Build the rows of all entries and group them by partition, and then write one file for each partition."""
         self.open()
-        earlier = self._known_types(entries)
-        tables = self._with_declared(earlier)
+        stored_types = self._known_types(entries)
+        types_by_table = self._with_declared(stored_types)
         version = self._next_version() if self._format > 1 else 0
         failed: list[Failed] = []
         accepted: list[Entry] = []
-        allowed: set[str] = set()
+        checked_folders: set[str] = set()
         partitions: Partitions = defaultdict(list)
         for change, loads in jobs.checked(entries):
             try:
@@ -156,32 +161,32 @@ class ParquetTarget(Target):
                     (
                         load.name,
                         self._folder_of(load),
-                        self._row(change, self._without_partitions(load, tables), version),
+                        self._row(change, self._without_partitions(load, types_by_table), version),
                     )
                     for load in loads
                 ]
-                grown = tables
+                types_with_rows = types_by_table  # The new columns count only if all rows of the document are accepted.
                 for table, folder, row in rows:
-                    if folder not in allowed:
+                    if folder not in checked_folders:
                         self._check_folder(folder)
-                        allowed.add(folder)
-                    grown = self._with_row(grown, table, row)
+                        checked_folders.add(folder)
+                    types_with_rows = self._with_row(types_with_rows, table, row)
             except Refused as refusal:
                 failed.append(Failed(change, LOAD, str(refusal)))
                 if len(failed) == failures_max:
                     break
                 continue
-            tables = grown
+            types_by_table = types_with_rows
             accepted.append((change, loads))
             for table, folder, row in rows:
                 partitions[table, folder].append(row)
         if self._format > 1:
-            self._extend_files(earlier, tables)
+            self._extend_files(stored_types, types_by_table)
         for (table, folder), partition in partitions.items():
-            self._write(folder, tables[table], partition)
+            self._write(folder, types_by_table[table], partition)
         if self._format > 1:
-            self._write_deletions(accepted, tables, version)
-        self.memory = tables if self._format == 1 else {"Tables": tables, "Version": version}
+            self._write_deletions(accepted, types_by_table, version)
+        self.memory = types_by_table if self._format == 1 else {"Tables": types_by_table, "Version": version}
         return failed
 
     def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
@@ -196,12 +201,13 @@ class ParquetTarget(Target):
             tables: dict[str, Types] = {}
             for row in rows:
                 tables = self._with_row(tables, table, row)
-            own = (self._id_column(table), TIME_COLUMN)
-            names = (*sorted(tables[table].keys() - {*own, VERSION_COLUMN}), *own)
+            task_columns = (self._id_column(table), TIME_COLUMN)
+            names = (*sorted(tables[table].keys() - {*task_columns, VERSION_COLUMN}), *task_columns)
             items.append({"Key": key, "Columns": [_shown_column(name, tables[table][name], rows) for name in names]})
-        for table in self.setting.transform.loaded() if isinstance(change, Departure) else ():
-            column = {"Name": self._id_column(table), "Type": STRING, "Values": [change.id]}
-            items.append({"Key": f"{DELETED_FOLDER}/{table}", "Columns": [column]})
+        if isinstance(change, Departure):
+            for table in self.setting.transform.loaded():
+                column = {"Name": self._id_column(table), "Type": STRING, "Values": [change.id]}
+                items.append({"Key": f"{DELETED_FOLDER}/{table}", "Columns": [column]})
         return {"ItemsByPartition": items}
 
     def rest_ms(self, now: datetime, idle_ms: float) -> float:
@@ -224,6 +230,7 @@ class ParquetTarget(Target):
         return self._id_columns.get(table.lower()) or ID_COLUMN
 
     def _row(self, change: Any, load: Load[Any], version: int) -> Row:
+        """Return a loaded object as a row, with the columns that the task fills: id, timestamp and version."""
         seconds = int(datetime.fromisoformat(change.last_modified).timestamp())
         row = load.fields | {self._id_column(load.name): change.id, TIME_COLUMN: seconds}
         if self._format > 1:
@@ -239,15 +246,16 @@ class ParquetTarget(Target):
             raise Refused(f"a table cannot have the name '{load.name}'", TRANSFORMATION)
         parts = [_escaped(load.name)]
         parts += [f"{_escaped(name)}={_escaped(value) if value else _NO_VALUE}" for name, value in load.options]
-        if max(map(len, parts)) > _NAME_SIZE_MAX or len(folder := "/".join(parts)) > _PATH_SIZE_MAX:
+        folder = "/".join(parts)
+        if max(map(len, parts)) > _NAME_SIZE_MAX or len(folder) > _PATH_SIZE_MAX:
             raise Refused("the name of the partition is too long for a folder", TRANSFORMATION)
         return folder
 
     def _with_row(self, tables: dict[str, Types], table: str, row: Row) -> dict[str, Types]:
         """Return the column types of all tables after a row is added to one of them. Raises: Refused."""
         if self._format > 1 and table not in tables:
-            own = {self._id_column(table): STRING, TIME_COLUMN: INTEGER, VERSION_COLUMN: INTEGER}
-            tables = tables | {table: own | self._declared.get(table.lower(), {})}
+            task_columns = {self._id_column(table): STRING, TIME_COLUMN: INTEGER, VERSION_COLUMN: INTEGER}
+            tables = tables | {table: task_columns | self._declared.get(table.lower(), {})}
         grown = parquet_columns.with_row(tables, table, row, widens=self._format == 1)
         if self._format > 1 and self._is_shard and (added := grown[table].keys() - tables[table].keys()):
             reason = f"the column '{min(added)[:60]}' of '{table}' must be declared, because the database is sharded"
@@ -342,14 +350,16 @@ class ParquetTarget(Target):
     def _write_deletions(self, entries: Sequence[Entry], tables: dict[str, Types], version: int) -> None:
         """Record the documents that have no rows in a table, whether they were deleted or the script loads none."""
         transform = self.setting.transform
-        for table in tables if transform.computes_names() else transform.loaded():
+        table_names = tables if transform.computes_names() else transform.loaded()
+        for table in table_names:
             if table not in tables:
                 continue
             loaded = {change.id for change, loads in entries if any(load.name == table for load in loads)}
             ids = dict.fromkeys(change.id for change, _ in entries if change.id not in loaded)
             if not ids:
                 continue
-            folder, id_column = f"{DELETED_FOLDER}/{_escaped(table)}", self._id_column(table)
+            folder = f"{DELETED_FOLDER}/{_escaped(table)}"
+            id_column = self._id_column(table)
             try:
                 self._check_folder(folder)
             except Refused as refusal:
@@ -370,22 +380,27 @@ def choose_format(task: Definition, earlier: Definition | None, default: int) ->
 
 def destinations_of(string: Definition, folders: Folders) -> list[Destination]:
     """Return the folder and the bucket that a connection string names. Raises: InvalidArgument."""
-    found = _destinations(string)
-    for kind, settings in found.items():
+    destinations = _destinations(string)
+    for kind, settings in destinations.items():
         if kind not in ("Local", "S3") or settings.get("GetBackupConfigurationScript"):
             what = kind if kind not in ("Local", "S3") else "a destination that a script computes"
             raise InvalidArgument(f"ETL to {what} is not supported. Use 'LocalSettings' or 'S3Settings'.")
-    if not found:
+    if not destinations:
         raise InvalidArgument("the connection string must have 'LocalSettings' or 'S3Settings'")
     return [
-        Bucket(each) if kind == "S3" else Folder(folders.allowed(str(each.get("FolderPath") or "")))
-        for kind, each in found.items()
+        Bucket(settings) if kind == "S3" else Folder(folders.allowed(str(settings.get("FolderPath") or "")))
+        for kind, settings in destinations.items()
     ]
 
 
 def _destinations(string: Definition) -> dict[str, Definition]:
-    found = ((kind, string.get(f"{kind}Settings")) for kind in _KINDS)
-    return {kind: settings for kind, settings in found if isinstance(settings, dict) and not settings.get("Disabled")}
+    """Return the settings of each enabled destination in a connection string, by its kind."""
+    settings_by_kind = ((kind, string.get(f"{kind}Settings")) for kind in _KINDS)
+    return {
+        kind: settings
+        for kind, settings in settings_by_kind
+        if isinstance(settings, dict) and not settings.get("Disabled")
+    }
 
 
 def _check_columns(table: Definition) -> None:

@@ -40,7 +40,8 @@ class QueueTarget(Target):
     def __init__(self, setting: Setting) -> None:
         super().__init__(setting)
         queues = setting.task.get("Queues") or ()
-        self._emptying = {each["Name"].lower() for each in queues if each.get("DeleteProcessedDocuments")}
+        # The queues whose documents are deleted from the database once they are sent.
+        self._deleting_queues = {queue["Name"].lower() for queue in queues if queue.get("DeleteProcessedDocuments")}
         self._broker: Broker | None = None
         # For each postponed entry, by its etag and id: how many of its first messages the broker has confirmed, and why
         # it was refused, if it was.
@@ -54,8 +55,8 @@ class QueueTarget(Target):
             raise InvalidArgument(
                 f"ETL to the broker '{broker[:40]}' is not supported. 'BrokerType' must be Kafka or RabbitMq."
             )
-        queues = [typed(each, Name=TEXT, DeleteProcessedDocuments=SWITCH) for each in task.get("Queues") or ()]
-        if any(each.get("Name") is None for each in queues):
+        queues = [typed(queue, Name=TEXT, DeleteProcessedDocuments=SWITCH) for queue in task.get("Queues") or ()]
+        if any(queue.get("Name") is None for queue in queues):
             raise InvalidArgument("each of 'Queues' must have a 'Name'")
         skips = bool(task.get("SkipAutomaticQueueDeclaration"))
         return task | {"BrokerType": broker, "Queues": queues, "SkipAutomaticQueueDeclaration": skips}
@@ -112,23 +113,24 @@ class QueueTarget(Target):
             self.memory = self.memory | {NODE_URL: self.setting.url}
         source = self.memory[NODE_URL] + _source_path(self.setting)
         keys = [(change.etag, change.id) for change, _ in entries]
-        refused = {place: self._refused[key] for place, key in enumerate(keys) if key in self._refused}
+        refused = {index: self._refused[key] for index, key in enumerate(keys) if key in self._refused}
         messages = [
             message
-            for place, entry in enumerate(entries)
-            if place not in refused
-            for message in _messages(place, entry, source, self._confirmed.get(keys[place], 0))
+            for index, entry in enumerate(entries)
+            if index not in refused
+            for message in _messages(index, entry, source, self._confirmed.get(keys[index], 0))
         ]
         receipt = self._broker.send(messages)
         refused |= receipt.refused
-        count = self._postpone(entries, Receipt(refused, receipt.postponed))
+        done_count = self._postpone(entries, Receipt(refused, receipt.postponed))
+        deletable = entries[:done_count] if self._deleting_queues else ()
         self.processed = [
             change
-            for place, (change, loads) in enumerate(entries[:count] if self._emptying else ())
-            if place not in refused and any(load.name.lower() in self._emptying for load in loads)
+            for index, (change, loads) in enumerate(deletable)
+            if index not in refused and any(load.name.lower() in self._deleting_queues for load in loads)
         ]
-        places = sorted(place for place in refused if place < count)
-        return [Failed(entries[place][0], LOAD, refused[place]) for place in places[:failures_max]]
+        failed_indexes = sorted(index for index in refused if index < done_count)
+        return [Failed(entries[index][0], LOAD, refused[index]) for index in failed_indexes[:failures_max]]
 
     def obstacle(self) -> str:
         broker = self._broker
@@ -150,33 +152,35 @@ class QueueTarget(Target):
         for message in receipt.postponed:
             if message.place not in receipt.refused:
                 first_missing.setdefault(message.place, message.index_in_document)
-        count = min(first_missing, default=len(entries))
-        self.postponed = len(entries) - count
-        self._confirmed, self._refused = {}, {}
-        for place, (change, loads) in enumerate(entries[count:], count):
-            self._confirmed[change.etag, change.id] = first_missing.get(place, len(loads))
-            if place in receipt.refused:
-                self._refused[change.etag, change.id] = receipt.refused[place]
-        return count
+        done_count = min(first_missing, default=len(entries))
+        self.postponed = len(entries) - done_count
+        self._confirmed = {}
+        self._refused = {}
+        for index, (change, loads) in enumerate(entries[done_count:], done_count):
+            self._confirmed[change.etag, change.id] = first_missing.get(index, len(loads))
+            if index in receipt.refused:
+                self._refused[change.etag, change.id] = receipt.refused[index]
+        return done_count
 
 
-def _messages(place: int, entry: Entry, source: str, start: int) -> Iterator[Message]:
+def _messages(entry_index: int, entry: Entry, source: str, start: int) -> Iterator[Message]:
     """Yield the messages of a document from an index on.
 
     The id of an event is the change vector, so a consumer can tell a repeat. Further events get a number.
     """
     change: Any = entry[0]
-    for index, load in enumerate(entry[1][start:], start):
-        key, given = load.options or (None, None)
+    loads = entry[1]
+    for index, load in enumerate(loads[start:], start):
+        routing_key, script_attributes = load.options or (None, None)
         attributes = {
             "specversion": "1.0",
             "id": change.change_vector + (f"/{index + 1}" if index else ""),
             "type": "ravendb.etl.put",
             "source": source,
             "partitionkey": change.id,
-            **{name.lower(): value for name, value in (given or {}).items()},
+            **{name.lower(): value for name, value in (script_attributes or {}).items()},
         }
-        yield Message(place, index, load.name, key or "", attributes, _body(load))
+        yield Message(entry_index, index, load.name, routing_key or "", attributes, _body(load))
 
 
 def _source_path(setting: Setting) -> str:
@@ -185,11 +189,15 @@ def _source_path(setting: Setting) -> str:
     It also names the script if an earlier script reads the same documents, since their events have the same ids.
     """
     path = f"/{quote(setting.database_name)}/{quote(setting.task['Name'])}"
-    own = {name.lower() for name in setting.transform.collections}
+    collections = {name.lower() for name in setting.transform.collections}
     for script in setting.task["Transforms"]:
         if script["Name"] == setting.transform.name:
             break
-        if not own or script["ApplyToAllDocuments"] or own.intersection(map(str.lower, script["Collections"])):
+        if (
+            not collections
+            or script["ApplyToAllDocuments"]
+            or collections.intersection(map(str.lower, script["Collections"]))
+        ):
             return f"{path}/{quote(setting.transform.name)}"
     return path
 
@@ -209,12 +217,12 @@ def reach_broker(string: Definition, folders: Folders) -> str:
     return QueueTarget.address(string)
 
 
-def _type_of(given: Definition) -> str:
+def _type_of(definition: Definition) -> str:
     """The `BrokerType` of a task or of a connection string."""
-    word = str(given.get("BrokerType"))
-    return next((each for number, each in enumerate(_TYPES) if word.lower() in (each.lower(), str(number))), word)
+    word = str(definition.get("BrokerType"))
+    return next((name for number, name in enumerate(_TYPES) if word.lower() in (name.lower(), str(number))), word)
 
 
 def _settings_of(string: Definition) -> Definition:
-    found = string.get(f"{_type_of(string)}ConnectionSettings")
-    return found if isinstance(found, dict) else {}
+    settings = string.get(f"{_type_of(string)}ConnectionSettings")
+    return settings if isinstance(settings, dict) else {}

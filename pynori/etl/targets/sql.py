@@ -74,7 +74,10 @@ class SqlTarget(HalvingTarget):
 
     def __init__(self, setting: Setting) -> None:
         super().__init__(setting)
-        listed = [Table(e["TableName"], e["DocumentIdColumn"], e["InsertOnlyMode"]) for e in setting.task["SqlTables"]]
+        listed = [
+            Table(declared["TableName"], declared["DocumentIdColumn"], declared["InsertOnlyMode"])
+            for declared in setting.task["SqlTables"]
+        ]
         loaded = {name.lower() for name in setting.transform.loaded()}
         self._tables = [table for table in listed if table.name.lower() in loaded]
         self._task_tables = listed
@@ -160,7 +163,8 @@ class SqlTarget(HalvingTarget):
             self._dialect = self.dialects[address.kind](address, self.setting.identity.rpartition("/")[0])
 
     def close(self) -> None:
-        dialect, self._dialect, self._relations = self._dialect, None, {}
+        dialect, self._dialect = self._dialect, None
+        self._relations = {}
         if dialect is not None:
             dialect.close()
 
@@ -190,6 +194,7 @@ class SqlTarget(HalvingTarget):
         if has_duplicates:
             held_ids = {failure.change.id for failure in failed if failure.reason == HELD_DELETION}
             self._release_unique_values([change.id for change, loads in entries if change.id in held_ids and not loads])
+        # Try to free the contested values with placeholders first, and only then by deleting rows.
         for may_delete in (False, True):
             written = self._exchange([entry for entry, _ in contested], may_delete)
             contested = [(entry, refusal) for entry, refusal in contested if entry[0].id not in written]
@@ -214,7 +219,9 @@ class SqlTarget(HalvingTarget):
         self._unsent.note_commit(ids)
 
     def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
-        rows, summary, error = self._rows([entry]), [], None
+        rows = self._rows([entry])
+        summary = []
+        error = None
         kind = _address_of(self.setting.string, self.setting.task).kind
         for table in self._tables:
             table_rows = [
@@ -245,7 +252,9 @@ class SqlTarget(HalvingTarget):
         if self.neighbours:
             with closing(self.setting.database.snapshot()) as snapshot:
                 for change, _ in entries:
-                    for name in self.names_taken_over(snapshot, change) if isinstance(change, Departure) else ():
+                    if not isinstance(change, Departure):
+                        continue
+                    for name in self.names_taken_over(snapshot, change):
                         taken_over.setdefault(name, set()).add(change.id)
         if taken_over:
             own_ids = {change.id for change, _ in entries if not isinstance(change, Departure)}
@@ -294,10 +303,12 @@ class SqlTarget(HalvingTarget):
             for load in loads:
                 if (table_rows := by_name.get(load.name)) is None:
                     table_rows = by_name[load.name] = rows[self._table(load.name)]
-                if (group := table_rows.get(names := tuple(load.fields))) is None:
+                names = tuple(load.fields)
+                if (group := table_rows.get(names)) is None:
                     group = table_rows[names] = [], []
-                group[0].append(change.id)
-                group[1].append(load.fields)
+                group_ids, group_rows = group
+                group_ids.append(change.id)
+                group_rows.append(load.fields)
         return {table: _without_id(table, table_rows) for table, table_rows in rows.items()}
 
     def _table(self, name: str) -> Table:
@@ -396,12 +407,16 @@ class SqlTarget(HalvingTarget):
         dialect, relation = self._dialect, self._relation(table)
         assert dialect is not None
         ids_with_rows = dialect.present(relation, ids) if skips_repeats else set()
-        for owners, group_rows in self._groups(rows):
-            for skips in (False, True) if ids_with_rows else ():
-                chosen = [(id in ids_with_rows) == skips for id in owners]
-                dialect.insert(relation, [*compress(owners, chosen)], [*compress(group_rows, chosen)], skips)
+        for group_ids, group_rows in self._groups(rows):
             if not ids_with_rows:
-                dialect.insert(relation, owners, group_rows)
+                dialect.insert(relation, group_ids, group_rows)
+                continue
+            # First the documents without stored rows, and then the others, whose duplicates are skipped.
+            for skips_duplicates in (False, True):
+                chosen = [(id in ids_with_rows) == skips_duplicates for id in group_ids]
+                dialect.insert(
+                    relation, [*compress(group_ids, chosen)], [*compress(group_rows, chosen)], skips_duplicates
+                )
 
     def _write_without_dropping(self, entry: Entry, is_held: bool) -> None:
         """Write a blocked document's new rows and keep the rows that it drops.
@@ -411,7 +426,8 @@ class SqlTarget(HalvingTarget):
         is_held: the dropped row waits only for the task, so it may give up unique values that the new rows need.
         """
         assert self._dialect is not None
-        ids, rows = [entry[0].id], self._rows([entry])
+        ids = [entry[0].id]
+        rows = self._rows([entry])
         with suppress(Refused):
             try:
                 with self._dialect.transaction(keeps=True):
@@ -493,9 +509,15 @@ class SqlTarget(HalvingTarget):
         names = {table: self._target_table(table).layout.name for table in self._tables}
         children = {table: {key.table for key in self._target_table(table).references} for table in self._tables}
         ordered: list[Table] = []
-        while left := [table for table in self._tables if table not in ordered]:
-            free = (table for table in left if all(names[table] not in children[other] for other in {*left} - {table}))
-            ordered.append(next(free, left[0]))
+        while remaining := [table for table in self._tables if table not in ordered]:
+            without_parent = (
+                table
+                for table in remaining
+                if all(names[table] not in children[other] for other in {*remaining} - {table})
+            )
+            ordered.append(
+                next(without_parent, remaining[0])
+            )  # If the tables refer to each other in a circle, none is free.
         return ordered
 
     def _tables_of_task(self) -> dict[str, TargetTable]:
@@ -525,8 +547,12 @@ class SqlTarget(HalvingTarget):
         """Return the rows with each reference to an attachment replaced by its content, or None if it is missing."""
 
         def value_of(id: str, value: Any) -> Any:
-            if (name := _attachment_name(value)) is None or (attachment := find_attachment(snapshot, id, name)) is None:
-                return value if name is None else None
+            name = _attachment_name(value)
+            if name is None:
+                return value
+            attachment = find_attachment(snapshot, id, name)
+            if attachment is None:
+                return None
             if attachment.content.size_bytes > limits.ETL_VALUE_SIZE_BYTES_MAX:
                 raise Refused(
                     f"the attachment '{name}' exceeds ETL_VALUE_SIZE_BYTES_MAX ({limits.ETL_VALUE_SIZE_BYTES_MAX})"
@@ -581,7 +607,7 @@ def _without_moves(entries: Sequence[Entry]) -> list[Sequence[Entry]]:
 
 def _without_id(table: Table, rows: Rows) -> Rows:
     """Remove from the rows any field that is named like the id column, which gets the document's id instead."""
-    kept: Rows = {}
+    result: Rows = {}
     for names, (ids, group_rows) in rows.items():
         kept_names = [name for name in names if name.lower() != table.id_column.lower()]
         if len(kept_names) < len(names) or METADATA in names:
@@ -589,8 +615,8 @@ def _without_id(table: Table, rows: Rows) -> Rows:
                 {name: own_metadata(row[name]) if name == METADATA else row[name] for name in kept_names}
                 for row in group_rows
             ]
-        kept[names] = ids, group_rows
-    return kept
+        result[names] = ids, group_rows
+    return result
 
 
 def _attachment_name(value: Any) -> str | None:
@@ -614,11 +640,12 @@ def _statements(is_postgresql: bool, task: Definition, table: Table, id: str, ro
     def quoted(*parts: str) -> str:
         return quote_name("postgresql", *parts) if is_postgresql else ".".join(parts)
 
-    mark, name = ":" if is_postgresql else "@", quoted(*table.name.split(".")) if task["QuoteTables"] else table.name
-    ids = f"{mark}p0" if task["ParameterizeDeletes"] else "'" + id.replace("'", "''") + "'"
-    texts = [] if table.is_insert_only else [f"DELETE FROM {name} WHERE {quoted(table.id_column)} IN ({ids})"]
+    parameter_prefix = ":" if is_postgresql else "@"
+    name = quoted(*table.name.split(".")) if task["QuoteTables"] else table.name
+    ids = f"{parameter_prefix}p0" if task["ParameterizeDeletes"] else "'" + id.replace("'", "''") + "'"
+    statements = [] if table.is_insert_only else [f"DELETE FROM {name} WHERE {quoted(table.id_column)} IN ({ids})"]
     for row in rows:
         columns = [table.id_column, *sorted(filter(None, row.keys() - {table.id_column}))]
-        values = ", ".join(mark + re.sub(r"\W", "_", column) for column in columns)
-        texts.append(f"INSERT INTO {name} ({', '.join(map(quoted, columns))}) \r\nVALUES({values})")
-    return texts
+        values = ", ".join(parameter_prefix + re.sub(r"\W", "_", column) for column in columns)
+        statements.append(f"INSERT INTO {name} ({', '.join(map(quoted, columns))}) \r\nVALUES({values})")
+    return statements

@@ -34,8 +34,8 @@ class UnsentChanges:
     @cached_property
     def _unwritten_ids(self) -> set[str]:
         """The ids of this script's failed documents, and of the entries that are not committed yet."""
-        own = self._before_batch[0]
-        return {*own.failed_ids, *(change.id for change, _ in self._entries)}
+        this_script = self._before_batch[0]
+        return {*this_script.failed_ids, *(change.id for change, _ in self._entries)}
 
     def note_commit(self, ids: list[str]) -> None:
         self._committed.append(ids)
@@ -49,8 +49,8 @@ class UnsentChanges:
             return []
         while self._committed:
             self._unwritten_ids.difference_update(self._committed.pop())
-        own, *others = self._before_batch
-        return [own._replace(failed_ids=tuple(self._unwritten_ids.difference(ids))), *others]
+        this_script, *others = self._before_batch
+        return [this_script._replace(failed_ids=tuple(self._unwritten_ids.difference(ids))), *others]
 
 
 class Cascades:
@@ -84,21 +84,23 @@ class Cascades:
         if not any(script.early_ids or script.failed_ids or script.held_ids for script in self._unsent):
             return False
         cascading_keys = [reference for reference in table.references if reference.follows_deletion]
+        if not cascading_keys:
+            return False
         is_referred_to = partial(table.dialect.is_referred_to, table.relation, kept=kept)
-        for reference, (name, child) in product(cascading_keys, self._tables.items() if cascading_keys else ()):
+        for reference, (name, child) in product(cascading_keys, self._tables.items()):
             if child.layout.name != reference.table:
                 continue
             # Scripts of other tables are not waited for, since they may be waiting for this one.
-            reached = _with_descendants(name, self._tables)
-            scripts_below = [script for script in self._unsent if script.tables & reached]
+            affected_tables = _with_descendants(name, self._tables)
+            scripts_below = [script for script in self._unsent if script.tables & affected_tables]
             early_ids = [id for id in ids if any(id in script.early_ids for script in scripts_below)]
             if early_ids and (reference.hidden_oid or is_referred_to(early_ids, reference)):
                 return True
-            scripts = [script for script in self._unsent if name in script.tables]
-            failed_ids = [id for script in scripts for id in script.failed_ids]
+            child_scripts = [script for script in self._unsent if name in script.tables]
+            failed_ids = [id for script in child_scripts for id in script.failed_ids]
             # Where tables refer to each other in a circle, two held deletions could wait for each other.
-            if not any(self._tables[descendant].is_parent_of([table]) for descendant in reached):
-                failed_ids += [id for script in scripts for id in script.held_ids]
+            if not any(self._tables[descendant].is_parent_of([table]) for descendant in affected_tables):
+                failed_ids += [id for script in child_scripts for id in script.held_ids]
             if failed_ids and (reference.hidden_oid or is_referred_to(ids, reference, (child.relation, failed_ids))):
                 return True
         return False
@@ -107,6 +109,6 @@ class Cascades:
 def _with_descendants(name: str, tables: dict[str, TargetTable]) -> set[str]:
     """Return the name of a table, and those of the tables that refer to it, directly or through each other."""
     names = [name]
-    for parent in names:
+    for parent in names:  # The list grows while it is read, which makes this a breadth-first search.
         names += [child for child in tables if child not in names and tables[parent].is_parent_of([tables[child]])]
     return set(names)

@@ -60,10 +60,11 @@ def _postgresql_refusal(error: Any, address: SqlAddress) -> Refused | None:
         return Doubtful(reason)
     if state.startswith(_POSTGRESQL_SETUP) and error.diag.source_function not in _POSTGRESQL_ROW_CHECKS:
         return None
-    if state in ("23505", "23P01"):
+    if state in ("23505", "23P01"):  # a unique or an exclusion constraint
         return Duplicate(reason)
-    if state in ("23503", "23001"):
+    if state in ("23503", "23001"):  # a foreign key
         return Blocked(reason)
+    # The rest of class 23 are the other constraints, such as NOT NULL and CHECK.
     return Refused(reason) if state.startswith("23") else Doubtful(reason)
 
 
@@ -73,9 +74,11 @@ def _mysql_class(error: Any) -> type[Refused] | None:
         return None
     if number == 1364:  # a column without a default is missing, which is also said of a statement without rows
         return Refused
-    if number in (1062, 1586):
+    if number in (1062, 1586):  # a unique key
         return Duplicate
-    return Blocked if number in (1216, 1217, 1451, 1452) else Doubtful
+    if number in (1216, 1217, 1451, 1452):  # a foreign key
+        return Blocked
+    return Doubtful
 
 
 def _sqlite_class(error: Any) -> type[Refused] | None:
