@@ -180,7 +180,7 @@ class Writer:
         uploads: Sequence[tuple[str, str, Content]] = (),
         changes: Sequence[Change] = (),
     ) -> None:
-        """Commit a batch together with the present state, and wait for it. Without a batch, only the state is stored."""
+        """Commit a batch with the present state, and wait for it. Without a batch, only the state is stored."""
         self.finish(self.begin(Batch() if batch is None else batch, uploads, changes))
 
     def begin(

@@ -145,15 +145,15 @@ class CapturedComparison(Comparison):
         """Compare all rows with their documents, in pages whose number of rows adapts to the rows' size."""
         root, session = self._root, self._session
         count = _FIRST_PAGE_ROWS
-        remaining_condition = " AND ".join(f"{sql_names([column])} IS NOT NULL" for column in root.places[0])
+        remaining = " AND ".join(f"{sql_names([column])} IS NOT NULL" for column in root.places[0])
         while True:
             # Find the key of the page's last row. If there is none, the page is the last, and takes all that is left.
-            statement = f"{root.select(root.places[0], remaining_condition)} ORDER BY {self._key_names} OFFSET {count - 1} LIMIT 1"
+            statement = (
+                f"{root.select(root.places[0], remaining)} ORDER BY {self._key_names} OFFSET {count - 1} LIMIT 1"
+            )
             last_rows = session.query(statement, patient=True)
             last_key = ", ".join(session.literal(value or "") for row in last_rows for value in row)
-            in_page = (
-                f"{remaining_condition} AND ({self._key_names}) <= ({last_key})" if last_rows else remaining_condition
-            )
+            in_page = f"{remaining} AND ({self._key_names}) <= ({last_key})" if last_rows else remaining
             try:
                 rows, failed = self._read(in_page, is_bounded=count > 1)
             except _TooLarge:
@@ -168,7 +168,7 @@ class CapturedComparison(Comparison):
             yield Page(len(roots), list(suspects), settled)
             if not last_rows:
                 return
-            remaining_condition = f"({self._key_names}) > ({last_key}) AND ({self._key_names}) IS NOT NULL"
+            remaining = f"({self._key_names}) > ({last_key}) AND ({self._key_names}) IS NOT NULL"
             count = min(2 * count, count * PAGE_SIZE_BYTES // (self._size_bytes + 1) + 1, PAGE_ROWS)
 
     def _without_lookup(self, roots: dict[Key, Values], suspects: Findings) -> list[str]:
