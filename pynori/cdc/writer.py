@@ -132,9 +132,8 @@ class Writer:
             space = Workspace(self.holdings)
             end = start
             assembly = Assembly(space, self.fetch, is_repeat=self.is_repeat)
-            may_split = may_split or (
-                start > 0 and _splits_transaction(changes, start)
-            )  # the transaction is split already
+            if not may_split and start > 0:
+                may_split = _splits_transaction(changes, start)  # The last commit may have split it already.
             try:
                 for change in changes[start : _end_of_commit(changes, start, count, may_split)]:
                     self.interrupt.check()
