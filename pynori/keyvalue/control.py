@@ -70,7 +70,7 @@ class Control(Callbacks):
         self._ticked_at = self._swept_at = node.loop.time()
         self._sweeps = 0
         self._sweep_s = limits.SHARD_SWEEP_MS / 1_000
-        self._sessions: dict[int, dict[int, int]] = {}
+        self._sessions: dict[int, dict[int, int]] = {}  # by raft id and session, the last `Peer.seen`
         self._dropped: dict[Peer, None] = {}  # the peers whose entries were dropped
         self._early: dict[int, dict[tuple[Peer, type], bytes]] = {}  # messages that came before their shard's founders
         self._early_leaders: dict[int, Peer] = {}  # whose appends came before their shard's founders
@@ -163,7 +163,8 @@ class Control(Callbacks):
         self._dropped[peer] = None
 
     def write_failed(self, error: EngineError) -> None:
-        is_new, self.node.failure = self.node.failure is None, from_engine(error)
+        is_new = self.node.failure is None
+        self.node.failure = from_engine(error)
         if is_new:
             log.error("shards", f"writing the shards has failed: {error}")
             self.moves.give_away()
@@ -227,7 +228,8 @@ class Control(Callbacks):
             engine.notify(peer, True)
         if peer.is_down and not is_heard:
             return
-        was_down, peer.is_down = peer.is_down, False
+        was_down = peer.is_down
+        peer.is_down = False
         if was_down:
             node.changed_at[peer.id] = node.loop.time()
             node.has_new_leaders = True
@@ -308,7 +310,7 @@ class Control(Callbacks):
 
         Other nodes may hear of the founders a moment earlier, and should not have to ask again.
         """
-        for shard in [each for each in self._early if not self._is_unknown(each)]:
+        for shard in [held_shard for held_shard in self._early if not self._is_unknown(held_shard)]:
             for (peer, _), data in self._early.pop(shard).items():
                 self.take_message(peer, shard, data)
         for shard in [shard for shard in self._early_leaders if not self._is_unknown(shard)]:
@@ -319,7 +321,7 @@ class Control(Callbacks):
         if not self._engine.is_ticking and not self.is_closed:
             self._engine.is_ticking = True
             self._ticked_at = self.node.loop.time()
-            self._arm(self.node.tick_s)
+            self._set_timer(self.node.tick_s)
 
     # ------------------------------------------------------------ peers
 
@@ -328,7 +330,9 @@ class Control(Callbacks):
         node = self.node
         if peer.is_down:
             return
-        peer.is_down, peer.waiting_since, node.has_new_leaders = True, 0.0, True
+        peer.is_down = True
+        peer.waiting_since = 0.0
+        node.has_new_leaders = True
         node.changed_at[peer.id] = node.loop.time()
         self.snapshots.abort(peer)
         for group in list(node.groups.values()):
@@ -354,7 +358,8 @@ class Control(Callbacks):
 
     def _watch_peers(self, now: float) -> bool:
         """Check on each peer, and return whether any of them waits for this node or is waited for."""
-        node, is_busy = self.node, False
+        node = self.node
+        is_busy = False
         for peer in list(node.peers.values()):
             if peer.owes_echo or peer.owed:
                 self._engine.notify(peer, False)
@@ -374,7 +379,7 @@ class Control(Callbacks):
 
     # ------------------------------------------------------------ time
 
-    def _arm(self, delay_s: float) -> None:
+    def _set_timer(self, delay_s: float) -> None:
         if self._timer is not None:
             self._timer.cancel()
         self._timer = self.node.loop.call_later(delay_s, self._tick)
@@ -384,7 +389,7 @@ class Control(Callbacks):
         node, engine, now = self.node, self._engine, self.node.loop.time()
         engine.is_ticking = True
         self._timer = None
-        self._arm(node.tick_s)
+        self._set_timer(node.tick_s)
         is_busy = self._watch_peers(now)
         self._ticked_at = now
         if any(peer.is_late or peer.flags & IS_UNFIT for peer in node.peers.values() if not peer.is_down):
@@ -412,7 +417,7 @@ class Control(Callbacks):
         is_busy = is_busy or bool(engine.calls or node.searches or self.roles.transfers or self.moves.moving)
         if not (is_busy or self.snapshots.is_busy or self.watches.is_polling or engine.is_stalled or self.is_closed):
             engine.is_ticking = False
-            self._arm(self._sweep_s)
+            self._set_timer(self._sweep_s)
 
     def _sweep(self, now: float) -> None:
         """Do the less urgent periodic work. Every SHARD_SLOW_SWEEPS sweeps, this also visits every open group."""
@@ -422,9 +427,10 @@ class Control(Callbacks):
         self._read_wall()
         self._recover()
         down = [peer for peer in node.peers.values() if peer.is_down]
-        for peer in down if is_slow_due or self._engine.calls else ():
-            if peer.id in node.placement.nodes:
-                self._engine.notify(peer, True)
+        if is_slow_due or self._engine.calls:  # Send the peers that are down a frame, to see whether they are back.
+            for peer in down:
+                if peer.id in node.placement.nodes:
+                    self._engine.notify(peer, True)
         self.recovery.sweep()
         if node.is_leaving or node.failure is not None or node.low_disk or self._stalled_s > _STALL_S_MAX:
             self.moves.give_away()

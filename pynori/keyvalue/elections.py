@@ -56,8 +56,8 @@ class _Campaign:
     def is_current(self, group: Group) -> bool:
         """Return whether the group is still as the core knows it."""
         raft = self.raft
-        known = (raft.term, raft.vote, self.last_id, raft.log.committed, raft.tracker.membership)
-        return known == (group.term, group.vote, (group.last, group.last_term), group.commit, group.membership)
+        core_state = (raft.term, raft.vote, self.last_id, raft.log.committed, raft.tracker.membership)
+        return core_state == (group.term, group.vote, (group.last, group.last_term), group.commit, group.membership)
 
 
 class Elections:
@@ -89,7 +89,9 @@ class Elections:
 
     def search(self) -> None:
         """Take the next step of each search that is due, and end the searches that have found a leader."""
-        node, now, count = self._node, self._node.loop.time(), 0
+        node = self._node
+        now = node.loop.time()
+        step_count = 0
         self._is_scheduled = False
         self._engine.touch(None)  # the ticks must run
         for shard, search in list(node.searches.items()):
@@ -97,10 +99,10 @@ class Elections:
             if group.is_leader or (is_routed(group) and group.route_term >= group.term):
                 del node.searches[shard]
                 self._campaigns.pop(shard, None)
-            elif search.at <= now and count == _STEPS_PER_TURN_MAX:
+            elif search.at <= now and step_count == _STEPS_PER_TURN_MAX:
                 self._search_soon()
             elif search.at <= now:
-                count += 1
+                step_count += 1
                 try:
                     self._step(group, search, now)
                 except EngineError as error:
@@ -125,9 +127,17 @@ class Elections:
         if search.steps == 1 and shard in self._campaigns:
             return
         # The membership that is known here may be old, so in the end every node is asked.
-        known = (*node.placement.replicas[shard], *sorted(group.membership.voters), *node.placement.founders[shard])
-        everybody = (*known, *sorted(node.placement.nodes)) if search.steps > len(set(known)) else known
-        asked = [node_id for node_id in dict.fromkeys(everybody) if node_id != node.id and node.is_up(node_id)]
+        likely_members = (
+            *node.placement.replicas[shard],
+            *sorted(group.membership.voters),
+            *node.placement.founders[shard],
+        )
+        candidates = (
+            (*likely_members, *sorted(node.placement.nodes))
+            if search.steps > len(set(likely_members))
+            else likely_members
+        )
+        asked = [node_id for node_id in dict.fromkeys(candidates) if node_id != node.id and node.is_up(node_id)]
         for node_id in asked[:1] if search.steps == 1 else asked:
             node.tell(node.peer(node_id), shard, Wake(True))
 
@@ -185,11 +195,9 @@ class Elections:
     def take_ballot(self, group: Group, peer: Peer, ballot: Ballot) -> None:
         """Handle a request for a vote or a pre-vote, or the response to one. Raise ValueError if it is malformed."""
         message = decode_message(ballot.message)
-        if (
-            message.kind not in _REQUESTS + _RESPONSES
-            or message.source != peer.id
-            or not (message.term and all(0 <= each < 2**63 for each in (message.term, message.index, message.log_term)))
-        ):
+        numbers = (message.term, message.index, message.log_term)
+        is_about_vote = message.kind in _REQUESTS + _RESPONSES and message.source == peer.id
+        if not (is_about_vote and message.term and all(0 <= number < 2**63 for number in numbers)):
             raise ValueError(f"a ballot must be about a vote, got a message of kind {message.kind}")
         guard = self._recovery.guards.get(group.shard)
         if not group.is_member or group.is_halted or (guard is not None and not guard.lets_in(message)):
@@ -215,6 +223,7 @@ class Elections:
         return node.loop.time() - leader.heard_at < node.election_s / 2
 
     def _take_response(self, group: Group, message: Message) -> None:
+        """Pass a response to a vote or pre-vote to the running campaign, unless that has become obsolete."""
         campaign = self._campaigns.get(group.shard)
         if campaign is None or group.leader is not None or group.is_leader or not self._may_stand(group):
             return
@@ -265,6 +274,7 @@ class Elections:
         self._send(group, [outgoing_message for outgoing_message in outgoing if outgoing_message.kind not in _PROMISES])
 
     def _take_term(self, group: Group, raft: RaftState) -> None:
+        """Copy the core's new term or vote into the group. After a vote, give the candidate time to win."""
         node = self._node
         if raft.term != group.term:
             self._roles.enter_term(group, raft.term, raft.vote)
@@ -276,6 +286,7 @@ class Elections:
             node.seek(group)
 
     def _send(self, group: Group, messages: list[Message]) -> None:
+        """Send the core's messages about votes. This node's vote for itself goes straight back to its campaign."""
         node = self._node
         for message in messages:
             if message.target == node.id:
@@ -289,10 +300,10 @@ class Elections:
 
     def _give_way(self, group: Group, rival: int) -> None:
         """End this node's campaign if a preferred rival is asking for pre-votes at the same time."""
-        own = self._campaigns.get(group.shard)
+        campaign = self._campaigns.get(group.shard)
         if (
-            own is not None
-            and own.raft.role == Role.PRE_CANDIDATE
+            campaign is not None
+            and campaign.raft.role == Role.PRE_CANDIDATE
             and self._node.rank(group, rival) < self._node.rank(group)
         ):
             del self._campaigns[group.shard]

@@ -45,8 +45,8 @@ class Moves:
         self._node, self._engine, self._replicas = node, node.engine, replicas
         self._roles, self._snapshots = roles, snapshots
         self._unsettled: dict[int, float] = {}  # shards whose members differ from the placement; when to ask next
-        self._checking: set[int] = set()
-        self.moving: set[int] = set()
+        self._checking: set[int] = set()  # shards whose members have been asked for, without a response yet
+        self.moving: set[int] = set()  # shards led here whose move is running
         self._changes: dict[int, tuple[int, int]] = {}  # by shard, term and index of the last change proposed here
         self.pinned: dict[int, tuple[int, tuple[int, ...]]] = {}  # by shard: the term, and the replicas then
         self._unsynced: dict[int, list[frozenset[int]]] = {}  # by shard, the voters before each change not yet synced
@@ -64,18 +64,19 @@ class Moves:
     def inspect(self, group: Group, query: bytes) -> bytes:
         """Serve `Node.members` at the leader: start any transfer or term change it asks for, and return `Members`."""
         node, membership = self._node, group.membership
-        wanted, least_term = int.from_bytes(query[:8], "little"), int.from_bytes(query[8:], "little")
+        wanted_leader = int.from_bytes(query[:8], "little")  # 0 if no transfer is asked for
+        least_term = int.from_bytes(query[8:], "little")
         if least_term > _TERM_MAX:
             raise OperationFailed(f"a shard can skip to a term of at most {_TERM_MAX}, got {least_term}")
         if least_term > group.term:  # not now, since the engine is going through the leader's reads
             node.loop.call_soon(partial(self._roles.skip_to_term, group, least_term))
-        if wanted and wanted not in membership.voters:
-            name = node.name_of(wanted)
+        if wanted_leader and wanted_leader not in membership.voters:
+            name = node.name_of(wanted_leader)
             raise OperationFailed(f"the leader of shard {group.shard} must be one of its voters, got node {name}")
-        if wanted == node.id:
+        if wanted_leader == node.id:
             self.pin(group, group.term)
-        elif wanted:
-            self._roles.hand_over(group, wanted, is_pinned=True)
+        elif wanted_leader:
+            self._roles.hand_over(group, wanted_leader, is_pinned=True)
         # A power cut could make a removed voter needed again, so it counts as a learner and keeps its replica.
         recent_voters = frozenset().union(*self._unsynced.get(group.shard, ()))
         learners = tuple(sorted(membership.learners | (recent_voters - membership.voters)))
@@ -100,8 +101,8 @@ class Moves:
         if not group.is_leader:
             return
         if self._node.id not in group.membership.voters:  # it was elected with its own removal in its log
-            for each in group.followers:
-                self._engine.send_heartbeat(each, 0)
+            for remaining in group.followers:
+                self._engine.send_heartbeat(remaining, 0)
             self._roles.resign(group)
             return
         self._roles.set_followers(group)
@@ -126,7 +127,9 @@ class Moves:
             group = node.groups[shard]
             if not group.is_leader or not self._advance(group):
                 self.moving.discard(shard)
-        for shard in self._unsettled if len(self.moving) < node.options.moves_max else ():
+        if len(self.moving) >= node.options.moves_max:
+            return
+        for shard in self._unsettled:
             candidate = node.groups.get(shard)
             if candidate is not None and candidate.is_leader and shard not in self.moving and self._advance(candidate):
                 self.moving.add(shard)
@@ -138,19 +141,21 @@ class Moves:
         node, membership, wanted = self._node, group.membership, self._node.placement.replicas[group.shard]
         term, index = self._changes.get(group.shard, (0, 0))
         if group.applied < max(group.lead_start, index if term == group.term else 0) or group.transferee:
-            return True
+            return True  # Wait for this term's first entry, the previous change or the transfer of the lead.
         if self._engine.is_stalled:
             return False
-        if spare := sorted(membership.learners.difference(wanted)):
-            return self._propose(group, ChangeKind.REMOVE, spare[0])
-        if missing := [each for each in wanted if each not in membership.voters]:
-            return any(self._add(group, each) for each in missing if node.is_up(each))
-        leaving = sorted(membership.voters.difference(wanted), key=lambda each: (each == node.id, node.is_up(each)))
+        if surplus_learners := sorted(membership.learners.difference(wanted)):
+            return self._propose(group, ChangeKind.REMOVE, surplus_learners[0])
+        if missing_voters := [node_id for node_id in wanted if node_id not in membership.voters]:
+            return any(self._add(group, node_id) for node_id in missing_voters if node.is_up(node_id))
+        # Voters that are down leave first, and this node last.
+        leaving = sorted(membership.voters.difference(wanted), key=lambda voter: (voter == node.id, node.is_up(voter)))
         if not leaving:
             return False
         if leaving[0] == node.id:
             return self._hand_over_to_any(group, wanted, must_leave=True)
-        fit = 1 + sum(each.is_voter and each.peer.id != leaving[0] and _is_fit(each) for each in group.followers)
+        # The voters that stay, this node among them, must have a fit majority.
+        fit = 1 + sum(other.is_voter and other.peer.id != leaving[0] and _is_fit(other) for other in group.followers)
         if 2 * fit <= len(membership.voters) - 1:
             return False
         node.counters["moves"] += 1
@@ -167,6 +172,7 @@ class Moves:
         return not has_caught_up or self._propose(group, ChangeKind.ADD_VOTER, node_id)
 
     def _propose(self, group: Group, kind: ChangeKind, node_id: int) -> bool:
+        """Propose one change of the membership. Return True, which tells `_advance` that the move goes on."""
         _, data = encode_change(MembershipChange((NodeChange(kind, node_id),), is_single=True))
         self._changes[group.shard] = (group.term, self._engine.propose(group, CHANGE, data))
         return True
@@ -201,24 +207,25 @@ class Moves:
     def sweep(self, now: float) -> None:
         """Ask for the members of the unsettled shards that this node does not lead. `_checked` gets the responses."""
         node = self._node
-        for shard, at in list(self._unsettled.items()):
+        for shard, ask_at in list(self._unsettled.items()):
             group = node.groups.get(shard)
             if len(self._checking) >= _CHECKS_MAX:
                 break
-            if at <= now and shard not in self._checking and not (group is not None and group.is_leader):
+            if ask_at <= now and shard not in self._checking and not (group is not None and group.is_leader):
                 self._checking.add(shard)
                 node.members(shard, partial(self._checked, shard), 4 * node.election_s)
 
     def balance(self, led: list[Group], now: float) -> None:
         """Give leads back to the preferred nodes."""
-        node, count = self._node, 0
+        node = self._node
+        transfer_count = 0
         for group in led:
             wanted = node.placement.replicas[group.shard]
             if not wanted or wanted[0] == node.id or self.pinned.get(group.shard) == (group.term, wanted):
                 continue
             is_steady = now - node.changed_at.get(wanted[0], node.started_at) > limits.SHARD_STEADY_MS / 1_000
-            if is_steady and group.shard not in self.moving and count < limits.SHARD_TRANSFERS_MAX:
-                count += self.hand_over(group, wanted[0])
+            if is_steady and group.shard not in self.moving and transfer_count < limits.SHARD_TRANSFERS_MAX:
+                transfer_count += self.hand_over(group, wanted[0])
 
     def _checked(self, shard: int, members: Members | PynoriError) -> None:
         """Handle the response to a question of `sweep`: delete the replica here if this node is no longer a member.

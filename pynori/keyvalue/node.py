@@ -3,6 +3,11 @@
 It holds the engine, the open groups, the peers, the placement of shards, and the searches for leaders. Its methods tell
 the parts which nodes are up or healthy, who leads a shard, and whose turn it is to campaign. Nodes are named by their
 raft ids. The package's docstring defines the other terms.
+
+A *group* is this node's replica of one shard, and a *peer* is another node. A group has no election timer. When it
+needs a leader, `seek` registers a *search*, whose steps `elections.py` takes. A *hint* is what a node believes about
+the leader of a shard. Peers report the state of their disks in flags: IS_LOW (refuses puts, usually for lack of space),
+IS_STALLED (takes no entries) and IS_UNFIT (should not lead).
 """
 
 from __future__ import annotations
@@ -31,10 +36,12 @@ _decode_members = msgspec.msgpack.Decoder(Members).decode
 
 
 def log_key(index: int) -> bytes:
+    """Return the key of a log entry. Keys sort in the order of their indexes."""
     return index.to_bytes(8, "big")
 
 
 def outcome_key(index: int) -> bytes:
+    """Return the key under which the outcome of an applied entry is stored, right after the entry itself."""
     return log_key(index) + b"o"
 
 
@@ -63,8 +70,14 @@ class Node:
         self, node_id: int, placement: Placement, disk: Disk, network: Network, loop: Scheduler, rand: Rand,
         wall_ms: Callable[[], int | None], options: HostOptions, machine: Machine, control: Callbacks,
     ) -> None:  # fmt: skip
-        self.id, self.placement, self.disk, self.loop, self.rand = node_id, placement, disk, loop, rand
-        self.wall_ms, self.options, self.machine = wall_ms, options, machine
+        self.id = node_id
+        self.placement = placement
+        self.disk = disk
+        self.loop = loop
+        self.rand = rand
+        self.wall_ms = wall_ms  # returns the time of day, or None while the clock is not trusted
+        self.options = options
+        self.machine = machine
         self.election_s = options.election_ms / 1_000
         self.tick_s = self.election_s / limits.SHARD_ELECTION_TICKS
         self.started_at = loop.time()
@@ -76,12 +89,12 @@ class Node:
         self.peers: dict[int, Peer] = {}
         self.changed_at: dict[int, float] = {}  # by raft id, when a peer went down or came up
         self.hints: dict[int, Hint] = {}  # of groups that are not open
-        self.searches: dict[int, Search] = {}
+        self.searches: dict[int, Search] = {}  # by shard, for the groups that are looking for a leader
         self.on_search: Callable[[], None] = lambda: None
         self.counters: Counter[str] = Counter()
-        self.last_leaders: dict[int, int] = {}
+        self.last_leaders: dict[int, int] = {}  # by shard, the raft id of the last known leader
         self.leader_changes: Counter[int] = Counter()
-        self.has_new_leaders = False
+        self.has_new_leaders = False  # makes the next tick call `Control.on_leaders`
         self.name_of: Callable[[int], str] = str  # what operators call a node
         self.low_disk = ""  # why this node refuses puts; empty while it accepts them
         self.has_lost_files = False  # whether it refuses them because of lost files, and not for lack of space
@@ -110,13 +123,14 @@ class Node:
         return duration_s * (1 + self.rand.below(1_000) / 1_000)
 
     def peer(self, node_id: int) -> Peer:
-        found = self.peers.get(node_id)
-        if found is None:
-            found = self.peers[node_id] = Peer(node_id, self.engine.session)
-        return found
+        """Return the peer with a raft id. It is created on first use."""
+        peer = self.peers.get(node_id)
+        if peer is None:
+            peer = self.peers[node_id] = Peer(node_id, self.engine.session)
+        return peer
 
     def others(self) -> list[Peer]:
-        return [self.peer(each) for each in sorted(self.placement.nodes) if each != self.id]
+        return [self.peer(node_id) for node_id in sorted(self.placement.nodes) if node_id != self.id]
 
     def tell(self, peer: Peer, shard: int, message: AnyMessage) -> None:
         self.engine.send_message(peer, shard, messages.encode(message))
@@ -139,6 +153,7 @@ class Node:
         return peer is None or not peer.is_down
 
     def has_quorum(self, membership: Membership) -> bool:
+        """Return whether a majority of the voters is presumed alive."""
         return 2 * sum(map(self.is_up, membership.voters)) > len(membership.voters)
 
     @property
@@ -163,6 +178,7 @@ class Node:
         return self.loop.time() - changed_at < self.options.clock_wait_ms / 1_000
 
     def led(self) -> list[Group]:
+        """Return the groups that this node leads."""
         return [group for group in self.groups.values() if group.is_leader]
 
     def hint(self, shard: int) -> Hint:
@@ -172,10 +188,11 @@ class Node:
             return self.hints.get(shard, NO_HINT)
         if group.is_leader:
             return Hint(self.id, group.term, group.commit)
-        leader = 0 if group.route is None or group.route.is_down else group.route.id
+        leader = 0 if group.route is None or group.route.is_down else group.route.id  # 0: none is known
         return Hint(leader, group.route_term if leader else max(group.route_term, group.term), group.commit)
 
     def saw_leader(self, shard: int, leader: int) -> None:
+        """Note who leads a shard, and count it if that is another node than before."""
         self.has_new_leaders = True
         if self.last_leaders.setdefault(shard, leader) != leader:
             self.last_leaders[shard] = leader
@@ -195,9 +212,9 @@ class Node:
     def rank(self, group: Group, node_id: int = 0) -> int:
         """Return how many live voters are preferred as the leader to `node_id`, or to this node if that is 0."""
         voters, node_id = group.membership.voters, node_id or self.id
-        order = dict.fromkeys((*self.placement.replicas[group.shard], *sorted(voters)))
-        live = [each for each in order if each in voters and self.is_up(each)]
-        return live.index(node_id) if node_id in live else len(live)
+        by_preference = dict.fromkeys((*self.placement.replicas[group.shard], *sorted(voters)))
+        live_voters = [candidate for candidate in by_preference if candidate in voters and self.is_up(candidate)]
+        return live_voters.index(node_id) if node_id in live_voters else len(live_voters)
 
     def seek_in_turn(self, group: Group) -> None:
         """Start a search after a delay that grows with this node's rank.

@@ -104,7 +104,8 @@ class RecoveryGuards:
 
         A shard keeps its guard if this node has lost its replica and a running node has the log to rebuild it from.
         """
-        node, at_risk = self._node, self.at_risk()
+        node = self._node
+        at_risk = self.at_risk()
         running = [peer.id for peer in node.others() if not peer.is_down]
         for shard, guard in self.guards.items():
             if self._has_lost(shard):
@@ -151,8 +152,8 @@ class RecoveryGuards:
         """Return the shards that wait for the lost files of other nodes, and of which this node has a replica."""
         node = self._node
         waiting = {shard for peer in node.others() for shard in node.shards_waiting_for(peer)}
-        kept = (shard for shard in waiting & self._replicas.records.keys() if not self._has_lost(shard))
-        return sorted(shard for shard in kept if self._own_replica_sets(shard))
+        present = (shard for shard in waiting & self._replicas.records.keys() if not self._has_lost(shard))
+        return sorted(shard for shard in present if self._own_replica_sets(shard))
 
     def _may_wait_for_files(self, shard: int) -> bool:
         """Return whether this node has lost a replica, and does not know yet that the others can rebuild it."""
@@ -219,7 +220,8 @@ class RecoveryGuards:
         """Pass a peer's report on to the guards."""
         if logs.question != self._question:
             return
-        node, rows = self._node, [row for row in logs.rows if row[0] in self.guards]
+        node = self._node
+        rows = [row for row in logs.rows if row[0] in self.guards]  # A row begins with its shard.
         lost = set(logs.lost)
         for shard, term, last_term, last, members in rows:
             self.guards[shard].hear(peer.id, term, (last_term, last))
@@ -271,9 +273,9 @@ class RecoveryGuards:
     def _members(self, shard: int) -> frozenset[int]:
         """Return this node and those that have a replica of the shard, or should have one."""
         node, placement = self._node, self._node.placement
-        named = {*node.groups[shard].membership.members(), *placement.replicas[shard]}
-        named.update(placement.moving_from.get(shard, ()))
-        return placement.nodes & named | {node.id}
+        members = {*node.groups[shard].membership.members(), *placement.replicas[shard]}
+        members.update(placement.moving_from.get(shard, ()))
+        return placement.nodes & members | {node.id}
 
     def _forgotten_term(self, group: Group, guard: VoteGuard, now_s: int) -> int:
         """Return the last term in which this node may have voted.

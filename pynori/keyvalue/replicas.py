@@ -77,14 +77,15 @@ class Replicas:
         self._stored_progress: dict[int, _Progress] = {}  # of groups that are not open
 
     def _check_identity(self) -> None:
+        """Mark new files as this node's. Raise CannotStart for those of another node, format or shard count."""
         stored = self._disk.get(NODE_STORE, _IDENTITY_KEY)
         if stored is None:
             self._disk.batch.put(NODE_STORE, _IDENTITY_KEY, _encode(self._identity(1)))
             self._disk.write()
-        elif (found := msgspec.msgpack.decode(stored)) not in [self._identity(1), self._identity(FORMAT)]:
+        elif (identity := msgspec.msgpack.decode(stored)) not in [self._identity(1), self._identity(FORMAT)]:
             raise CannotStart(
                 f"the key-value files must have the format, node id and shard count {self._identity(FORMAT)}, got"
-                f" {found}. They belong to another node or a newer version; move them away to start without them."
+                f" {identity}. They belong to another node or a newer version; move them away to start without them."
             )
 
     def _identity(self, format: int) -> list[int]:
@@ -124,13 +125,14 @@ class Replicas:
         """Create and register the group of a shard from its record. `load` then reads the rest from the disk."""
         node, record = self._node, self.records.get(shard)
         group = Group(shard)
-        group.log_store = 1 + 3 * shard
+        group.log_store = 1 + 3 * shard  # After NODE_STORE, each shard has a log store and two state stores.
         group.store = group.log_store + 1
         group.clock_offset = -int(node.started_at * 1_000)
         self.set_membership(group, self.membership(shard))
         node.groups[shard] = self._engine.groups[shard] = group
         if record is not None:
-            group.term, group.vote, group.store = record.term, record.vote, group.store + record.side
+            group.term, group.vote = record.term, record.vote
+            group.store += record.side
             group.before, group.before_term = record.before, record.before_term
         return group
 
@@ -139,18 +141,18 @@ class Replicas:
         if group.shard not in self.records:
             return
         self.unloaded.add(group.shard)
-        group.applied, group.stamp, now, wall_ms, group.log_bytes = self._progress(group.shard)
-        group.stored_wall_offset = wall_ms - now if wall_ms else 0
+        group.applied, group.stamp, shard_time, wall_ms, group.log_bytes = self._progress(group.shard)
+        group.stored_wall_offset = wall_ms - shard_time if wall_ms else 0
         group.commit, group.last, group.last_term = group.applied, group.before, group.before_term
         with closing(self._disk.scan(group.log_store, b"", b"", reverse=True)) as cursor:
             for key, entry, _ in cursor:
-                if len(key) == 8:
+                if len(key) == 8:  # a log entry, since the key of an outcome is longer
                     group.last = int.from_bytes(key, "big")
                     group.last_term, stamp, _, _ = ENTRY.unpack_from(entry)
-                    now = max(now, stamp)
+                    shard_time = max(shard_time, stamp)
                     break
         group.term_start = group.last
-        group.clock_offset += now
+        group.clock_offset += shard_time
         if not group.before <= group.applied <= group.last:
             raise CorruptError(f"shard {group.shard} has applied entry {group.applied}, which is not in its log")
         self._recover_commit(group)
@@ -208,11 +210,15 @@ class Replicas:
         self._install(group, position)
 
     def _install(self, group: Group, position: Position) -> None:
+        """Drop a group's log and state, and continue at `position` with what the spare store holds."""
         self._engine.require(group, not group.is_leader, "a leader only appends to its log")
         self.unloaded.discard(group.shard)
         for store in (group.store, group.log_store):
             self._disk.batch.delete_range(store, b"", b"")
-        group.store, group.state, group.tail, group.log_bytes = spare_store(group), None, [], 0
+        group.store = spare_store(group)
+        group.state = None
+        group.tail = []
+        group.log_bytes = 0
         group.before = group.applied = group.commit = group.last = group.term_start = position.index
         group.before_term = group.last_term = position.term
         group.stamp = position.stamp

@@ -115,9 +115,12 @@ class Roles:
         self._engine.require(group, node.id in group.membership.voters, "a leader is a voter")
         self._engine.require(group, group.last_term < group.term, "a term has one leader")
         self._resume_clock(group)
-        group.is_leader, group.leader, group.sender, group.route = True, None, None, None
+        group.is_leader = True
+        group.leader = group.sender = group.route = None
         group.route_term = max(group.route_term, group.term)
-        group.lead_start, group.durable, group.recent = group.last + 1, 0, group.before
+        group.lead_start = group.last + 1
+        group.durable = 0
+        group.recent = group.before
         self.set_followers(group)
         self._engine.propose(group, EMPTY, b"")
         node.saw_leader(group.shard, node.id)
@@ -131,26 +134,28 @@ class Roles:
 
         This must happen at the election. A later jump would shorten the TTLs of keys that were put in between.
         """
-        now = least = self._engine.shard_time(group)
+        now = least_time = self._engine.shard_time(group)
         if group.stored_wall_offset and (wall_ms := self._node.wall_ms()):
-            least = wall_ms - group.stored_wall_offset
+            least_time = wall_ms - group.stored_wall_offset
         if group.last > group.before:
-            least = max(least, ENTRY.unpack_from(self._engine.entry(group, group.last))[1])
-        group.clock_offset += max(now, least, group.stamp) - now
+            least_time = max(least_time, ENTRY.unpack_from(self._engine.entry(group, group.last))[1])
+        group.clock_offset += max(now, least_time, group.stamp) - now
         group.stored_wall_offset = 0
         self._engine.touch(group)
 
     def set_followers(self, group: Group) -> None:
         """Bring a leader's followers in line with its membership."""
         node, membership = self._node, group.membership
-        kept = {follower.peer.id: follower for follower in group.followers}
+        earlier = {follower.peer.id: follower for follower in group.followers}
         # All groups of a node ask the same peer first, so that reads need few frames.
-        members = sorted(membership.members() - {node.id}, key=lambda each: (each < node.id, each))
-        group.followers = [kept.pop(each) if each in kept else Follower(group, node.peer(each)) for each in members]
+        members = sorted(membership.members() - {node.id}, key=lambda member: (member < node.id, member))
+        group.followers = [
+            earlier.pop(node_id) if node_id in earlier else Follower(group, node.peer(node_id)) for node_id in members
+        ]
         group.quorum = len(membership.voters) // 2 + 1
         for follower in group.followers:
             follower.is_voter = follower.peer.id in membership.voters
-        for follower in kept.values():
+        for follower in earlier.values():
             follower.is_retired = True
         self.spare_followers(group)
 
@@ -172,7 +177,9 @@ class Roles:
         """
         node = self._node
         earlier, node.awaited = node.awaited, {}
-        for group in led if any(peer.flags & IS_LOW for peer in node.peers.values()) else ():
+        if not any(peer.flags & IS_LOW for peer in node.peers.values()):
+            return
+        for group in led:
             voters = [follower for follower in group.followers if follower.is_voter]
             with_space = [voter for voter in voters if not voter.peer.flags & IS_LOW]
             index, since = earlier.get(group.shard, (group.last, now))
@@ -181,11 +188,14 @@ class Roles:
             self.spare_followers(group)
 
     def step_down(self, group: Group) -> None:
+        """Stop leading a group, if this node does, and give the waiting calls back to their origins."""
         if not group.is_leader:
             return
         for follower in group.followers:
             follower.is_retired = True
-        group.is_leader, group.followers, group.transferee = False, [], 0
+        group.is_leader = False
+        group.followers = []
+        group.transferee = 0
         self.transfers.pop(group.shard, None)
         self._node.has_new_leaders = True
         self._node.seek(group, self._node.jitter(self._node.election_s))
@@ -216,7 +226,7 @@ class Roles:
 
     def tick(self, now: float) -> None:
         """Give up the transfers of the lead that have timed out, and pause before trying those shards again."""
-        for shard in [each for each, until in self.transfers.items() if until <= now]:
+        for shard in [candidate for candidate, until in self.transfers.items() if until <= now]:
             del self.transfers[shard]
             self.kept_until[shard] = now + limits.SHARD_TRANSFER_PAUSE_MS / 1_000
             self._node.groups[shard].transferee = 0
@@ -230,7 +240,8 @@ class Roles:
         if self.halted.get(group.shard) != str(error):
             log.error("shards", f"shard {group.shard} has stopped on this node: {error}")
         self.halted[group.shard] = str(error)
-        group.is_halted, group.leader = True, None
+        group.is_halted = True
+        group.leader = None
         if group.is_leader:
             self.resign(group)
 
@@ -252,7 +263,7 @@ class Roles:
 
     @staticmethod
     def follower(group: Group, node_id: int) -> Follower | None:
-        return next((each for each in group.followers if each.peer.id == node_id), None)
+        return next((follower for follower in group.followers if follower.peer.id == node_id), None)
 
     def probe(self, follower: Follower, before: int | None = None) -> None:
         """Ask whether the logs agree up to an index, the leader's last by default. Nothing else is sent meanwhile."""
@@ -287,7 +298,8 @@ class Roles:
             if follower.is_voter:
                 self._node.tell(peer, group.shard, Lost())
         if refusal.is_blank:
-            follower.is_paused, follower.next = True, group.last + 2  # no earlier acknowledgement lifts the pause
+            follower.is_paused = True
+            follower.next = group.last + 2  # no earlier acknowledgement lifts the pause
             return follower
         hint = min(refusal.hint, refusal.index - 1, group.last)
         self.probe(follower, self._highest_at_most(group, hint, refusal.hint_term)[0] if refusal.hint_term else hint)
@@ -305,5 +317,8 @@ class Roles:
         low, high = group.before, index
         while low < high:
             middle = (low + high + 1) // 2
-            low, high = (middle, high) if self._engine.term_at(group, middle) <= term else (low, middle - 1)
+            if self._engine.term_at(group, middle) <= term:
+                low = middle
+            else:
+                high = middle - 1
         return low, self._engine.term_at(group, low)

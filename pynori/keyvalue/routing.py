@@ -36,9 +36,10 @@ from pynori.keyvalue.types import Cold
 from pynori.runtime.reporting import log
 
 _VERSION = struct.Struct("<BQQ")
+# The errors that a peer can report for a forwarded call, by their codes.
 _ERRORS = {
-    each.code: each
-    for each in (
+    error_class.code: error_class
+    for error_class in (
         DiskFull, HistoryGone, InternalError, NoLeader, OutcomeNotKnown, Overloaded, Unavailable, errors.Corrupt,
         errors.InvalidArgument, errors.OperationFailed, errors.StorageFailed, errors.UnknownOutcome,
         errors.WritesStopped, errors.ShardFilesLost,
@@ -55,6 +56,7 @@ class Routing:
     # ------------------------------------------------------------ at the caller's node
 
     def park(self, group: Group, call: Call) -> None:
+        """Hold a call back until its shard has a leader or the next tick, and look for a leader if there is none."""
         self.parked.setdefault(group.shard, []).append(call)
         self._parked_at.setdefault(group.shard, self._node.loop.time())
         if not is_routed(group):
@@ -68,7 +70,7 @@ class Routing:
 
     def resend(self, peer: Peer) -> None:
         """Route again all calls that were forwarded to a peer, because they or their responses may have been lost."""
-        for call in [each for each in self._engine.calls.values() if each.target is peer]:
+        for call in [pending for pending in self._engine.calls.values() if pending.target is peer]:
             self._node.counters["retried"] += 1
             self._engine.route(call)
 
@@ -84,6 +86,7 @@ class Routing:
             self.resume(group.shard)
 
     def take_hint(self, sender: Peer | None, shard: int, hint: Hint) -> None:
+        """Update a shard's route from a hint about its leader. For a group that is not open, only keep the hint."""
         node, group = self._node, self._node.groups.get(shard)
         if group is None:
             if hint.term >= node.hint(shard).term and hint.leader != node.id:
@@ -109,13 +112,15 @@ class Routing:
         call.target = None
         if redirect.is_void:
             call.open_attempts -= 1
-            call.first_term = call.first_term if call.open_attempts else 0
+            if not call.open_attempts:  # No attempt can be in a log, so the next one counts as the first.
+                call.first_term = 0
         if call.attempt <= limits.SHARD_QUICK_ATTEMPTS and (group.route is not peer or group.route_commit > after):
             self._engine.route(call)
         else:
             self.park(group, call)
 
     def take_failure(self, peer: Peer, failure: Failure) -> None:
+        """Fail a forwarded call with the error that the peer reports, unless that is about an earlier attempt."""
         call = self._engine.calls.get(failure.call)
         if call is not None and call.target is peer and call.attempt == failure.attempt:
             call.open_attempts -= 1
@@ -124,7 +129,7 @@ class Routing:
     def tick(self, now: float) -> None:
         """Fail the calls that have timed out or cannot reach a majority, and retry the parked ones."""
         node = self._node
-        for call in [each for each in self._engine.calls.values() if each.deadline <= now]:
+        for call in [pending for pending in self._engine.calls.values() if pending.deadline <= now]:
             text = f"shard {call.shard} did not respond in time"
             has_leader = call.target is not None or node.groups[call.shard].is_leader
             self.fail(call, RequestTimeout(text) if has_leader else self._no_leader(call.shard))
@@ -146,13 +151,13 @@ class Routing:
 
     def fail(self, call: Call, error: Exception) -> None:
         """End a call with an error. A write that may already be in a log ends with OutcomeNotKnown instead."""
-        ours = _ours(error)
+        reported = _as_pynori_error(error)
         if call.origin is not None:
-            self._node.tell(call.origin, call.shard, Failure(call.id, call.attempt, ours.code, str(ours)))
+            self._node.tell(call.origin, call.shard, Failure(call.id, call.attempt, reported.code, str(reported)))
             return
-        if call.kind <= SHRINK and call.open_attempts and not isinstance(ours, OutcomeNotKnown):
-            ours = OutcomeNotKnown(f"{ours}. The write may have been applied, or may still be.")
-        self._engine.finish(call, ours)
+        if call.kind <= SHRINK and call.open_attempts and not isinstance(reported, OutcomeNotKnown):
+            reported = OutcomeNotKnown(f"{reported}. The write may have been applied, or may still be.")
+        self._engine.finish(call, reported)
 
     # ------------------------------------------------------------ at the leader, or where it was thought to be
 
@@ -206,12 +211,12 @@ class Routing:
         """Return the message for a put that voters refuse, or "" if no voter refuses puts."""
         node = self._node
         peers = [follower.peer for follower in group.followers if follower.is_voter and not follower.peer.is_down]
-        low = [peer for peer in peers if peer.flags & IS_LOW]
-        if node.low_disk or not low:
+        low_peers = [peer for peer in peers if peer.flags & IS_LOW]
+        if node.low_disk or not low_peers:
             return node.low_disk
-        for peer in low:
+        for peer in low_peers:
             self._engine.notify(peer, True)  # its next frame says whether that is still so
-        names = " and ".join(f"node {node.name_of(peer.id)}" for peer in low)
+        names = " and ".join(f"node {node.name_of(peer.id)}" for peer in low_peers)
         return f"too few replicas of shard {group.shard} store puts (no space, or lost files). See /health on {names}."
 
     def _is_repeated(self, group: Group, call: Call) -> bool:
@@ -266,7 +271,7 @@ class Routing:
         self._node.disk.warm(error.store, error.key, again)
 
 
-def _ours(error: Exception) -> PynoriError:
+def _as_pynori_error(error: Exception) -> PynoriError:
     """Convert any exception to a PynoriError. An unexpected one is logged, and becomes an InternalError."""
     if isinstance(error, EngineError):
         return from_engine(error)

@@ -47,35 +47,38 @@ class Snapshots:
 
     def held(self) -> dict[int, int]:
         """Return, by shard, the index of the oldest snapshot that is being sent. The log after it should be kept."""
-        transfers = sorted(self._transfers.values(), key=lambda each: -each.position.index)
-        return {each.follower.group.shard: each.position.index for each in transfers}
+        transfers = sorted(self._transfers.values(), key=lambda running: -running.position.index)
+        return {transfer.follower.group.shard: transfer.position.index for transfer in transfers}
 
     def has(self, follower: Follower) -> bool:
         """Return whether a follower is waiting for a snapshot or receiving one."""
-        return follower in self._waiting or any(each.follower is follower for each in self._transfers.values())
+        return follower in self._waiting or any(transfer.follower is follower for transfer in self._transfers.values())
 
     # ------------------------------------------------------------ the leader
 
     def want(self, follower: Follower) -> None:
+        """Queue a follower for a snapshot, unless it is waiting for one or receiving one."""
         if not self.has(follower):
             self._waiting[follower] = None
 
     def abort(self, peer: Peer | None) -> None:
         """Give up the transfers to a peer, or all."""
-        for number, transfer in list(self._transfers.items()):
+        for transfer_id, transfer in list(self._transfers.items()):
             if peer is None or transfer.follower.peer is peer:
-                self._transfers.pop(number).cursor.close()
+                self._transfers.pop(transfer_id).cursor.close()
 
     def tick(self, now: float) -> None:
-        for number, transfer in list(self._transfers.items()):
+        """End the transfers that have stalled, continue those that the rate limit held up, and start new ones."""
+        for transfer_id, transfer in list(self._transfers.items()):
             is_late = transfer.is_waiting and now - transfer.sent_at > limits.SHARD_PART_WAIT_MS / 1_000
             if is_late or transfer.follower.is_retired:
-                self._end(number, None)
+                self._end(transfer_id, None)
             elif not transfer.is_waiting:
-                self._send(number)
+                self._send(transfer_id)
         self._start()
 
     def _start(self) -> None:
+        """Begin transfers to waiting followers, up to `moves_max`. One that is short of space keeps waiting."""
         for follower in list(self._waiting):
             if len(self._transfers) >= self._node.options.moves_max:
                 return
@@ -90,22 +93,25 @@ class Snapshots:
                     self._roles.halt(group, error)
 
     def _begin(self, follower: Follower) -> None:
+        """Open a cursor on the shard's state as of its applied index, and send the first part."""
         group, engine = follower.group, self._engine
         engine.settle()
         position = Position(
             group.applied, engine.term_at(group, group.applied), group.stamp, engine.shard_time(group),
             sorted(group.membership.voters), sorted(group.membership.learners),
         )  # fmt: skip
-        number, cursor = self._node.new_number(), self._node.disk.scan(group.store, b"", b"")
-        self._transfers[number] = _Transfer(follower, cursor, iter(cursor), position, self._node.loop.time())
-        self._send(number)
+        transfer_id, cursor = self._node.new_number(), self._node.disk.scan(group.store, b"", b"")
+        self._transfers[transfer_id] = _Transfer(follower, cursor, iter(cursor), position, self._node.loop.time())
+        self._send(transfer_id)
 
     def _send(self, number: int) -> None:
         """Send the next part of a transfer, unless the rate limit makes it wait for a later tick."""
         node, transfer, now = self._node, self._transfers[number], self._node.loop.time()
         if self._free_at > now + node.tick_s:
             return
-        group, items, size_bytes = transfer.follower.group, [], 0
+        group = transfer.follower.group
+        items = []
+        size_bytes = 0
         try:
             for key, value, _ in transfer.items:
                 items.append((key, value))
@@ -123,6 +129,7 @@ class Snapshots:
         self._free_at = max(self._free_at, now) + size_bytes / node.options.snapshot_bytes_per_s
 
     def take_receipt(self, receipt: PartTaken) -> None:
+        """Send the next part, or end the transfer, now that the receiver has stored a part durably."""
         transfer = self._transfers.get(receipt.transfer)
         if transfer is None or receipt.number != transfer.number or transfer.follower.is_retired:
             return
@@ -160,7 +167,7 @@ class Snapshots:
             return False
         self.forget(group)
         is_known = position.index <= group.commit or self._engine.term_at(group, position.index) == position.term
-        if is_known and group.is_member:
+        if is_known and group.is_member:  # The log here already reaches the snapshot.
             batch.delete_range(spare, b"", b"")
             return False
         self._replicas.replace(group, position)

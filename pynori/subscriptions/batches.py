@@ -105,7 +105,9 @@ class Selection:
         busy: bytes | None = None,
     ) -> None:  # fmt: skip
         criteria = criteria_of(entry["Query"])
-        self._snapshot, self._seen, self._form = snapshot, seen, form
+        self._snapshot = snapshot
+        self._seen = seen
+        self._form = form
         self._collection = criteria.collection
         self._of_revisions = criteria.query.source.revisions
         self._has_departures = entry["IncludeDeletions"] and bool(self._collection)
@@ -127,9 +129,12 @@ class Selection:
             return self._revisions(max(start, self._seen_etag), end)
         scan = self.scan
         departed = self._snapshot.departed_since(self._collection, start, count=1) if self._has_departures else []
-        if departed and departed[0][0] == start + 1:
-            return self._departure(start, departed[0][1])
-        stop = Stop(scan.read(start, min(end, departed[0][0] - 1) if departed else end, is_long))
+        if departed:  # The scan knows nothing of departures, so it must stop before the next one.
+            departure_etag, departed_id = departed[0]
+            if departure_etag == start + 1:
+                return self._departure(start, departed_id)
+            end = min(end, departure_etag - 1)
+        stop = Stop(scan.read(start, end, is_long))
         return stop, scan.reached, [*scan.take_items()]
 
     def _departure(self, start: int, id: str) -> tuple[Stop, int, list[Selected]]:
@@ -144,26 +149,29 @@ class Selection:
         return stop, start + 1, [Departure(start + 1, id, self._collection, newest.change_vector)]
 
     def _revisions(self, start: int, end: int) -> tuple[Stop, int, list[Selected]]:
-        scan, found = self.scan, list[Selected]()
+        """Select the next revisions, each paired with the one before it. The result is like that of `step`."""
+        scan = self.scan
+        pairs: list[Selected] = []
         heads = self._snapshot.extensions_since(Kind.REVISION, start, limits.SUBSCRIPTION_STEP_ITEMS, False)
         for head in heads:
             if head.etag > end:
-                return Stop.END, end, found
+                return Stop.END, end, pairs
             scan.steps_left -= 1
             if head.deleted or not self._is_in_collection(head) or not self._is_due(head):
                 continue
             if (stop := self._take(head.id)) is not Stop.END:
-                return stop, head.etag - 1, found
+                return stop, head.etag - 1, pairs
             self.first = self.first or (head.etag, revisions.ticks_of(head))
             if self._form is not Form.COUNTS:
-                found.append(pair := self._pair(head))
+                pair = self._pair(head)
+                pairs.append(pair)
                 scan.size_left -= pair.size_bytes
-        return Stop.END, heads[-1].etag if heads else end, found
+        return Stop.END, heads[-1].etag if heads else end, pairs
 
     def _pair(self, head: StreamItem) -> RevisionPair:
         snapshot = self._snapshot
-        both = snapshot.extensions(Kind.REVISION, head.id, first=head.name, descending=True, count=2)
-        current, *previous = (None if revisions.is_deletion(each) else each.json for each in both)
+        last_two = snapshot.extensions(Kind.REVISION, head.id, first=head.name, descending=True, count=2)
+        current, *previous = (None if revisions.is_deletion(revision) else revision.json for revision in last_two)
         return pair_of(previous[0] if previous else None, current, head)
 
     def _is_in_collection(self, item: StreamItem) -> bool:
@@ -189,16 +197,17 @@ def backlog_of(
 ) -> Backlog:
     """Count up to `count_max` versions, within `steps_max` items."""
     selection = Selection(entry, database, snapshot, position.seen, Form.COUNTS)
-    scan, last_etag = selection.scan, snapshot.counts()[2]
-    scan.count_left, scan.size_left, scan.steps_left = count_max, 1, steps_max
+    scan = selection.scan
+    last_etag = snapshot.counts()[2]
+    scan.count_left = count_max
+    scan.size_left = 1  # Counting produces no bytes, so any positive size will do.
+    scan.steps_left = steps_max
     stop, reached = Stop.END, position.etag
     while stop is Stop.END and reached < last_etag and scan.steps_left > 0:
         stop, reached, _ = selection.step(reached, last_etag, steps_max > limits.SUBSCRIPTION_STEP_ITEMS)
-    first = min(
-        filter(None, (selection.first, (scan.first_etag, scan.first_ticks) if scan.first_etag else None)),
-        default=(0, 0),
-    )
-    return Backlog(count_max - scan.count_left, *first, scan.tombstones, reached, reached >= last_etag)
+    first_scanned = (scan.first_etag, scan.first_ticks) if scan.first_etag else None
+    first_etag, first_ticks = min(filter(None, (selection.first, first_scanned)), default=(0, 0))
+    return Backlog(count_max - scan.count_left, first_etag, first_ticks, scan.tombstones, reached, reached >= last_etag)
 
 
 @with_our_errors
@@ -245,12 +254,13 @@ class _Reading:
         self._batch = Batch()
 
     def read(self, ranges: list[Range], vector: str) -> Batch:
+        """Fill the batch from the ranges. `vector` is the database's change vector from just before the snapshot."""
         batch, scan = self._batch, self._selection.scan
-        for each in ranges:
-            reached = self._read_range(each) if batch.is_complete else each.start
-            if reached < each.end:
-                is_at_end = each.end == STREAM_END and batch.is_complete
-                batch.left.append(Range(reached, each.end, vector if is_at_end else each.seen))
+        for pending in ranges:
+            reached = self._read_range(pending) if batch.is_complete else pending.start
+            if reached < pending.end:
+                is_at_end = pending.end == STREAM_END and batch.is_complete
+                batch.left.append(Range(reached, pending.end, vector if is_at_end else pending.seen))
         if batch.count and self._renderer is not None:
             self._texts.append(self._renderer.included())
         batch.text, batch.claims = in_ascii(b"".join(self._texts)), scan.claims
@@ -259,11 +269,13 @@ class _Reading:
 
     def _read_range(self, whole: Range) -> int:
         """Add the documents of one range to the batch, and return the etag reached."""
-        batch, start, end = self._batch, whole.start, min(whole.end, self._last_etag)
+        batch = self._batch
+        start = whole.start
+        end = min(whole.end, self._last_etag)
         reached = start
         while reached < end and not self._is_full():
             stop, reached = self._step(reached, end)
-            if stop is Stop.BUSY:
+            if stop is Stop.BUSY:  # Leave the busy document for later, as a range of its own, and go on after it.
                 self._note_taken(Range(start, reached, whole.seen))
                 batch.left.append(Range(reached, reached + 1, whole.seen))
                 start = reached = reached + 1
@@ -284,43 +296,51 @@ class _Reading:
         return self._clock.monotonic_ms() > self._deadline_ms
 
     def _step(self, start: int, end: int) -> tuple[Stop, int]:
+        """Add the next items after `start` to the batch. Return why the step stopped, and the etag reached."""
         jobs.check()
-        scan, room = self._selection.scan, self._count_max - self._batch.count
-        scan.count_left = room = room if self._is_plain else min(room, limits.SUBSCRIPTION_STEP_ITEMS)
+        scan = self._selection.scan
+        room = self._count_max - self._batch.count
+        if not self._is_plain:
+            room = min(room, limits.SUBSCRIPTION_STEP_ITEMS)
+        scan.count_left = room
         scan.size_left = self._size_left
         stop, reached, selected = self._selection.step(start, end, self._is_long)
-        failed = selected.pop() if stop is Stop.FAILED else None
+        failed_item = selected.pop() if stop is Stop.FAILED else None
         if self._is_plain:
             self._add(scan.take_text(), room - scan.count_left)
-        elif (cut := self._render(selected)) is not None:
-            return Stop.FULL, cut
-        if failed is None:
+        elif (last_rendered_etag := self._render(selected)) is not None:
+            return Stop.FULL, last_rendered_etag
+        if failed_item is None:
             return stop, reached
-        self._add(self._failure(failed, scan.failure), 1)
-        return stop, failed.etag
+        self._add(self._failure(failed_item, scan.failure), 1)
+        return stop, failed_item.etag
 
     def _render(self, selected: list[Selected]) -> int | None:
         """Add the messages for some items. If a limit ends that early, return the last etag that was handled."""
         assert self._renderer is not None
-        versions = [each for each in selected if isinstance(each, StoredDocument | RevisionPair)]
+        versions = [item for item in selected if isinstance(item, StoredDocument | RevisionPair)]
         texts: Iterable[bytes]
         try:
             texts = self._renderer.messages(versions)
             if len(versions) < len(selected):
-                made = iter(texts)
-                texts = [deletion_message(e) if isinstance(e, StreamItem | Departure) else next(made) for e in selected]
+                version_texts = iter(texts)
+                texts = [
+                    deletion_message(item) if isinstance(item, StreamItem | Departure) else next(version_texts)
+                    for item in selected
+                ]
             elif (size_bytes := sum(map(len, texts))) <= self._size_left or not size_bytes:
                 self._add(b"".join(texts), len(texts) - texts.count(b""))
                 return None
         except FAILURES:
             texts = map(self._render_alone, selected)
-        for each, text in zip(selected, texts, strict=True):
+        for item, text in zip(selected, texts, strict=True):
             self._add(text, bool(text))
             if self._size_left <= 0 or self._is_late():
-                return each.etag
+                return item.etag
         return None
 
     def _render_alone(self, selected: Selected) -> bytes:
+        """Return the message for one item. If rendering fails, the message reports that for this item only."""
         assert self._renderer is not None
         if isinstance(selected, StreamItem | Departure):
             return deletion_message(selected)
@@ -331,6 +351,7 @@ class _Reading:
             return self._failure(selected, error)
 
     def _failure(self, selected: Selected, reason: object) -> bytes:
+        """Record that an item has failed, and return the message that tells the worker."""
         self._batch.failures.append(failure_text(selected, reason))
         return failure_message(selected, reason)
 

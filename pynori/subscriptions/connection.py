@@ -111,7 +111,7 @@ class WorkerConnection(asyncio.Protocol):
         self, admit: Callable[[str], Callable[[Entry], None]], find: Callable[[str], Awaitable[Served]]
     ) -> None:
         self.on_lost: Callable[[], None] = lambda: None
-        self._admit, self._find = admit, find
+        self._admit_client, self._find = admit, find
         self._loop = asyncio.get_running_loop()
         self._received = b""
         self._arrived = asyncio.Event()
@@ -125,10 +125,10 @@ class WorkerConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        raw = transport.get_extra_info("socket")
-        if raw is not None and raw.family in (socket.AF_INET, socket.AF_INET6):
+        raw_socket = transport.get_extra_info("socket")
+        if raw_socket is not None and raw_socket.family in (socket.AF_INET, socket.AF_INET6):
             # Heartbeats that nobody receives end the connection, and free the subscription.
-            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limits.SUBSCRIPTION_SILENCE_MS)
+            raw_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limits.SUBSCRIPTION_SILENCE_MS)
         self._task = self._loop.create_task(self._run(), name="subscription worker")
 
     def data_received(self, data: bytes) -> None:
@@ -159,9 +159,10 @@ class WorkerConnection(asyncio.Protocol):
             self._written_at = self._loop.time()
             self._transport.writelines(pieces)
 
-    def _beat(self) -> None:
+    def _keep_alive(self) -> None:
+        """Send a heartbeat if little was written lately, and schedule the next call."""
         interval_s = limits.SUBSCRIPTION_HEARTBEAT_MS / 1_000
-        self._set_timer(self._loop.call_later(interval_s, self._beat))
+        self._set_timer(self._loop.call_later(interval_s, self._keep_alive))
         if self._loop.time() - self._written_at > interval_s / 2:
             self._probe()
 
@@ -178,6 +179,7 @@ class WorkerConnection(asyncio.Protocol):
         self._timer = timer
 
     def _end(self, reason: PynoriError) -> None:
+        """Tell the worker why the session ends, and close the connection."""
         self._write(json.dumps(_last_message(reason, self._node_tag)).encode())
         self._close()
         self._task.cancel()
@@ -209,7 +211,7 @@ class WorkerConnection(asyncio.Protocol):
             async with asyncio.timeout(limits.HEADER_TIMEOUT_MS / 1_000):
                 database = await self._negotiate()
                 options = msgspec.json.decode(await self._next(), type=Options)
-            self._beat()
+            self._keep_alive()
             await self._work(await self._find(database), options)
         except PynoriError as error:
             self._end(error)
@@ -235,15 +237,15 @@ class WorkerConnection(asyncio.Protocol):
             try:
                 if header.operation != "Subscription" or not header.database_name:
                     raise Forbidden(f"this address serves the operation Subscription, got {header.operation[:40]}")
-                self._check_consumer = self._admit(header.database_name)
+                self._check_consumer = self._admit_client(header.database_name)
             except PynoriError as error:
                 self._respond("AuthorizationFailed", header.operation_version, error.message)
                 break
             if header.operation_version in VERSIONS:
                 self._respond("Ok", header.operation_version)
                 return header.database_name
-            lower = next((each for each in VERSIONS if each < header.operation_version), -1)
-            self._respond("TcpVersionMismatch", lower, f"the supported versions are {VERSIONS}")
+            offered_version = next((version for version in VERSIONS if version < header.operation_version), -1)
+            self._respond("TcpVersionMismatch", offered_version, f"the supported versions are {VERSIONS}")
         raise EOFError
 
     def _respond(self, status: str, version: int, message: str | None = None) -> None:
@@ -251,16 +253,22 @@ class WorkerConnection(asyncio.Protocol):
         self._write(json.dumps(response | {"LicensedFeatures": {"DataCompression": False}}).encode())
 
     async def _work(self, subscriptions: Served, options: Options) -> None:
+        """Join the subscription's feed as a worker, and deliver batches until the connection ends."""
         self._node_tag = subscriptions.node_tag
         work_for(subscriptions.database_name)
         await subscriptions.catch_up()
         peer = self._transport.get_extra_info("peername")
         count_max = min(max(1, options.max_docs_per_batch or 4_096), limits.SUBSCRIPTION_BATCH_DOCUMENTS_MAX)
         worker = Worker(
-            (options.worker_id or guid())[:100], options.strategy or Strategy.OPEN_IF_FREE, count_max,
-            bool(options.close_when_no_docs_left), f"{peer[0]}:{peer[1]}" if isinstance(peer, tuple) else "local",
-            wire_time(subscriptions.now()), self._end, self._probe,
-        )  # fmt: skip
+            id=(options.worker_id or guid())[:100],
+            strategy=options.strategy or Strategy.OPEN_IF_FREE,
+            batch_count_max=count_max,
+            ends_when_empty=bool(options.close_when_no_docs_left),
+            address=f"{peer[0]}:{peer[1]}" if isinstance(peer, tuple) else "local",
+            connected_at=wire_time(subscriptions.now()),
+            end=self._end,
+            probe=self._probe,
+        )
 
         def authorize() -> None:
             if (entry := subscriptions.entry_of(options.subscription_name)) is not None:
@@ -277,6 +285,10 @@ class WorkerConnection(asyncio.Protocol):
             subscriptions.leave(feed, worker)
 
     async def _deliver(self, feed: Batches, worker: Worker, authorize: Callable[[], None]) -> None:
+        """Send one batch, wait for its acknowledgement, store that, and confirm it.
+
+        `authorize` is called again before the sending and before the storing, since the consumers may have changed.
+        """
         batch = await feed.next_batch(worker)
         if batch is None:
             raise NothingLeft("the subscription has no documents left")

@@ -121,15 +121,18 @@ class Feed:
         await self._store_position(LastClientConnectionTime=worker.connected_at)
 
     def _has_room(self, worker: Worker) -> bool:
+        """Return whether a worker may start now: it is the only one, or it and the present ones are concurrent."""
         return not self.workers or worker.strategy is self.workers[0].strategy is Strategy.CONCURRENT
 
     def leave(self, worker: Worker) -> None:
+        """Remove a worker. Its unacknowledged batch becomes free for the others."""
         if worker in self.waiting:
             self.waiting.remove(worker)
         elif worker in self.workers:
             self.workers.remove(worker)
             if worker.batch is not None:
-                self._free, worker.batch = sorted(self._free + worker.batch.taken), None
+                self._free = sorted(self._free + worker.batch.taken)
+                worker.batch = None
             self._news.set()
             self._vacancy.set()
 
@@ -154,7 +157,7 @@ class Feed:
                 await self._store_when_due()
             elif not worker.ends_when_empty:
                 await self._pause()
-            elif len(self._free) == 1:
+            elif len(self._free) == 1:  # Only the empty rest of the stream is left.
                 await self._store_position()
                 return None
             else:  # What is left is blocked by the batches of other workers.
@@ -179,14 +182,15 @@ class Feed:
     async def _read(self, worker: Worker) -> Batch:
         """Read the next batch from the free ranges: on the event loop if that is quick, and otherwise in a thread."""
         self._news.clear()
-        ranges, is_concurrent = list(self._free), worker.strategy is Strategy.CONCURRENT
-        busy = b"".join(each.batch.claims for each in self.workers if each.batch) if is_concurrent else None
+        ranges = list(self._free)
+        is_concurrent = worker.strategy is Strategy.CONCURRENT
+        busy = b"".join(other.batch.claims for other in self.workers if other.batch) if is_concurrent else None
         read = partial(read_batch, self.entry, self._database, self._host.clock, ranges, worker.batch_count_max, busy)
-        batch = read(False) if is_plain(self.entry) and not self._is_behind else None
+        batch = read(is_long=False) if is_plain(self.entry) and not self._is_behind else None
         if batch is None or not (batch.is_complete or batch.count == worker.batch_count_max):
             job = Job(self._database.id)
             try:
-                batch = await asyncio.to_thread(job.step, partial(read, True))
+                batch = await asyncio.to_thread(job.step, partial(read, is_long=True))
             finally:
                 job.cancel(OperationCanceled("the worker has gone"))
         self._is_behind = not batch.is_complete and batch.count > limits.SUBSCRIPTION_STEP_ITEMS
@@ -217,15 +221,17 @@ class Feed:
 
     @property
     def position(self) -> Position:
-        first = min([self._free[0], *(each.batch.taken[0] for each in self.workers if each.batch)])
-        return Position(first.start, merge_vectors(first.seen, self.entry["Seen"]))
+        """The position just before the first etag that is free or in an unacknowledged batch."""
+        first_pending = min([self._free[0], *(worker.batch.taken[0] for worker in self.workers if worker.batch)])
+        return Position(first_pending.start, merge_vectors(first_pending.seen, self.entry["Seen"]))
 
     async def _store_when_due(self) -> None:
         if self._is_unstored and self._host.clock.monotonic_ms() >= self._stored_ms + limits.SUBSCRIPTION_STORE_MS:
             await self._store_position()
 
     async def _store_position(self, **times: str) -> None:
-        self._is_unstored, self._stored_ms = False, self._host.clock.monotonic_ms()
+        self._is_unstored = False
+        self._stored_ms = self._host.clock.monotonic_ms()
         entry, position = self.entry, self.position.fields(self._database)
         fields = {"name": entry["SubscriptionName"], "version": entry["Version"], "changes": position | times}
         await self._store.change("acknowledge", fields)

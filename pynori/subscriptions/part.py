@@ -106,7 +106,8 @@ class Subscriptions(Part):
     def follow(self, record: Record) -> None:
         rule = archived_rule_in(record.get("Settings") or {}, "subscriptions.archiveddataprocessingbehavior")
         self._defaults = {**DEFAULTS, "ArchivedDataProcessingBehavior": rule} if rule else DEFAULTS
-        for name in {*self._feeds, *self._holds, *(each["SubscriptionName"].lower() for each in self.store.all())}:
+        stored_names = (entry["SubscriptionName"].lower() for entry in self.store.all())
+        for name in {*self._feeds, *self._holds, *stored_names}:
             self.changed(name)
 
     def changed(self, name: str) -> None:
@@ -141,6 +142,7 @@ class Subscriptions(Part):
                     worker.end(SubscriptionClosed("the worker was dropped by a request"))
 
     def _assign(self) -> None:
+        """Run the upkeep task for as long as there is a feed or a hold."""
         self._tasks.assign(self, [_Upkeep(self)] if self._feeds or self._holds else [])
 
     def end_all(self, reason: PynoriError) -> None:
@@ -184,11 +186,13 @@ class Subscriptions(Part):
         """
         if self._is_closed:
             raise DatabaseClosed(f"'{self.database.name}' was closed")
-        entry, key = self._served(name, self.store.get(name)), name.lower()
+        entry = self._served(name, self.store.get(name))
+        key = name.lower()
         if self._worker_count >= limits.SUBSCRIPTION_WORKERS_MAX:
             raise Overloaded(f"the database has {self._worker_count} subscription workers (SUBSCRIPTION_WORKERS_MAX)")
         if key not in self._feeds:
-            collection, totals = _collection_key(entry), self._totals.setdefault(key, Totals())
+            collection = _collection_key(entry)
+            totals = self._totals.setdefault(key, Totals())
             if not self._feeds:
                 self.database.listen(self._committed)
             feed = self._feeds[key] = Feed(entry, self.database, self.host, self.store, totals, self._feeds.__len__)
@@ -223,11 +227,13 @@ class Subscriptions(Part):
         return entry
 
     def _end(self, feed: Feed, reason: PynoriError) -> None:
+        """Remove a feed, and disconnect its workers with `reason`."""
         self._forget(feed)
         for worker in (*feed.workers, *feed.waiting):
             worker.end(reason)
 
     def _forget(self, feed: Feed) -> None:
+        """Unregister a feed, unless that has been done already."""
         key, collection = feed.entry["SubscriptionName"].lower(), _collection_key(feed.entry)
         if self._feeds.get(key) is feed:
             del self._feeds[key]
@@ -241,12 +247,13 @@ class Subscriptions(Part):
         """Wake the feeds whose collections a commit has changed."""
         if self.database.failure is not None or (last_etag := self.database.last_etag) == self._last_etag:
             return
-        self._last_etag, changed = last_etag, [EVERY_COMMIT]
+        self._last_etag = last_etag
+        changed_keys = [EVERY_COMMIT]
         for name, _, _, etag in self.database.store.collections():
             if self._etags.get(name) != etag:
                 self._etags[name] = etag
-                changed.append(key_of(name))
-        for key in changed:
+                changed_keys.append(key_of(name))
+        for key in changed_keys:
             for feed in self._followers.get(key, ()):
                 feed.wake()
 
@@ -268,8 +275,8 @@ class Subscriptions(Part):
         await self._check(entry, entry)
         named = {"SubscriptionName": options.get("Name", "").strip() and options["Name"]}
         fields = {"entry": entry | named | {"SubscriptionId": options.get("Id", 0)}}
-        made: Entry = await self.store.change("create", fields, request)
-        return made
+        created: Entry = await self.store.change("create", fields, request)
+        return created
 
     async def update(
         self, given: Mapping[str, Any], request: str = "", authorize: Callable[[Entry], None] = lambda entry: None
@@ -308,12 +315,12 @@ class Subscriptions(Part):
         Raises: AlreadyExists if the dump has another query or other consumers; PynoriError.
         """
         options = checked_options(imported(state))
-        known = self.store.get(options.get("Name", ""))
-        if known is None or known["Query"] != options.get("Query"):
+        existing = self.store.get(options.get("Name", ""))
+        if existing is None or existing["Query"] != options.get("Query"):
             await self.create(options)
-        elif changes_consumers(options, known):
+        elif changes_consumers(options, existing):
             raise AlreadyExists(
-                f"the subscription '{known['SubscriptionName']}' exists already, so the consumers in the dump were "
+                f"the subscription '{existing['SubscriptionName']}' exists already, so the consumers in the dump were "
                 "left out. Set them with `pynori subscription update`."
             )
 
@@ -351,6 +358,7 @@ class Subscriptions(Part):
         return changed
 
     async def _check(self, entry: Entry, changes: Entry) -> None:
+        """Raise a PynoriError unless an entry is valid. Its mentor is checked only if it is among the `changes`."""
         if not entry.get("Query", "").strip():
             raise InvalidArgument("a subscription must have a 'Query', such as: from Orders")
         if entry["PinToMentorNode"] and not entry["MentorNode"]:
@@ -392,8 +400,8 @@ class Subscriptions(Part):
             "AcknowledgedDocuments": totals.acknowledged,
             "FailedDocuments": totals.failed,
             "LastFailure": totals.last_failure,
-            "Connections": [each.shown() for each in feed.workers] if feed else [],
-            "CurrentPendingConnections": [each.shown() for each in feed.waiting] if feed else [],
+            "Connections": [worker.shown() for worker in feed.workers] if feed else [],
+            "CurrentPendingConnections": [worker.shown() for worker in feed.waiting] if feed else [],
         }
 
     def _lag(self, entry: Entry, snapshot: DocumentSnapshot, steps_max: int) -> Backlog:
@@ -449,6 +457,7 @@ class _Hold:
         stored = Position.of(entry, database)
 
         def read(snapshot: DocumentSnapshot, etag: int) -> tuple[int | None, int]:
+            """Return the count of tombstones (None if nothing pending was met), and the etag to move up to."""
             start = Position(max(etag, stored.etag), stored.seen)
             first = backlog_of(entry, database, snapshot, start, 1, steps_max)
             if not first.documents:
@@ -465,9 +474,10 @@ class _Hold:
 
 
 def _collection_key(entry: Entry) -> bytes:
+    """Return the key of the collection whose commits wake a subscription's feed, or EVERY_COMMIT."""
     criteria = criteria_of(entry["Query"])
-    is_of_one = criteria.collection and not criteria.query.source.revisions
-    return key_of(criteria.collection) if is_of_one else EVERY_COMMIT
+    follows_one_collection = criteria.collection and not criteria.query.source.revisions
+    return key_of(criteria.collection) if follows_one_collection else EVERY_COMMIT
 
 
 def _source_state(entry: Entry, snapshot: DocumentSnapshot) -> object | None:

@@ -1,4 +1,14 @@
-"""Cluster-wide transactions; `cluster/model/compare_exchange.py` says what they are."""
+"""Proposes cluster-wide transactions, and reads those that the instances of a database have yet to apply.
+
+A cluster-wide transaction changes compare-exchange values and documents together, and commits through Raft. The cluster
+state changes the values at once, but only stores the document commands. Each instance of the database reads those
+(`oldest`), writes the documents, and reports how far it has come (`applied`).
+
+A caller that got no result, for example after a timeout, does not know whether its transaction has committed. It can
+ask `settle` with the same request id. That either finds the commit, or *voids* the id so that a late proposal fails.
+
+`cluster/model/compare_exchange.py` defines the stored forms.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +54,7 @@ class ClusterWideTransactions:
         """
         fields = self._fields(db, changes, documents, guarded)
         # Use the lowest version that can express the transaction, so that nodes of an earlier release can apply it.
-        version = 3 if any(each.get("guard", 0) is None for each in documents) else 2
+        version = 3 if any(document.get("guard", 0) is None for document in documents) else 2
         index, _ = await self._replica.propose_once(request, "compare_exchange.transact", fields, version)
         return index
 
@@ -79,11 +89,15 @@ class ClusterWideTransactions:
     def index_of(self, request: str) -> int:
         """Return the raft index of the transaction with a request id, or 0 if this node knows of none."""
         note = requests.read_note(self._replica.store.get(requests.TABLE, request)) if request else None
-        return 0 if note is None or note[1] == VOIDED else note[0]
+        if note is None:
+            return 0
+        index, result = note
+        return 0 if result == VOIDED else index
 
     def _fields(
         self, db: str, changes: list[dict[str, Any]], documents: list[dict[str, Any]], guarded: bool
     ) -> dict[str, Any]:
+        """Validate the compare-exchange keys, and return the fields of the command `compare_exchange.transact`."""
         for change in changes:
             check_key(change["key"])
         ticks = wire_ticks(self._clock.now())
@@ -93,21 +107,21 @@ class ClusterWideTransactions:
         """Return a database's oldest transactions after the raft index `above`: `count`, or fewer if they are large."""
         record = self._replica.record(db)
         start = transaction_place(record, above + 1)
-        found: list[Transaction] = []
+        transactions: list[Transaction] = []
         size_bytes = 0
         for _, data in self._replica.store.scan(TRANSACTIONS, f"{group_id(record)}/", limit=count, start=start):
-            found.append(read_transaction(data))
+            transactions.append(read_transaction(data))
             size_bytes += len(data)
             if size_bytes > STATE_LOOP_SIZE_BYTES_MAX:
                 break
-        return found
+        return transactions
 
     def command_count(self, db: str) -> int:
         """How many document commands a database got by transactions."""
         return int(self._replica.tables["cluster_transactions"].get(group_id(self._replica.record(db))) or 0)
 
     async def count_from(self, db: str, count: int) -> None:
-        """Number the next document commands of a database behind `count`."""
+        """Number the next document commands of a database from after `count`."""
         await self._replica.driver.propose("compare_exchange.count_from", {"database": db, "count": count})
 
     async def applied(self, db: str, until: int) -> None:

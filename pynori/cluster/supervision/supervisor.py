@@ -152,11 +152,13 @@ def others_say(node: NodeHealth) -> str:
     if sight is None:
         return ""
     if sight.state is Liveness.ALIVE:
-        names, verb = sight.reached_by, ("reaches it", "reach it")
+        names = sight.reached_by
+        verb = "reach it" if len(names) > 1 else "reaches it"
     else:
-        names, verb = sight.missed_by, ("cannot reach it either", "cannot reach it either")
-    listed = " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
-    return f"{listed} {verb[len(names) > 1]}" if names else ""
+        names = sight.missed_by
+        verb = "cannot reach it either"
+    listed = " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))  # such as "B, C and D"
+    return f"{listed} {verb}" if names else ""
 
 
 class _Group:
@@ -176,6 +178,7 @@ class _Group:
         self.change = Change(name, topology.stamp, topology)
 
     def run(self) -> None:
+        """Apply all rules in their order, and collect the outcome in `change`."""
         if self.is_settled():
             return
         self.call_back_a_rehab()
@@ -305,16 +308,17 @@ class _Group:
         """Apply rule 1: promote a Rehab when all Members are lost."""
         if any(self.loss(tag) is None for tag in self.topology.members):
             return
-        waiting = [tag for tag in self.topology.rehabs if self.is_fresh(tag)]
+        candidates = [tag for tag in self.topology.rehabs if self.is_fresh(tag)]
         if SEPARATOR in self.name and self.topology.replication_factor == 1:
             # A shard with one copy has no conflicts, and the instance that it has moved from lacks its latest writes.
-            waiting = [tag for tag in waiting if not self.is_retired(tag)]
-        if not waiting:
+            candidates = [tag for tag in candidates if not self.is_retired(tag)]
+        if not candidates:
             return
-        counts = {tag: self.counts(tag) or {} for tag in waiting}
+        counts = {tag: self.counts(tag) or {} for tag in candidates}
         # Choose the Rehab whose change vector covers those of the most others.
         best = max(
-            waiting, key=lambda tag: (sum(change_vectors.covers(counts[tag], each) for each in counts.values()), tag)
+            candidates,
+            key=lambda tag: (sum(change_vectors.covers(counts[tag], other) for other in counts.values()), tag),
         )
         self.done(groups.promote(self.topology, best), "Promote", best, "all members are lost, and it responds")
 
@@ -343,10 +347,12 @@ class _Group:
             counts = self.counts(tag) if tag in working else None
             has_caught_up = counts is not None and all(self.has_had(counts, other) for other in working)
             if has_caught_up or tag not in self.topology.members:
-                left = [other for other in self.topology.silent if other != tag]
+                still_silent = [other for other in self.topology.silent if other != tag]
                 reason = "it runs its tasks again" if has_caught_up else "it is not a member, and has no tasks"
-                self.done(groups.with_silent(self.topology, left), "Status", tag, reason)
-        for tag in self.topology.members if working else ():
+                self.done(groups.with_silent(self.topology, still_silent), "Status", tag, reason)
+        if not working:
+            return
+        for tag in self.topology.members:
             if tag not in listed and self.silent_ms(tag) > self.periods.takeover_ms and not self.is_spared(tag):
                 changed = groups.with_silent(self.topology, [*self.topology.silent, tag])
                 self.done(changed, "Status", tag, f"the other members run its tasks: {self.silence(tag)}")
@@ -365,8 +371,8 @@ class _Group:
 
     def demotion(self, tag: str, lack: str) -> str:
         """Return the reason to show for an instance that is not a Member. A Rehab keeps the reason of its demotion."""
-        known = self.topology.reasons.get(tag)
-        return known if known and tag in self.topology.rehabs else _SENTENCES[lack]
+        earlier_reason = self.topology.reasons.get(tag)
+        return earlier_reason if earlier_reason and tag in self.topology.rehabs else _SENTENCES[lack]
 
     def restore_order(self) -> None:
         """Sort the Members into their fixed order, if there is one and all of them respond."""
@@ -385,37 +391,42 @@ class _Group:
     def finish_moves(self) -> None:
         """Apply rule 7: retire the source of a move once its target is a Member. Cancel moves that cannot finish."""
         for source, target in self.topology.moves.items():
-            left, there = dict(self.topology.moves), self.topology.instances
-            del left[source]
-            ended = groups.with_moves(self.topology, left)
-            if source not in there or target not in there or self.is_gone(target):
-                self.done(ended, "Cancel", source, f"its move to node {target} cannot be finished")
+            instances = self.topology.instances
+            other_moves = dict(self.topology.moves)
+            del other_moves[source]
+            without_move = groups.with_moves(self.topology, other_moves)
+            if source not in instances or target not in instances or self.is_gone(target):
+                self.done(without_move, "Cancel", source, f"its move to node {target} cannot be finished")
             elif target in self.topology.members and source not in self.topology.promotables:
-                self.done(groups.retire(ended, source), "Retire", source, f"it has moved to node {target}")
+                self.done(groups.retire(without_move, source), "Retire", source, f"it has moved to node {target}")
 
     def replace_the_lost(self) -> None:
         """Apply rule 5: if the group has too few instances, recall a retired one or add one on a free node."""
-        there = self.topology.instances
+        instances = self.topology.instances
         leaving = self.topology.leaving
         # A removal that lowers the factor needs no replacement, even if the node has died.
         awaited = [tag for tag, terms in leaving.items() if terms.shrinks or not self.is_gone(tag)]
-        present = [tag for tag in there if tag in awaited or not (self.is_gone(tag) or self.is_retired(tag))]
+        present = [tag for tag in instances if tag in awaited or not (self.is_gone(tag) or self.is_retired(tag))]
         if len(present) >= self.topology.replication_factor or not self.fresh_members():
             return
         retired = next(
-            (tag for tag in there if tag not in (*present, *leaving) and self.is_retired(tag) and self.is_fresh(tag)),
+            (
+                tag
+                for tag in instances
+                if tag not in (*present, *leaving) and self.is_retired(tag) and self.is_fresh(tag)
+            ),
             None,
         )
         if retired is not None:
             self.done(groups.recall(self.topology, retired), "Recall", retired, "it is needed again")
             return
-        free = [
+        free_nodes = [
             tag for tag, node in self.nodes.items()
-            if tag not in there and self.now_ms - node.seen_ms <= limits.REPORT_FRESH_MS
+            if tag not in instances and self.now_ms - node.seen_ms <= limits.REPORT_FRESH_MS
         ]  # fmt: skip
-        if free:
-            lost = ", ".join(tag for tag in there if tag not in present) or "nobody"
-            chosen = groups.place(1, [], free, [], self.topologies.values())[0]
+        if free_nodes:
+            lost = ", ".join(tag for tag in instances if tag not in present) or "nobody"
+            chosen = groups.place(1, [], free_nodes, [], self.topologies.values())[0]
             added = groups.add(self.topology, chosen, grows=False)
             self.done(added, "Add", chosen, f"it replaces {lost}, which has not responded for too long")
 
@@ -448,10 +459,10 @@ class _Group:
 
         Otherwise the source of a move would stay retired for good when another instance is removed before it has gone.
         """
-        there = self.topology.instances
-        retired = [tag for tag in there if self.is_retired(tag) and tag not in self.topology.leaving]
+        instances = self.topology.instances
+        retired = [tag for tag in instances if self.is_retired(tag) and tag not in self.topology.leaving]
         fresh = [tag for tag in retired if self.is_fresh(tag)]
-        if fresh and len(there) - len(retired) < self.topology.replication_factor:
+        if fresh and len(instances) - len(retired) < self.topology.replication_factor:
             self.done(groups.recall(self.topology, fresh[0]), "Recall", fresh[0], "it is needed again")
 
     def delete_the_retired(self) -> None:
@@ -467,12 +478,16 @@ class _Group:
                 continue
             if len(self.fresh_members()) < self.topology.replication_factor or not self.is_fresh(tag):
                 continue
-            reported = [self.instance(each) for each in (tag, *members)]
-            if any(each is None or each.report.stamp < self.change.expected_index for each in reported):
+            reported = [self.instance(node_tag) for node_tag in (tag, *members)]
+            if any(instance is None or instance.report.stamp < self.change.expected_index for instance in reported):
                 continue
-            mine, theirs = self.counts(tag), self.members_have()
-            if mine is not None and theirs is not None and change_vectors.covers(theirs, mine):
-                self.change.deleted[tag] = change_vectors.write(theirs)
+            retired_counts, member_counts = self.counts(tag), self.members_have()
+            if (
+                retired_counts is not None
+                and member_counts is not None
+                and change_vectors.covers(member_counts, retired_counts)
+            ):
+                self.change.deleted[tag] = change_vectors.write(member_counts)
                 changed = groups.remove(self.topology, tag, shrinks=False)
                 self.done(changed, "Delete", tag, "the members have all that it had")
 
@@ -506,7 +521,7 @@ class _Group:
     def members_have(self) -> change_vectors.Counts | None:
         """Return the part of their change vectors that all Members have, or None if that of any is not known."""
         counts = [self.counts(tag) if self.is_fresh(tag) else None for tag in self.topology.members]
-        known = [each for each in counts if each is not None]
+        known = [vector for vector in counts if vector is not None]
         return change_vectors.common(known) if len(known) == len(counts) else None
 
     def counts(self, tag: str) -> change_vectors.Counts | None:
@@ -516,6 +531,7 @@ class _Group:
 
 
 def _read(vector: str | None) -> change_vectors.Counts | None:
+    """Parse a reported change vector. Return None if there is none or it is malformed."""
     try:
         return None if vector is None else change_vectors.read(vector)
     except InvalidArgument:
