@@ -23,18 +23,22 @@ DOCUMENTS_MAX = "MaxItemsToProcess"  # The configuration's field for the most do
 
 def checked_configuration(rule: TimeRule, given: Mapping[str, Any]) -> dict[str, Any]:
     """Validate the configuration of a rule, and return it with all its fields. Raises: InvalidArgument."""
-    found = typed(given, Disabled=SWITCH, **{rule.interval_field: NUMBER, DOCUMENTS_MAX: NUMBER})
-    numbers = {name: found.get(name) for name in (rule.interval_field, DOCUMENTS_MAX)}
+    fields = typed(given, Disabled=SWITCH, **{rule.interval_field: NUMBER, DOCUMENTS_MAX: NUMBER})
+    numbers = {name: fields.get(name) for name in (rule.interval_field, DOCUMENTS_MAX)}
     for name, number in numbers.items():
-        if number is not None and not found.get("Disabled") and not 1 <= number <= sys.maxsize:
+        if number is not None and not fields.get("Disabled") and not 1 <= number <= sys.maxsize:
             raise InvalidArgument(f"'{name}' must be a 64-bit integer of 1 or more, got {number}")
-    return {"Disabled": bool(found.get("Disabled")), **numbers}
+    return {"Disabled": bool(fields.get("Disabled")), **numbers}
 
 
 def rules_of(record: Mapping[str, Any]) -> list[TimeRule]:
     """The rules that a record switches on."""
     configurations = ((rule, record.get(rule.record_field)) for rule in TIME_RULES)
-    return [rule for rule, each in configurations if isinstance(each, Mapping) and not each.get("Disabled")]
+    return [
+        rule
+        for rule, configuration in configurations
+        if isinstance(configuration, Mapping) and not configuration.get("Disabled")
+    ]
 
 
 class TimeRules(Part):
@@ -46,7 +50,13 @@ class TimeRules(Part):
 
     def follow(self, record: Record) -> None:
         wanted = {rule: checked_configuration(rule, record[rule.record_field]) for rule in rules_of(record)}
-        self._tasks.assign(self, (Sweep(self._database, self._tasks.host, *each) for each in wanted.items()))
+        self._tasks.assign(
+            self,
+            (
+                Sweep(self._database, self._tasks.host, *rule_and_configuration)
+                for rule_and_configuration in wanted.items()
+            ),
+        )
 
 
 class Sweep(Task):
@@ -55,7 +65,9 @@ class Sweep(Task):
     needs_clock = True
 
     def __init__(self, database: Database, host: Host, rule: TimeRule, configuration: Mapping[str, Any]) -> None:
-        self.key, self.title, self.definition = rule.name, f"the last sweep of {rule.name}", configuration
+        self.key = rule.name
+        self.title = f"the last sweep of {rule.name}"
+        self.definition = configuration
         self.interval_ms = (configuration[rule.interval_field] or 0) * 1_000 or limits.TIME_RULE_INTERVAL_MS
         # Delay the first sweep, so that a node that was down first learns which dates have been postponed.
         self.delay_ms = min(self.interval_ms, host.catch_up_ms)

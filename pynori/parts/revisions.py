@@ -44,23 +44,23 @@ def checked_rule(given: Mapping[str, Any]) -> dict[str, Any]:
         raise InvalidArgument(f"'{AGE}' must not be negative, got {age}")
     return {
         "Disabled": bool(rule.get("Disabled")),
-        COUNT: _number(given, COUNT, 0),
+        COUNT: _number(given, COUNT, least=0),
         AGE: age,
         "PurgeOnDelete": bool(rule.get("PurgeOnDelete")),
-        REMOVALS: _number(given, REMOVALS, 0),
+        REMOVALS: _number(given, REMOVALS, least=0),
     }
 
 
 def checked_revisions(given: Mapping[str, Any]) -> dict[str, Any]:
     """Validate and complete the default configuration and those of the collections. Raises: InvalidArgument."""
-    found = typed(given, Default=OBJECT, Collections=NAMED_OBJECTS)
-    collections = found.get("Collections") or {}
+    fields = typed(given, Default=OBJECT, Collections=NAMED_OBJECTS)
+    collections = fields.get("Collections") or {}
     if not all(0 < len(name.encode()) <= limits.ID_SIZE_BYTES_MAX for name in collections):
         raise InvalidArgument(f"a name in 'Collections' must have 1 to {limits.ID_SIZE_BYTES_MAX} bytes")
     if len(set(map(key_of, collections))) < len(collections):
         raise InvalidArgument("Cannot have two different revision configurations for one collection; case is ignored")
-    default = None if found.get("Default") is None else checked_rule(found["Default"])
-    return {"Default": default, "Collections": {name: checked_rule(each) for name, each in collections.items()}}
+    default = None if fields.get("Default") is None else checked_rule(fields["Default"])
+    return {"Default": default, "Collections": {name: checked_rule(rule) for name, rule in collections.items()}}
 
 
 def changed_revisions(current: Mapping[str, Any] | None, given: Mapping[str, Any]) -> dict[str, Any]:
@@ -69,21 +69,22 @@ def changed_revisions(current: Mapping[str, Any] | None, given: Mapping[str, Any
     A request replaces all of it, unless it has `OnlyCollection`. Then only that collection's rule changes. Such a
     request still contains the other rules, for the sake of servers that ignore that field.
     """
-    new, only = checked_revisions(given), typed(given, OnlyCollection=TEXT).get("OnlyCollection")
-    if only is None:
+    new = checked_revisions(given)
+    only_collection = typed(given, OnlyCollection=TEXT).get("OnlyCollection")
+    if only_collection is None:
         return new
     old = checked_revisions(current or {})
-    kept = {name: rule for name, rule in old["Collections"].items() if key_of(name) != key_of(only)}
-    replaced = {name: rule for name, rule in new["Collections"].items() if key_of(name) == key_of(only)}
-    return {"Default": old["Default"], "Collections": kept | replaced}
+    other_rules = {name: rule for name, rule in old["Collections"].items() if key_of(name) != key_of(only_collection)}
+    replaced = {name: rule for name, rule in new["Collections"].items() if key_of(name) == key_of(only_collection)}
+    return {"Default": old["Default"], "Collections": other_rules | replaced}
 
 
 def checked_bin(given: Mapping[str, Any]) -> dict[str, Any]:
     """Validate and complete the configuration of the task that empties the bin. Raises: InvalidArgument."""
     return {
         "Disabled": bool(typed(given, Disabled=SWITCH).get("Disabled")),
-        BIN_AGE: _number(given, BIN_AGE, 0, 30 * 24 * 60),
-        BIN_INTERVAL: _number(given, BIN_INTERVAL, 1, 300),
+        BIN_AGE: _number(given, BIN_AGE, least=0, default=30 * 24 * 60),
+        BIN_INTERVAL: _number(given, BIN_INTERVAL, least=1, default=300),
     }
 
 
@@ -98,9 +99,10 @@ REVISION_FIELDS = {"Revisions": checked_revisions, "RevisionsForConflicts": chec
 
 
 def revision_rules(record: Record) -> RevisionRules:
-    found = checked_revisions(record.get("Revisions") or {})
-    collections = {key_of(name): _rule(each) for name, each in found["Collections"].items()}
-    default = None if found["Default"] is None else _rule(found["Default"])
+    """Convert the revisions configuration in a record to the rules of the engine's writer."""
+    configuration = checked_revisions(record.get("Revisions") or {})
+    collections = {key_of(name): _rule(rule) for name, rule in configuration["Collections"].items()}
+    default = None if configuration["Default"] is None else _rule(configuration["Default"])
     if default is not None:
         # The default does not apply to these. A revert must not hand out ids again, or move a CDC sink's position.
         collections.setdefault(b"@hilo", RevisionRule(enabled=False))
@@ -135,7 +137,7 @@ class DatabaseRevisions(Part):
         self._database = database
         self._runner = runner
         # The hash of the rules last sent to the writer, or None if that write failed.
-        self._handed: int | None = database.position(POSITION)
+        self._sent_fingerprint: int | None = database.position(POSITION)
         self._failure = ""
         self._tasks = Tasks()
 
@@ -163,9 +165,9 @@ class DatabaseRevisions(Part):
         The batch is queued at once, so that every write after the change of the record follows the new rules.
         """
         fingerprint = _fingerprint(self.rules)
-        if fingerprint == self._handed:
+        if fingerprint == self._sent_fingerprint:
             return
-        self._handed = fingerprint
+        self._sent_fingerprint = fingerprint
         batch = Batch()
         self.rules.command().add(batch)
         batch.set_position(POSITION, fingerprint)
@@ -183,7 +185,7 @@ class DatabaseRevisions(Part):
             self._failure = ""
         except PynoriError as error:
             self._failure = f"the revisions configuration has not taken effect yet: {error}"
-            self._handed = None
+            self._sent_fingerprint = None
             await asyncio.sleep(limits.REVISION_RULES_RETRY_MS / 1_000)
             self._hand_over()
 
@@ -221,7 +223,8 @@ class EmptyBin(Task):
     needs_clock = True
 
     def __init__(self, database: Database, cleaner: Mapping[str, Any], clock: Clock) -> None:
-        self.definition, self.interval_ms = cleaner, cleaner[BIN_INTERVAL] * 1_000
+        self.definition = cleaner
+        self.interval_ms = cleaner[BIN_INTERVAL] * 1_000
         self._age_ticks = cleaner[BIN_AGE] * 60_000 * TICKS_PER_MS
         self._database = database
         self._clock = clock

@@ -120,7 +120,8 @@ class _Assigned:
             self.recover()
 
     def recover(self) -> None:
-        self.failure, self.failed_since = "", None
+        self.failure = ""
+        self.failed_since = None
 
     def status(self) -> tuple[str, str | None]:
         if self.pause:
@@ -144,28 +145,28 @@ class TaskRunner(Part):
 
         Pass all of them, and the runner picks those that this node is responsible for.
         """
-        mine = {each.key: each for each in tasks if self._is_mine(each)}
-        for key in sorted(self._keys.get(owner, set()) - mine.keys()):
+        own_tasks = {task.key: task for task in tasks if self._is_mine(task)}
+        for key in sorted(self._keys.get(owner, set()) - own_tasks.keys()):
             self._end(key)
-        self._keys[owner] = set(mine)
-        for task in mine.values():
+        self._keys[owner] = set(own_tasks)
+        for task in own_tasks.values():
             self.start(task)
 
     def start(self, task: Task) -> None:
         """Run a task here, unless one with its key and definition is running."""
-        before = self._assigned.get(task.key)
-        if self._is_closed or (before is not None and before.task.definition == task.definition):
+        replaced = self._assigned.get(task.key)
+        if self._is_closed or (replaced is not None and replaced.task.definition == task.definition):
             return
         self._end(task.key)
         task.open()
         self._assigned[task.key] = assigned = _Assigned(task, self._why_paused(task))
-        assigned.running = None if before is None else before.running
+        assigned.running = None if replaced is None else replaced.running
         task.pause(assigned.pause)
         self._restart(assigned)
 
     def tasks(self) -> Sequence[Task]:
         """Return the tasks that this node currently has."""
-        return [each.task for each in self._assigned.values()]
+        return [assigned.task for assigned in self._assigned.values()]
 
     def look(self) -> None:
         """Pause the tasks that must not work now, and resume the others."""
@@ -175,17 +176,17 @@ class TaskRunner(Part):
 
     def status(self, task_id: int) -> tuple[str, str | None] | None:
         """Return the `TaskConnectionStatus` and the error of an ongoing task, or None if it does not run here."""
-        found = [each.status() for each in self._assigned.values() if each.task.id == task_id]
+        statuses = [assigned.status() for assigned in self._assigned.values() if assigned.task.id == task_id]
         # Of several, prefer one with an error.
-        return max(found, key=lambda status: status[1] is not None, default=None)
+        return max(statuses, key=lambda status: status[1] is not None, default=None)
 
     def status_of(self, key: str) -> tuple[str, str | None] | None:
         """As `status`, by a task's key."""
         return self._assigned[key].status() if key in self._assigned else None
 
     def problems(self) -> list[Problem]:
-        failed = (each for each in self._assigned.values() if each.failure)
-        return [Problem(each.task.key, each.failure, since=each.failed_since) for each in failed]
+        failed = (assigned for assigned in self._assigned.values() if assigned.failure)
+        return [Problem(assigned.task.key, assigned.failure, since=assigned.failed_since) for assigned in failed]
 
     async def close(self) -> None:
         self._is_closed = True
@@ -197,14 +198,16 @@ class TaskRunner(Part):
         return task.is_local or self.host.is_responsible(task)
 
     def _why_paused(self, task: Task) -> str:
+        """Return why a task must not work now, or "" if it may."""
         if task.needs_majority and not self.host.has_majority():
             return NO_MAJORITY
         doubt = self.host.clock_watch.doubt() if task.needs_clock else ""
-        return doubt and f"paused: {doubt}"
+        return f"paused: {doubt}" if doubt else ""
 
     def _note_pause(self, assigned: _Assigned) -> bool:
         """Update the reason why a task is paused, and return whether that has paused or resumed it."""
-        before, assigned.pause = assigned.pause, self._why_paused(assigned.task)
+        before = assigned.pause
+        assigned.pause = self._why_paused(assigned.task)
         if assigned.pause != before:
             assigned.task.pause(assigned.pause)
         return bool(before) != bool(assigned.pause)
@@ -218,9 +221,9 @@ class TaskRunner(Part):
     def _restart(self, assigned: _Assigned) -> None:
         if (before := assigned.running) is not None:
             before.cancel()
-        assigned.running = self._coroutines.start(assigned.task.title, self._keep(assigned, before))
+        assigned.running = self._coroutines.start(assigned.task.title, self._keep_running(assigned, before))
 
-    async def _keep(self, assigned: _Assigned, before: asyncio.Task[None] | None) -> None:
+    async def _keep_running(self, assigned: _Assigned, before: asyncio.Task[None] | None) -> None:
         """Run a task repeatedly: at its interval, or with backoff after a failure, until it is done or cancelled.
 
         `before` is the cancelled coroutine that this one replaces. It is awaited first, so that two never work at once.
@@ -237,13 +240,14 @@ class TaskRunner(Part):
         if wait_ms := task.delay_ms:
             await asyncio.sleep(wait_ms / 1_000)
         while True:
-            began_ms, longest_ms = clock.monotonic_ms(), task.interval_ms or task.retry_ms_max
+            began_ms = clock.monotonic_ms()
+            wait_ms_max = task.interval_ms or task.retry_ms_max
             if not await self._may_run(assigned):
-                wait_ms = min(longest_ms, limits.TASK_RETRY_MS_MIN)
+                wait_ms = min(wait_ms_max, limits.TASK_RETRY_MS_MIN)
             elif not await self._run_once(assigned):
                 if task.is_working:
                     backoff.reset()
-                wait_ms = min(longest_ms, backoff.next_ms())
+                wait_ms = min(wait_ms_max, backoff.next_ms())
             elif task.interval_ms is not None:
                 backoff.reset()
                 wait_ms = task.interval_ms - (clock.monotonic_ms() - began_ms)
@@ -274,7 +278,8 @@ class TaskRunner(Part):
             if failure != assigned.failure:
                 trace = None if isinstance(error, PynoriError) else error
                 log.error(assigned.task.key.partition("/")[0], failure, error=trace, db=self._database)
-            assigned.failure, assigned.failed_since = failure, assigned.failed_since or self.host.clock.now()
+            assigned.failure = failure
+            assigned.failed_since = assigned.failed_since or self.host.clock.now()
             return False
         finally:
             if assigned.recovery is not None:

@@ -23,13 +23,13 @@ Ask = Callable[[int, bytes], Awaitable[bytes]]  # sends a message of a kind, and
 
 
 def _encode(contents: Iterable[Content]) -> bytes:
-    return b"".join(CONTENT_NAME.pack(*each) for each in contents)
+    return b"".join(CONTENT_NAME.pack(*content) for content in contents)
 
 
 def _decode(payload: bytes) -> list[Content]:
     if len(payload) % CONTENT_NAME.size:
         raise InvalidArgument(f"a list of contents cannot have {len(payload)} bytes")
-    return [Content(*each) for each in dict.fromkeys(CONTENT_NAME.iter_unpack(payload))]
+    return [Content(*fields) for fields in dict.fromkeys(CONTENT_NAME.iter_unpack(payload))]
 
 
 async def send_contents(contents: Contents, names: bytes, ask: Ask) -> None:
@@ -40,18 +40,18 @@ async def send_contents(contents: Contents, names: bytes, ask: Ask) -> None:
     named = _decode(names)
     with contents.held(named):
         lost = set(await contents.missing(named))
-        for each in lost:
-            _report_lost(contents, each)
-        waiting = bytearray()
-        for content in _decode(await ask(messages.OFFER, _encode(each for each in named if each not in lost))):
+        for listed in lost:
+            _report_lost(contents, listed)
+        unsent = bytearray()
+        for content in _decode(await ask(messages.OFFER, _encode(listed for listed in named if listed not in lost))):
             async with aclosing(contents.read(content, 0, content.size_bytes)) as chunks:
                 async for chunk in chunks:
-                    waiting += chunk
-                    if len(waiting) >= limits.REPLICATION_BATCH_SIZE_BYTES_MAX:
-                        await ask(messages.BYTES, bytes(waiting))
-                        waiting.clear()
-        if waiting:
-            await ask(messages.BYTES, bytes(waiting))
+                    unsent += chunk
+                    if len(unsent) >= limits.REPLICATION_BATCH_SIZE_BYTES_MAX:
+                        await ask(messages.BYTES, bytes(unsent))
+                        unsent.clear()
+        if unsent:
+            await ask(messages.BYTES, bytes(unsent))
 
 
 def _report_lost(contents: Contents, content: Content) -> None:
@@ -99,7 +99,8 @@ class ContentReceiver:
 
     async def _take(self, data: bytes) -> None:
         """Append bytes to the requested contents in order. Verify each when it is complete, and finally store all."""
-        uploads, offset = self._uploads, 0
+        uploads = self._uploads
+        offset = 0
         while offset < len(data):
             if uploads is None or not self._wanted:
                 raise InvalidArgument("the sender sent bytes of a content that was not requested")

@@ -8,11 +8,19 @@ jump is used, so that nothing is sent early. Times are in *ticks* of 100 ns, as 
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from typing import NamedTuple
 
 from pynori.runtime.time.clock import Clock, wire_ticks
 from pynori.runtime.time.clock_watch import ClockWatch
 
 TICKS_PER_MS = 10_000
+
+
+class _Maturity(NamedTuple):
+    """At the monotonic time `due_ms`, the link will have known all items up to `etag` for the whole delay."""
+
+    due_ms: float
+    etag: int
 
 
 class Delay:
@@ -23,8 +31,8 @@ class Delay:
         self._clock = clock
         self._watch = ClockWatch(clock)
         self._due_ms = 0.0  # monotonic time at which the next item is old enough
-        self._known: tuple[float, int] | None = None  # a monotonic time, and the etag that is old enough by then
-        self._old_etag = 0
+        self._known: _Maturity | None = None
+        self._old_etag = 0  # items up to this etag are old enough, whatever their time of change
 
     def bounds(self) -> tuple[int, int]:
         """Return the argument `until` of `Database.outgoing`, or (0, 0) if there is no delay.
@@ -34,16 +42,17 @@ class Delay:
         """
         if not self._delay_ms:
             return 0, 0
-        if self._known is not None and self._known[0] <= self._clock.monotonic_ms():
-            self._old_etag, self._known = self._known[1], None
+        if self._known is not None and self._known.due_ms <= self._clock.monotonic_ms():
+            self._old_etag = self._known.etag
+            self._known = None
         return max(1, self._now_ticks() - self._delay_ms * TICKS_PER_MS), self._old_etag
 
     def hold(self, ticks: int, last_etag: int) -> None:
         """Note that the next item, last changed at `ticks`, is too young to send. `last_etag` is the database's."""
         now_ms = self._clock.monotonic_ms()
-        self._known = self._known or (now_ms + self._delay_ms, last_etag)
+        self._known = self._known or _Maturity(now_ms + self._delay_ms, last_etag)
         age_ms = (self._now_ticks() - ticks) / TICKS_PER_MS
-        self._due_ms = min(now_ms + self._delay_ms - age_ms, self._known[0])
+        self._due_ms = min(now_ms + self._delay_ms - age_ms, self._known.due_ms)
 
     def wait_ms(self) -> float:
         """How long the link has to wait before it reads again."""

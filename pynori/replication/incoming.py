@@ -72,11 +72,13 @@ class IncomingLink:
         self._own = own if hello.get("knows_own") else ""
         self._is_extended = bool(hello.get("knows_extensions"))
         self._is_external = hello.get("kind") != INTERNAL
-        self._came = asyncio.Event()
+        self._has_work = asyncio.Event()
         self._is_lost = False
         self._receiver: Receiver | None = None
         self._contents = ContentReceiver(database.contents)
-        self._asked: tuple[int, bytes] | None = None  # an Offer or Bytes, to which the sender awaits a response
+        self._content_request: tuple[int, bytes] | None = (
+            None  # an Offer or Bytes, to which the sender awaits a response
+        )
         self._receipts = b""  # for the next batch
         self.channel = Channel(self._take, self._lost, self._opened)
         self._task: asyncio.Task[None] | None = None
@@ -84,7 +86,7 @@ class IncomingLink:
     async def close(self, reason: str) -> None:
         """End the link; a batch that is being applied is finished first."""
         self._is_lost = True
-        self._came.set()
+        self._has_work.set()
         self._refuse(reason)
         if self._task is not None:
             await asyncio.wait({self._task})
@@ -98,8 +100,8 @@ class IncomingLink:
             return
         self._receiver = Receiver(self.position)
         if self._is_extended:
-            takes = messages.TAKES_FRAMES_3 | (0 if self._is_external else messages.TAKES_RECEIPTS)
-            self.channel.send(messages.EXTENDED, bytes([takes]))
+            capabilities = messages.TAKES_FRAMES_3 | (0 if self._is_external else messages.TAKES_RECEIPTS)
+            self.channel.send(messages.EXTENDED, bytes([capabilities]))
         if self._own:
             self.channel.send(messages.OWN, messages.encode_own(self._own))
         self._accept()
@@ -110,18 +112,22 @@ class IncomingLink:
         if kind == messages.RECEIPTS and not self._is_external:
             self._receipts = payload
             return
-        if kind not in (messages.BATCH, messages.OFFER, messages.BYTES) or self._receiver is None or self._asked:
+        if (
+            kind not in (messages.BATCH, messages.OFFER, messages.BYTES)
+            or self._receiver is None
+            or self._content_request
+        ):
             raise ValueError(f"unexpected frame of kind {kind} from the sender")
         if kind == messages.BATCH:
             self._receiver.take(replace(messages.decode_batch(payload), receipts=self._receipts))
             self._receipts = b""
         else:
-            self._asked = kind, payload
-        self._came.set()
+            self._content_request = kind, payload
+        self._has_work.set()
 
     def _lost(self, reason: str) -> None:
         self._is_lost = True
-        self._came.set()
+        self._has_work.set()
         if self._task is None:
             self._on_end(self)
 
@@ -150,16 +156,17 @@ class IncomingLink:
         yield
 
     async def _run(self) -> None:
+        """Apply the queued batches and serve the requests about contents, until the link ends."""
         try:
             while not self._is_lost:
-                self._came.clear()
+                self._has_work.clear()
                 await self._apply_all()
-                if self._asked is not None and not self._is_lost:
+                if self._content_request is not None and not self._is_lost:
                     self._check_size()
-                    async with self._room_for(len(self._asked[1])):
-                        self.channel.send(messages.WANTED, await self._contents.answer(*self._asked))
-                    self._asked = None
-                await self._came.wait()
+                    async with self._room_for(len(self._content_request[1])):
+                        self.channel.send(messages.WANTED, await self._contents.answer(*self._content_request))
+                    self._content_request = None
+                await self._has_work.wait()
         except PynoriError as error:
             self._refuse(error.message)
         except Exception as error:
@@ -173,17 +180,18 @@ class IncomingLink:
             self._on_end(self)
 
     async def _apply_all(self) -> None:
+        """Store each queued batch in one transaction, and acknowledge it. A large one is prepared in a thread."""
         receiver, database = self._receiver, self._database
         assert receiver is not None
         while (batch := receiver.next()) is not None and not self._is_lost:
             self._contents.check_complete()
             if batch.items:
                 self._check_size()
-            words = (batch.items, self.source, batch.position, batch.vector)
+            arguments = (batch.items, self.source, batch.position, batch.vector)
             if len(batch.items) > limits.REPLICATION_INLINE_SIZE_BYTES:
-                made = await asyncio.get_running_loop().run_in_executor(None, database.frame_batch, *words)
+                made = await asyncio.get_running_loop().run_in_executor(None, database.frame_batch, *arguments)
             else:
-                made = database.frame_batch(*words)
+                made = database.frame_batch(*arguments)
             add_arrived(made, batch.receipts)
             async with self._room_for(len(batch.items)):
                 applied = await database.apply_batch(made)
@@ -199,10 +207,12 @@ class IncomingLink:
                 self._on_conflicts(applied.conflicts)
 
     def _accept(self) -> None:
+        """Tell the sender this instance's position and change vector."""
         accepted = Accepted(self.position, self._database.change_vector)
         self.channel.send(messages.ACCEPTED, messages.encode_accepted(accepted))
         self.on_position(self)
 
     def _refuse(self, reason: str) -> None:
+        """Tell the sender why the link ends, and close it."""
         self.channel.send(messages.REFUSED, messages.encode_refused(reason))
         self.channel.close(reason)

@@ -178,13 +178,15 @@ class OutgoingLink:
         now = self._loop.time()
         if self._failing is None or self._pause or now >= self._settled_at:
             return ""
-        return self._failing[1] if now - self._failing[0] >= limits.REPLICATION_FAILING_MS / 1_000 else ""
+        since, reason = self._failing
+        return reason if now - since >= limits.REPLICATION_FAILING_MS / 1_000 else ""
 
     def _note_failure(self) -> None:
         """Update `_failing` after an attempt. A connection that did not last long enough does not restart its time."""
         now = self._loop.time()
         since = now if self._failing is None or now >= self._settled_at else self._failing[0]
-        self._failing, self._settled_at = (since, self._failure) if self._failure else None, NEVER
+        self._failing = (since, self._failure) if self._failure else None
+        self._settled_at = NEVER
 
     @property
     def is_connected(self) -> bool:
@@ -275,7 +277,7 @@ class OutgoingLink:
             while not self._pause:
                 await fan_out.follow(shards)
                 await asyncio.sleep(SHARDS_LOOK_S)
-                self._add_up(fan_out.links)
+                self._combine_shard_links(fan_out.links)
                 if not self.is_connected:
                     with suppress(Unavailable):  # the links say why
                         target = await _address(self.destination, self._tls)
@@ -296,7 +298,7 @@ class OutgoingLink:
         await link.close()
         self._database.tombstones.release(link.destination.owner)
 
-    def _add_up(self, links: Sequence[OutgoingLink]) -> None:
+    def _combine_shard_links(self, links: Sequence[OutgoingLink]) -> None:
         """Combine the state of the links to all shards. The target's position is the lowest of theirs."""
         self.accepted = min(link.accepted for link in links)
         self.complete = min(link.complete for link in links)
@@ -416,6 +418,7 @@ class OutgoingLink:
         return next((entry for entry in vector.split(", ") if entry.endswith(f"-{self._database.id}")), "")
 
     def _items(self, sender: Sender, items_max: int) -> Outgoing:
+        """Read the next items that the receiver lacks, within the limits of a batch and the link's delay."""
         rate = self.destination.bytes_per_second
         bytes_max = min(limits.REPLICATION_BATCH_SIZE_BYTES_MAX, rate or limits.REPLICATION_BATCH_SIZE_BYTES_MAX)
         return self._database.outgoing(
@@ -425,6 +428,7 @@ class OutgoingLink:
         )  # fmt: skip
 
     async def _send(self, channel: Channel, batch: ReplicationBatch) -> None:
+        """Send a batch, after the receipts that belong to it if the receiver takes those."""
         self._lineage.publish(batch.position)
         if self._connection.takes_receipts:
             with closing(self._database.snapshot()) as snapshot:
@@ -442,6 +446,7 @@ class OutgoingLink:
         return await self._next_of(self._connection.wanted)
 
     async def _send_message(self, channel: Channel, kind: int, payload: bytes) -> None:
+        """Pack and send one message. A large one is packed in a thread."""
         if len(payload) > limits.STREAM_CHUNK_SIZE_BYTES:
             flags, payload = await self._loop.run_in_executor(None, packed, payload)
         else:
@@ -482,7 +487,7 @@ class _Connection:
 
     def __init__(self, changed: asyncio.Event) -> None:
         self.replies: list[Accepted] = []
-        self.wanted: list[bytes] = []
+        self.wanted: list[bytes] = []  # responses to the messages about contents of attachments
         self.lost = ""  # why the connection has ended
         self.own = ""  # the vector of the message Own
         self.is_extended = False  # the receiver knows extensions
@@ -499,9 +504,9 @@ class _Connection:
             self.own = messages.decode_own(payload)
         elif kind == messages.EXTENDED:
             self.is_extended = True
-            takes = payload[0] if payload else 0
-            self.takes_receipts = bool(takes & messages.TAKES_RECEIPTS)
-            self.frame_version = 3 if takes & messages.TAKES_FRAMES_3 else 2
+            capabilities = payload[0] if payload else 0
+            self.takes_receipts = bool(capabilities & messages.TAKES_RECEIPTS)
+            self.frame_version = 3 if capabilities & messages.TAKES_FRAMES_3 else 2
         elif kind == messages.REFUSED:
             self.end(messages.decode_refused(payload))
         else:
@@ -553,17 +558,18 @@ async def _connect(
     connection: _Connection,
     tls: ClientTls | None,
 ) -> Channel:
+    """Open the channel of a link. Raise InvalidArgument if an encrypted database would be sent in the clear."""
     if database.options.key is not None and not is_secure(url):
         raise InvalidArgument(f"an encrypted database must be replicated over https, got {url}")
     kind = INTERNAL if destination.is_internal else EXTERNAL
-    whole = {**hello, "version": VERSION, "kind": kind, "database": destination.database}
+    full_hello = {**hello, "version": VERSION, "kind": kind, "database": destination.database}
     if destination.successor:
-        whole["successor"] = destination.successor
+        full_hello["successor"] = destination.successor
     if destination.shard_id:
-        whole["shard"] = destination.shard_id
+        full_hello["shard"] = destination.shard_id
     external_tls = tls if is_secure(url) else None
     tls = only_nodes(tls) if destination.is_within_cluster else external_tls
-    return await connect(url, OPERATION, whole, connection.take, connection.end, tls)
+    return await connect(url, OPERATION, full_hello, connection.take, connection.end, tls)
 
 
 async def _address(destination: Destination, tls: ClientTls | None) -> str | list[TargetShard]:
@@ -594,10 +600,11 @@ async def find_target(urls: Sequence[str], database: str, tls: ClientTls | None 
 
 
 def _ask(url: str, database: str, tls: ClientTls | None) -> str | list[TargetShard]:
+    """Ask one node for a database's topology, and return what `find_target` does. This blocks."""
     with HttpClient(url, limits.CHANNEL_OPEN_MS, tls) as client:
-        answer = client.request("GET", f"/topology?name={quote(database)}&shards=true")
+        response = client.request("GET", f"/topology?name={quote(database)}&shards=true")
     try:
-        topology = msgspec.json.decode(answer)
+        topology = msgspec.json.decode(response)
         nodes = topology["Nodes"]
         shards = msgspec.convert(topology.get("Shards"), list[TargetShard] | None)
         members = [str(node["Url"]) for node in nodes if node.get("ServerRole") == "Member"]

@@ -99,7 +99,7 @@ class Replication:
         wanted = dict.fromkeys(destinations)
         self._keep_deletions_for(frozenset(receivers))
         self._throttle.keep_only({destination.bytes_per_second for destination in wanted})
-        for destination in [each for each in self._outgoing if each not in wanted]:
+        for destination in [linked for linked in self._outgoing if linked not in wanted]:
             link = self._outgoing.pop(destination)
             self._tasks.start(f"end of the link to {destination.name}", self._end(link))
         for destination in wanted:
@@ -117,12 +117,13 @@ class Replication:
 
     def _pause_links(self) -> None:
         for destination, link in self._outgoing.items():
-            of_tasks = "" if destination.is_within_cluster else self._pause
-            link.pause("is paused by an operator" if self.is_paused(destination) else of_tasks)
+            task_pause = "" if destination.is_within_cluster else self._pause
+            link.pause("is paused by an operator" if self.is_paused(destination) else task_pause)
 
     def _keep_deletions_for(self, receivers: frozenset[str]) -> None:
         """Hold all tombstones for new receivers, and release those of former ones, unless a link manages the hold."""
-        before, self._receivers = self._receivers, receivers
+        before = self._receivers
+        self._receivers = receivers
         for owner in receivers - before:
             if not self._needs_deletions(owner, frozenset()):
                 self._database.tombstones.hold(owner, 0)
@@ -131,7 +132,8 @@ class Replication:
                 self._database.tombstones.release(owner)
 
     def _needs_deletions(self, owner: str, receivers: frozenset[str]) -> bool:
-        return owner in receivers or any(owner == each.owner for each in self._outgoing)
+        """Return whether the hold of `owner` is in use: by one of `receivers`, or by a link."""
+        return owner in receivers or any(owner == destination.owner for destination in self._outgoing)
 
     async def _end(self, link: OutgoingLink) -> None:
         """Close a link, and release its tombstones unless the receiver has a new link or is expected to get one."""
@@ -225,9 +227,9 @@ class Replication:
             self._progress.discard(changed)
         needed = self._needed(count)
         if confirmed < needed and throw:
-            known = f", which has {len(self._holders)} other instances" if needed > len(self._holders) else ""
+            size_note = f", which has {len(self._holders)} other instances" if needed > len(self._holders) else ""
             raise TimeoutExpired(
-                f"Could not verify that etag {etag} of database '{self._database.name}'{known} was replicated to "
+                f"Could not verify that etag {etag} of database '{self._database.name}'{size_note} was replicated to "
                 f"{needed} servers in {wait_ms / 1_000:g} s; it was replicated to {confirmed}. It is stored here"
             )
         return confirmed
@@ -265,14 +267,19 @@ class Replication:
         return True
 
     def _needed(self, count: int | None) -> int:
+        """Return how many other instances must confirm a write. For None, enough for a majority with this one."""
         return (len(self._holders) + 1) // 2 if count is None else count
 
     def _count_confirmed(self, etag: int, is_unreplaced: Callable[[], bool], origin: str) -> int:
+        """Count the holders that have the writes up to `etag`. `wait_for_replicas` explains the arguments."""
         confirmed = {origin}
         passed: set[str] = set()  # those that are beyond the etag, but in the middle of the stream
         for link in self._outgoing.values():
             if link.destination.is_internal and link.accepted >= etag:
-                (confirmed if link.complete >= etag else passed).add(link.destination.name)
+                if link.complete >= etag:
+                    confirmed.add(link.destination.name)
+                else:
+                    passed.add(link.destination.name)
         if passed and is_unreplaced():
             confirmed |= passed
         return len(confirmed & self._holders)

@@ -35,7 +35,7 @@ class Resolver:
         self._database = database
         self._scripts = scripts
         self._waiting: dict[str, None] = {}  # ids, in the order in which they came
-        self._looks_at_all = not rules.is_empty
+        self._needs_full_scan = not rules.is_empty
         self._wake = asyncio.Event()
         self._wake.set()
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"conflicts of {database.name}")
@@ -49,7 +49,7 @@ class Resolver:
         if self.rules.is_empty:
             return
         if len(self._waiting) + len(ids) > limits.CONFLICTS_WAITING_MAX:
-            self._looks_at_all = True
+            self._needs_full_scan = True
         else:
             self._waiting.update(dict.fromkeys(ids))
         self._wake.set()
@@ -59,7 +59,7 @@ class Resolver:
         if rules != self.rules:
             self.rules = rules
             self.failures.clear()
-            self._looks_at_all = not rules.is_empty
+            self._needs_full_scan = not rules.is_empty
             self._wake.set()
 
     async def _run(self) -> None:
@@ -71,14 +71,15 @@ class Resolver:
             except PynoriError as error:
                 # The database closes, or its disk is full. The next look finds the same conflicts.
                 log.warn("replication", f"conflicts cannot be resolved now: {error}", db=self._database.name)
-                self._looks_at_all = True
+                self._needs_full_scan = True
                 await asyncio.sleep(limits.REPLICATION_RETRY_MS_MAX / 1_000)
                 self._wake.set()
 
     async def _work(self) -> None:
-        while self._looks_at_all or self._waiting:
-            if self._looks_at_all:
-                self._looks_at_all = False
+        """Resolve the queued conflicts, or all of them if a full scan is due."""
+        while self._needs_full_scan or self._waiting:
+            if self._needs_full_scan:
+                self._needs_full_scan = False
                 self._waiting.clear()
                 after = ""
                 while ids := self._database.conflicted(after, limits.CONFLICTS_STEP):
@@ -91,11 +92,12 @@ class Resolver:
                 await self._resolve(id)
 
     async def _resolve(self, id: str) -> None:
+        """Resolve one document's conflict if a rule decides it. Start again if its versions change meanwhile."""
         for _ in range(limits.RESOLVE_TRIES_MAX):
             versions = ordered(self._database.conflicts(id))
             if len(versions) < 2:
                 return
-            outcome = await self._merged(versions)
+            outcome = await self._choose_resolution(versions)
             if outcome is None:
                 return
             try:
@@ -105,21 +107,22 @@ class Resolver:
             self.resolved += 1
             return
 
-    async def _merged(self, versions: Sequence[Version]) -> Merged | None:
+    async def _choose_resolution(self, versions: Sequence[Version]) -> Merged | None:
         """Return the resolution that the script or else the other rules choose, or None if the conflict stays."""
         script = script_of(self.rules, versions)
         if script is not None:
+            collection, source = script
             try:
-                merged = await self._merge_by_script(script[1], versions)
+                merged = await self._merge_by_script(source, versions)
             except JavaScriptError as error:
-                self._fail(script[0], str(error))
+                self._fail(collection, str(error))
                 merged = None
             else:
-                self.failures.pop(script[0], None)
+                self.failures.pop(collection, None)
             if merged is not None:
                 return merged
-        won = winner(self.rules, versions)
-        return None if won is None else Merged(won.json)
+        winning_version = winner(self.rules, versions)
+        return None if winning_version is None else Merged(winning_version.json)
 
     async def _merge_by_script(self, script: str, versions: Sequence[Version]) -> Merged | None:
         undeleted = [version for version in versions if version.json is not None]

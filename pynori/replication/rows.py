@@ -70,8 +70,8 @@ class Repair(msgspec.Struct, array_like=True, frozen=True):
 
 def head_of(snapshot: DocumentSnapshot, etag: int) -> StreamItem | None:
     """Return the row with this etag without its body, or None if it is no longer alive."""
-    found = snapshot.heads_since(etag - 1, 1, True) if etag > 0 else []
-    return found[0] if found and found[0].etag == etag else None
+    heads = snapshot.heads_since(etag - 1, 1, True) if etag > 0 else []
+    return heads[0] if heads and heads[0].etag == etag else None
 
 
 def item_key(head: StreamItem) -> ItemKey:
@@ -93,7 +93,7 @@ def keys_of(snapshot: DocumentSnapshot, etags: Sequence[int]) -> list[ItemKey]:
 
 def rows_of(snapshot: DocumentSnapshot, database: Database, keys: Sequence[ItemKey]) -> list[list[Row]]:
     """Return the current rows of each key, including deletions. A document in conflict has several."""
-    found = []
+    rows_by_key = []
     for key in keys:
         heads: Sequence[StreamItem | None]
         if key.kind != DOCUMENT:
@@ -102,8 +102,8 @@ def rows_of(snapshot: DocumentSnapshot, database: Database, keys: Sequence[ItemK
             heads = [head_of(snapshot, version.etag) for version in database.conflicts(key.id)]
         else:
             heads = [newest]
-        found.append([_row(snapshot, head) for head in heads if head is not None])
-    return found
+        rows_by_key.append([_row(snapshot, head) for head in heads if head is not None])
+    return rows_by_key
 
 
 def _row(snapshot: DocumentSnapshot, head: StreamItem) -> Row:
@@ -129,21 +129,22 @@ async def repair(database: Database, repairs: Sequence[Repair]) -> list[str]:
 def _next_batches(database: Database, waiting: Iterator[Repair]) -> tuple[Batch, Batch]:
     """Build the next repairs: one batch with a frame of items, and one with the commands that publish revisions."""
     items: list[bytes] = []
-    size_bytes, batch, revisions = 0, Batch(), Batch()
+    size_bytes = 0
+    batch, revisions = Batch(), Batch()
     with closing(DocumentSnapshot(database.store)) as snapshot:
-        own = f"{database.node_tag}:{database.store.last_etag + 1}-{database.id}"
-        for each in waiting:
-            head, parts = head_of(snapshot, each.etag), digest_row(snapshot, each.etag)
+        own_entry = f"{database.node_tag}:{database.store.last_etag + 1}-{database.id}"
+        for planned in waiting:
+            head, parts = head_of(snapshot, planned.etag), digest_row(snapshot, planned.etag)
             if head is None or parts is None:
                 continue
             _, ticks, body = parts
-            if each.deleted_by:
-                items.append(_deletion(snapshot, head, ticks, each.deleted_by))
+            if planned.deleted_by:
+                items.append(_deletion(snapshot, head, ticks, planned.deleted_by))
             elif item_key(head).kind == Kind.REVISION:
                 publish_revision(head).add(revisions)
             else:
-                items.append(_item(head, body, merge_vectors(head.change_vector, own), ticks, head.item_flags))
-            size_bytes += _ROW_SIZE_BYTES + (0 if each.deleted_by else len(body))
+                items.append(_item(head, body, merge_vectors(head.change_vector, own_entry), ticks, head.item_flags))
+            size_bytes += _ROW_SIZE_BYTES + (0 if planned.deleted_by else len(body))
             if size_bytes >= limits.REPLICATION_BATCH_SIZE_BYTES_MAX:
                 break
     if items:
@@ -162,11 +163,14 @@ def _deletion(snapshot: DocumentSnapshot, head: StreamItem, ticks: int, deleted_
         flags = Flag.HAS_REVISIONS if snapshot.extension_counts(Kind.REVISION)[0] else 0
         return _item(head, b"", head.change_vector, ticks, flags)
     ((tag, _, id),) = parse_vector(deleted_by)
-    seen = max((etag for _, etag, each in parse_vector(head.change_vector) if each == id), default=0)
-    return _item(head, b"", merge_vectors(head.change_vector, f"{tag}:{seen + 1}-{format_database_id(id)}"), ticks, 0)
+    last_etag = max((etag for _, etag, entry_id in parse_vector(head.change_vector) if entry_id == id), default=0)
+    return _item(
+        head, b"", merge_vectors(head.change_vector, f"{tag}:{last_etag + 1}-{format_database_id(id)}"), ticks, 0
+    )
 
 
 def _item(head: StreamItem, body: bytes, vector: str, ticks: int, flags: int) -> bytes:
+    """Encode a version of a row as an item of a replication frame. An empty `body` makes it a deletion."""
     kind = item_key(head).kind
     if kind != DOCUMENT:
         return frame_item(kind, head.id, head.name, body, vector, head.collection, ticks)

@@ -91,7 +91,8 @@ class LocalSide:
     async def total(self) -> tuple[int, bytes]:
         self._sums = bytearray(DIGEST_RANGES * _RANGE.size)
         await self._scan(self._sums, None)
-        return sum(memoryview(self._sums).cast("Q")[1::2]), hashlib.blake2b(self._sums, digest_size=16).digest()
+        row_count = sum(memoryview(self._sums).cast("Q")[1::2])  # the second field of each _RANGE
+        return row_count, hashlib.blake2b(self._sums, digest_size=16).digest()
 
     async def sums(self) -> bytes:
         return bytes(self._sums)
@@ -122,14 +123,15 @@ class LocalSide:
 
     async def _scan(self, sums: bytearray | None, wanted: bytes | None) -> bytes:
         """Hash all rows in steps, each with its own snapshot. Add to `sums`, or return the entries of `wanted`."""
-        after, found = 0, bytearray()
+        after = 0
+        all_entries = bytearray()
         while True:
             after, entries = await self.read(digest_rows, after, sums, wanted)
-            found += entries
-            if len(found) > limits.CHANNEL_FRAME_SIZE_BYTES_MAX // 2:
+            all_entries += entries
+            if len(all_entries) > limits.CHANNEL_FRAME_SIZE_BYTES_MAX // 2:
                 raise OperationFailed("the database has grown too much during the comparison. Try again.")
             if not after:
-                return bytes(found)
+                return bytes(all_entries)
 
 
 class RemoteSide:
@@ -146,8 +148,8 @@ class RemoteSide:
         self.take(_REFUSED, reason.encode())
 
     async def standing(self) -> Standing:
-        found: Standing = await self._call(Standing, "standing")
-        return found
+        standing: Standing = await self._call(Standing, "standing")
+        return standing
 
     async def total(self) -> tuple[int, bytes]:
         count, digest = await self._call(tuple[int, bytes], "total")
@@ -163,13 +165,14 @@ class RemoteSide:
         return [key for part in _parts(etags) for key in await self._call(list[ItemKey], "keys", part)]
 
     async def rows(self, keys: list[ItemKey]) -> list[list[Row]]:
-        return [found for part in _parts(keys) for found in await self._call(list[list[Row]], "rows", part)]
+        return [key_rows for part in _parts(keys) for key_rows in await self._call(list[list[Row]], "rows", part)]
 
     async def repair(self, repairs: list[Repair]) -> None:
         for part in _parts(repairs):
             await self._call(None, "repair", part)
 
     async def _call(self, result: Any, name: str, *arguments: object) -> Any:
+        """Call the method `name` of the remote side, and decode the response as the type `result`."""
         if not self.channel.is_open and self._responses.empty():
             raise ChannelClosed("the connection has ended")
         self.channel.send(_REQUEST, msgspec.msgpack.encode((name, arguments)), compress=True)
@@ -187,7 +190,8 @@ def _parts(values: list[T]) -> Iterator[list[T]]:
 @asynccontextmanager
 async def remote_side(url: str, database: str, group: str, tls: ClientTls | None) -> AsyncIterator[Side]:
     """Connect to a group's instance on the node at `url`, and yield it as a side. Raises: ChannelClosed."""
-    side, hello = RemoteSide(), {"database": database, "group": group}
+    side = RemoteSide()
+    hello = {"database": database, "group": group}
     side.channel = await connect(url, OPERATION, hello, side.take, side.end, only_nodes(tls))
     try:
         yield side
@@ -197,6 +201,7 @@ async def remote_side(url: str, database: str, group: str, tls: ClientTls | None
 
 def serve_side(side: Side) -> tuple[Channel, Callable[[], Coroutine[Any, Any, None]]]:
     """Return a channel for the requests of a `RemoteSide`, and a coroutine function that serves them until it ends."""
+    # By the name of a request: the method that serves it, and the type of its arguments.
     calls: dict[str, tuple[Callable[..., Awaitable[object]], Any]] = {
         "standing": (side.standing, tuple[()]),
         "total": (side.total, tuple[()]),
@@ -217,7 +222,9 @@ def serve_side(side: Side) -> tuple[Channel, Callable[[], Coroutine[Any, Any, No
     async def serve() -> None:
         try:
             while (request := await requests.get()) is not None:
-                result = await calls[request[0]][0](*request[1])
+                name, arguments = request
+                method, _ = calls[name]
+                result = await method(*arguments)
                 channel.send(_RESULT, msgspec.msgpack.encode(result), compress=True)
         except PynoriError as error:
             channel.send(_REFUSED, error.message.encode())
@@ -234,14 +241,14 @@ def serve_side(side: Side) -> tuple[Channel, Callable[[], Coroutine[Any, Any, No
 async def ask_all(sides: Mapping[str, Side], ask: Callable[[Side], Awaitable[T]]) -> dict[str, T]:
     """Call `ask` on all sides at once, and return the results by tag. Raises OperationFailed, which names the node."""
     results = await asyncio.gather(*(ask(side) for side in sides.values()), return_exceptions=True)
-    found = {}
+    by_tag = {}
     for tag, result in zip(sides, results, strict=True):
         if isinstance(result, PynoriError):
             raise OperationFailed(f"node {tag} cannot be compared: {result.message}") from result
         if isinstance(result, BaseException):
             raise result
-        found[tag] = result
-    return found
+        by_tag[tag] = result
+    return by_tag
 
 
 async def differing_rows(sides: Mapping[str, Side]) -> AsyncGenerator[list[dict[str, list[int]]]]:
@@ -259,24 +266,30 @@ def _pages(sums: Mapping[str, bytes]) -> list[bytes]:
     """Group the ranges that differ into pages of about COMPARISON_PAGE_ITEMS rows. Each is a `wanted` for `entries`."""
     pages: list[bytearray] = []
     room = 0
-    for place, ranges in enumerate(zip(*map(_RANGE.iter_unpack, sums.values()), strict=True)):
-        if len(set(ranges)) > 1:
-            count = max(count for _, count in ranges)
+    for range_number, side_sums in enumerate(zip(*map(_RANGE.iter_unpack, sums.values()), strict=True)):
+        if len(set(side_sums)) > 1:
+            count = max(count for _, count in side_sums)
             if count > room:
                 pages.append(bytearray(DIGEST_RANGES))
                 room = limits.COMPARISON_PAGE_ITEMS
-            pages[-1][place] = 1
+            pages[-1][range_number] = 1
             room -= count
     return [bytes(page) for page in pages]
 
 
 def _differing(entries: Mapping[str, bytes]) -> list[dict[str, list[int]]]:
+    """Compare the `entries` of all sides. For each key that differs, return the etags of its rows by tag."""
     # The hash of the content covers the key.
-    common = set.intersection(*(set(memoryview(each).cast("Q")[1::3]) for each in entries.values()))
-    keys = {key for each in entries.values() for key, content, _ in _ENTRY.iter_unpack(each) if content not in common}
-    found: dict[int, dict[str, list[int]]] = {key: {} for key in keys}
-    for tag, each in entries.items():
-        for key, _, etag in _ENTRY.iter_unpack(each):
-            if key in found:
-                found[key].setdefault(tag, []).append(etag)
-    return list(found.values())
+    common_contents = set.intersection(*(set(memoryview(packed).cast("Q")[1::3]) for packed in entries.values()))
+    differing_keys = {
+        key
+        for packed in entries.values()
+        for key, content, _ in _ENTRY.iter_unpack(packed)
+        if content not in common_contents
+    }
+    etags_by_key: dict[int, dict[str, list[int]]] = {key: {} for key in differing_keys}
+    for tag, packed in entries.items():
+        for key, _, etag in _ENTRY.iter_unpack(packed):
+            if key in etags_by_key:
+                etags_by_key[key].setdefault(tag, []).append(etag)
+    return list(etags_by_key.values())

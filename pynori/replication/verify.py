@@ -56,35 +56,35 @@ async def verify(sides: Mapping[str, Side], repairs: bool = False, missing: str 
     report = Report({tag: count for tag, (count, _) in totals.items()})
     if len(set(totals.values())) < 2:
         return report
-    found = await _confirm(sides, await _suspects(sides, report), report)
+    initial_differences = await _confirm(sides, await _suspects(sides, report), report)
     for _ in range(_REPAIR_ROUNDS if repairs else 0):
         standings = await ask_all(sides, lambda side: side.standing())
-        planned = [each for difference in report.differences for each in _plan(difference, missing, standings)]
+        planned = [step for difference in report.differences for step in _plan(difference, missing, standings)]
         if report.behind or not planned:
             break
         for tag, side in sides.items():
             await side.repair([repair for holder, repair in planned if holder == tag])
         await _catch_up(sides)
-        await _confirm(sides, [each.key for each in report.differences], report)
-    left = {each.key for each in report.differences}
-    report.repaired = [each for each in found if each.key not in left]
+        await _confirm(sides, [difference.key for difference in report.differences], report)
+    unrepaired = {difference.key for difference in report.differences}
+    report.repaired = [difference for difference in initial_differences if difference.key not in unrepaired]
     return report
 
 
 async def _suspects(sides: Mapping[str, Side], report: Report) -> list[ItemKey]:
     """Return up to COMPARISON_DIFFERENCES_MAX keys whose hashes differ. If there are more, the report says so."""
-    found: dict[object, ItemKey] = {}
+    suspects: dict[object, ItemKey] = {}
     async with aclosing(differing_rows(sides)) as pages:
         async for page in pages:
-            room = limits.COMPARISON_DIFFERENCES_MAX - len(found)
-            firsts = [next(iter(etags.items())) for etags in page[:room]]
+            room = limits.COMPARISON_DIFFERENCES_MAX - len(suspects)
+            first_holders = [next(iter(etags.items())) for etags in page[:room]]
             for tag, side in sides.items():
-                keys = await side.keys([etags[0] for holder, etags in firsts if holder == tag])
-                found.update((key.folded, key) for key in keys)
+                keys = await side.keys([etags[0] for holder, etags in first_holders if holder == tag])
+                suspects.update((key.folded, key) for key in keys)
             if len(page) > room:
                 report.is_partial = True
                 break
-    return sorted(found.values())
+    return sorted(suspects.values())
 
 
 async def _confirm(sides: Mapping[str, Side], keys: list[ItemKey], report: Report) -> list[Difference]:
@@ -93,13 +93,13 @@ async def _confirm(sides: Mapping[str, Side], keys: list[ItemKey], report: Repor
     standings, report.behind = await _catch_up(sides)
     after = await ask_all(sides, lambda side: side.rows(keys))
     report.differences = []
-    for place, key in enumerate(keys):
-        rows = {tag: after[tag][place] for tag in sides}
-        if any(before[tag][place] != rows[tag] for tag in sides) or len(set(map(_content, rows.values()))) == 1:
+    for position, key in enumerate(keys):
+        rows = {tag: after[tag][position] for tag in sides}
+        if any(before[tag][position] != rows[tag] for tag in sides) or len(set(map(_content, rows.values()))) == 1:
             continue
         lacking = [tag for tag in sides if not rows[tag]]
-        has_dropped = key.kind == Kind.REVISION or all(standings[tag].purged_etag for tag in lacking)
-        report.differences.append(Difference(key, rows, bool(lacking) and has_dropped))
+        may_have_purged = key.kind == Kind.REVISION or all(standings[tag].purged_etag for tag in lacking)
+        report.differences.append(Difference(key, rows, bool(lacking) and may_have_purged))
     return report.differences
 
 
@@ -117,7 +117,9 @@ async def _catch_up(sides: Mapping[str, Side]) -> tuple[dict[str, Standing], lis
     deadline = loop.time() + limits.COMPARISON_CATCH_UP_MS / 1_000
     goals = standings = await ask_all(sides, lambda side: side.standing())
     while True:
-        behind = [tag for tag, each in standings.items() if not all(_has(each, goal) for goal in goals.values())]
+        behind = [
+            tag for tag, standing in standings.items() if not all(_has(standing, goal) for goal in goals.values())
+        ]
         if not behind or loop.time() >= deadline:
             return standings, behind
         await asyncio.sleep(limits.REPLICATION_RETRY_MS_MIN / 1_000)
@@ -125,25 +127,26 @@ async def _catch_up(sides: Mapping[str, Side]) -> tuple[dict[str, Standing], lis
 
 
 def _has(standing: Standing, goal: Standing) -> bool:
+    """Return whether an instance is complete, and has all writes and transactions that `goal` has."""
     is_covered = compare_vectors(standing.vector, goal.vector) in ("equal", "newer")
     return is_covered and standing.is_complete and standing.first_command >= goal.first_command
 
 
 def _plan(difference: Difference, missing: str | None, standings: Mapping[str, Standing]) -> list[tuple[str, Repair]]:
     """Return the repairs of an item, each with the tag of the member that has to make it."""
-    held = [(tag, row) for tag, rows in difference.rows.items() for row in rows]
+    tagged_rows = [(tag, row) for tag, rows in difference.rows.items() for row in rows]
     if difference.may_be_deleted and missing == DELETE:
         lacking = next(tag for tag, rows in difference.rows.items() if not rows)
         deleted_by = f"{lacking}:1-{standings[lacking].id}"
-        return [(tag, Repair(row.etag, deleted_by)) for tag, row in held if not row.is_deletion]
-    if difference.key.kind == Kind.REVISION and (deleters := [tag for tag, row in held if row.is_deletion]):
+        return [(tag, Repair(row.etag, deleted_by)) for tag, row in tagged_rows if not row.is_deletion]
+    if difference.key.kind == Kind.REVISION and (deleters := [tag for tag, row in tagged_rows if row.is_deletion]):
         deleted_by = f"{deleters[0]}:1-{standings[deleters[0]].id}"  # a deleted revision never comes back
-        return [(tag, Repair(row.etag, deleted_by)) for tag, row in held if not row.is_deletion]
+        return [(tag, Repair(row.etag, deleted_by)) for tag, row in tagged_rows if not row.is_deletion]
     if difference.may_be_deleted and missing != KEEP:
         return []
     newest = {
         row.digest: (tag, Repair(row.etag))
-        for tag, row in held
-        if all(compare_vectors(row.vector, other.vector) != "older" for _, other in held)
+        for tag, row in tagged_rows
+        if all(compare_vectors(row.vector, other.vector) != "older" for _, other in tagged_rows)
     }
     return list(newest.values())

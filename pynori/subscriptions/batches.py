@@ -130,7 +130,7 @@ class Selection:
         scan = self.scan
         departed = self._snapshot.departed_since(self._collection, start, count=1) if self._has_departures else []
         if departed:  # The scan knows nothing of departures, so it must stop before the next one.
-            departure_etag, departed_id = departed[0]
+            departure_etag, departed_id, _ = departed[0]
             if departure_etag == start + 1:
                 return self._departure(start, departed_id)
             end = min(end, departure_etag - 1)

@@ -43,27 +43,31 @@ def put_server_wide(view: View, fields: Fields, index: int) -> str:
 
     fields: task; title, from which a unique name is made if the task has none.
     """
-    task, known = fields["task"], view.get("cluster", SERVER_WIDE) or []
-    by_name = {each["Name"].lower(): each for each in known}
+    task = fields["task"]
+    tasks = view.get("cluster", SERVER_WIDE) or []
+    by_name = {other["Name"].lower(): other for other in tasks}
     titles = itertools.chain([fields["title"]], (f"{fields['title']} #{number}" for number in itertools.count(2)))
     name = str(task["Name"] or next(title for title in titles if title.lower() not in by_name))
-    earlier = next((each for each in known if each["TaskId"] == task["TaskId"]), by_name.get(name.lower()))
+    earlier = next((other for other in tasks if other["TaskId"] == task["TaskId"]), by_name.get(name.lower()))
     if by_name.get(name.lower(), earlier) is not earlier:
         raise InvalidArgument(f"a server-wide backup named '{name[:60]}' already exists")
-    if earlier is None and len(known) >= limits.BACKUP_TASKS_MAX:
+    if earlier is None and len(tasks) >= limits.BACKUP_TASKS_MAX:
         raise LimitExceeded(
             f"a cluster can have at most {limits.BACKUP_TASKS_MAX} server-wide backups (BACKUP_TASKS_MAX)"
         )
-    first = earlier or {**task, "TaskId": index}
-    stored = {**task, "Name": name, "TaskId": first["TaskId"], "CreatedAt": first["CreatedAt"]}
-    _store(view, [stored if each is earlier else each for each in known] if earlier else [*known, stored], index)
+    original = earlier or {**task, "TaskId": index}
+    stored = {**task, "Name": name, "TaskId": original["TaskId"], "CreatedAt": original["CreatedAt"]}
+    if earlier:
+        _store(view, [stored if other is earlier else other for other in tasks], index)
+    else:
+        _store(view, [*tasks, stored], index)
     return name
 
 
 def delete_server_wide(view: View, fields: Fields, index: int) -> None:
     """Delete a server-wide task and its copies, if it exists. fields: name."""
-    known = view.get("cluster", SERVER_WIDE) or []
-    _store(view, [each for each in known if each["Name"].lower() != fields["name"].lower()], index)
+    tasks = view.get("cluster", SERVER_WIDE) or []
+    _store(view, [task for task in tasks if task["Name"].lower() != fields["name"].lower()], index)
 
 
 def with_server_wide(view: View, record: Record) -> Record:
@@ -71,15 +75,18 @@ def with_server_wide(view: View, record: Record) -> Record:
 
     If nothing changes, the result is the given object itself.
     """
-    name, listed = plain_name(record["DatabaseName"]), backup_tasks(record)
-    ids = {task.stored[ORIGIN]: task.id for task in listed if task.is_server_wide}
+    name = plain_name(record["DatabaseName"])
+    listed = backup_tasks(record)
+    copy_ids = {task.stored[ORIGIN]: task.id for task in listed if task.is_server_wide}
     tasks = [task.stored for task in listed if not task.is_server_wide]
-    taken = {task.id for task in all_tasks(record)}
-    for shared in view.get("cluster", SERVER_WIDE) or ():
-        if name.lower() not in map(str.lower, shared["ExcludedDatabases"] or ()):
-            id = ids.get(shared["TaskId"]) or next(n for n in itertools.count(shared["TaskId"]) if n not in taken)
-            taken.add(id)
-            tasks.append(_copy_for(name, shared, id))
+    used_ids = {task.id for task in all_tasks(record)}
+    for original in view.get("cluster", SERVER_WIDE) or ():
+        if name.lower() not in map(str.lower, original["ExcludedDatabases"] or ()):
+            id = copy_ids.get(original["TaskId"]) or next(
+                number for number in itertools.count(original["TaskId"]) if number not in used_ids
+            )
+            used_ids.add(id)
+            tasks.append(_copy_for(name, original, id))
     is_unchanged = tasks == [task.stored for task in listed]
     return record if is_unchanged else {**record, LIST_NAME: tasks}
 

@@ -36,8 +36,8 @@ def put(view: View, fields: Fields, index: int) -> None:
 def renewed(view: View, fields: Fields, index: int) -> None:
     """Record the thumbprint of a renewed certificate that a client has presented. fields: identity, thumbprint."""
     key = PREFIX + fields["identity"]
-    if known := view.get("cluster", key):
-        view.put("cluster", key, _with_renewals(known, [fields["thumbprint"], *known["renewals"]]))
+    if registration := view.get("cluster", key):
+        view.put("cluster", key, _with_renewals(registration, [fields["thumbprint"], *registration["renewals"]]))
 
 
 def edit(view: View, fields: Fields, index: int) -> None:
@@ -65,11 +65,11 @@ def forget_database(view: View, database: str, prefix: str) -> None:
     Otherwise those permissions would apply to the next database of the same name.
     """
     for key in view.keys("cluster", prefix):
-        known = view.get("cluster", key)
-        rights = known["rights"]
-        kept = {name: access for name, access in rights["permissions"].items() if name.lower() != database.lower()}
-        if kept != rights["permissions"]:
-            view.put("cluster", key, {**known, "rights": {**rights, "permissions": kept}})
+        credential = view.get("cluster", key)
+        rights = credential["rights"]
+        remaining = {name: access for name, access in rights["permissions"].items() if name.lower() != database.lower()}
+        if remaining != rights["permissions"]:
+            view.put("cluster", key, {**credential, "rights": {**rights, "permissions": remaining}})
 
 
 def _thumbprints(registration: Mapping[str, Any]) -> list[str]:
@@ -77,19 +77,21 @@ def _thumbprints(registration: Mapping[str, Any]) -> list[str]:
 
 
 def _with_renewals(registration: Mapping[str, Any], thumbprints: list[str]) -> dict[str, Any]:
-    others = [each for each in dict.fromkeys(thumbprints) if each != registration["thumbprint"]]
+    """Return a registration whose `renewals` are the first few of `thumbprints`, except its own."""
+    others = [thumbprint for thumbprint in dict.fromkeys(thumbprints) if thumbprint != registration["thumbprint"]]
     return {**registration, "renewals": others[: limits.CERTIFICATE_RENEWALS_KEPT]}
 
 
 def _key_of(view: View, thumbprint: str) -> str | None:
+    """Return the key of the registration that has a thumbprint, also as a renewal, or None."""
     keys = view.keys("cluster", PREFIX)
     return min((key for key in keys if thumbprint in _thumbprints(view.get("cluster", key))), default=None)
 
 
 def check_clearance(fields: Fields, *registrations: Mapping[str, Any]) -> None:
     """Raise Forbidden if a command concerns a cluster admin's certificate or token, and does not come from one."""
-    for each in registrations:
-        clearance = each["rights"]["clearance"]
+    for registration in registrations:
+        clearance = registration["rights"]["clearance"]
         if clearance in CLUSTER_CLEARANCES and not fields["by_cluster_admin"]:
             raise Forbidden(f"only a cluster admin may give, change or remove the clearance {clearance}")
 
@@ -119,5 +121,5 @@ def publish(view: View, fields: Fields, index: int) -> None:
             if fields["for_all"] or entry["wanted"] == wanted:
                 entries[node] = {**entry, "wanted": serving}
         wanted = serving
-    own = {"serving": serving, "known": fields["known"], "trusts": fields["trusts"], "wanted": wanted}
-    view.put("cluster", KEY, {**entries, fields["node"]: own})
+    own_entry = {"serving": serving, "known": fields["known"], "trusts": fields["trusts"], "wanted": wanted}
+    view.put("cluster", KEY, {**entries, fields["node"]: own_entry})

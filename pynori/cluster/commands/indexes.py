@@ -40,20 +40,20 @@ def put(view: View, fields: Fields, index: int) -> bool:
     """
     record = dict(view.record(fields["database"]))
     definition: Mapping[str, Any] = fields["definition"]
-    known = find_name(record["Indexes"], definition["Name"])
-    if known is None:
+    existing_name = find_name(record["Indexes"], definition["Name"])
+    if existing_name is None:
         if len(record["Indexes"]) + len(record["AutoIndexes"]) >= limits.INDEXES_MAX:
             raise LimitExceeded(f"a database can have at most {limits.INDEXES_MAX} indexes (INDEXES_MAX)")
         name = str(definition["Name"])
     else:
-        current = record["Indexes"][known]
+        current = record["Indexes"][existing_name]
         if current["LockMode"] == "LockedIgnore":
             return False
         if current["LockMode"] == "LockedError":
-            raise IndexNotCreated(f"Can not overwrite locked index: {known}")
-        if current == {**definition, "Name": known}:
+            raise IndexNotCreated(f"Can not overwrite locked index: {existing_name}")
+        if current == {**definition, "Name": existing_name}:
             return False
-        name = known
+        name = existing_name
     if is_shard(record) and (reasons := index_refusals(definition, fields.get(CORRECTIONS, {}))):
         raise NotSupportedInSharding(f"a sharded database cannot have this index: {'; '.join(reasons)}")
     if CORRECTIONS in fields:
@@ -62,9 +62,9 @@ def put(view: View, fields: Fields, index: int) -> bool:
     stored = {**definition, "Name": name}
     entry = {"Definition": stored, "Source": fields["source"], "CreatedAt": fields["created_at"]}
     history = record["IndexesHistory"]
-    kept = [entry, *history.get(name, ())][: limits.INDEX_HISTORY_MAX]
+    new_history = [entry, *history.get(name, ())][: limits.INDEX_HISTORY_MAX]
     record["Indexes"] = {**record["Indexes"], name: stored}
-    record["IndexesHistory"] = {**history, name: kept}
+    record["IndexesHistory"] = {**history, name: new_history}
     if definition["DeploymentMode"] == "Rolling":
         record["RollingIndexes"] = {**record["RollingIndexes"], name: _deployment(record, fields["created_at"], index)}
     view.put_record(record, index)
@@ -78,11 +78,11 @@ def put_together(view: View, fields: Fields, index: int) -> bool:
     """
     changed = False
     for definition in fields["definitions"]:
-        known = find_name(view.record(fields["database"])["Indexes"], definition["Name"])
-        current = {} if known is None else view.record(fields["database"])["Indexes"][known]
-        kept = {"Name": known, **{name: current.get(name) for name in PLAIN_FIELDS}}
+        existing_name = find_name(view.record(fields["database"])["Indexes"], definition["Name"])
+        current = {} if existing_name is None else view.record(fields["database"])["Indexes"][existing_name]
+        in_place_fields = {"Name": existing_name, **{name: current.get(name) for name in PLAIN_FIELDS}}
         # Clients deploy their indexes at each start, so an unchanged definition of a locked index is not an error.
-        if current.get("LockMode") != "LockedError" or current != {**definition, **kept}:
+        if current.get("LockMode") != "LockedError" or current != {**definition, **in_place_fields}:
             changed = put(view, {**fields, "definition": definition}, index) or changed
     return changed
 
@@ -103,25 +103,25 @@ def put_auto(view: View, fields: Fields, index: int) -> bool:
 def delete(view: View, fields: Fields, index: int) -> bool:
     """Delete an index that is not locked. fields: database, name. Returns whether one was deleted."""
     indexes = view.record(fields["database"])["Indexes"]
-    known = find_name(indexes, fields["name"])
-    mode = "Unlock" if known is None else indexes[known]["LockMode"]
-    if mode == "LockedError":
-        raise IndexNotDeleted(f"Can not delete locked index: {known}")
-    return mode != "LockedIgnore" and delete_always(view, fields, index)
+    existing_name = find_name(indexes, fields["name"])
+    lock_mode = "Unlock" if existing_name is None else indexes[existing_name]["LockMode"]
+    if lock_mode == "LockedError":
+        raise IndexNotDeleted(f"Can not delete locked index: {existing_name}")
+    return lock_mode != "LockedIgnore" and delete_always(view, fields, index)
 
 
 def delete_always(view: View, fields: Fields, index: int) -> bool:
     """Delete an index, locked or not. fields: database, name. Returns whether there was one."""
     record = dict(view.record(fields["database"]))
-    found = False
+    was_present = False
     for table in ("Indexes", "AutoIndexes", "IndexesHistory", "RollingIndexes"):
-        known = find_name(record[table], fields["name"])
-        if known is not None:
-            record[table] = {name: value for name, value in record[table].items() if name != known}
-            found = True
-    if found:
+        existing_name = find_name(record[table], fields["name"])
+        if existing_name is not None:
+            record[table] = {name: value for name, value in record[table].items() if name != existing_name}
+            was_present = True
+    if was_present:
         view.put_record(record, index)
-    return found
+    return was_present
 
 
 def finish_rolling(view: View, fields: Fields, index: int) -> bool:
@@ -134,13 +134,13 @@ def finish_rolling(view: View, fields: Fields, index: int) -> bool:
     if name is None:
         return False
     nodes = dict(record["RollingIndexes"][name]["ActiveDeployments"])
-    mine = nodes.get(fields["node"])
-    if mine is None or mine["State"] == "Done":
+    own_state = nodes.get(fields["node"])
+    if own_state is None or own_state["State"] == "Done":
         return False
-    nodes[fields["node"]] = {**mine, "State": "Done", "FinishedAt": fields["finished_at"]}
-    following = next((each for each, state in nodes.items() if state["State"] == "Pending"), None)
-    if following is not None:
-        nodes[following] = {**nodes[following], "State": "Running", "StartedAt": fields["finished_at"]}
+    nodes[fields["node"]] = {**own_state, "State": "Done", "FinishedAt": fields["finished_at"]}
+    next_node = next((node for node, state in nodes.items() if state["State"] == "Pending"), None)
+    if next_node is not None:
+        nodes[next_node] = {**nodes[next_node], "State": "Running", "StartedAt": fields["finished_at"]}
     changed = {"ActiveDeployments": nodes, "RaftIndexChange": index}
     record["RollingIndexes"] = {**record["RollingIndexes"], name: changed}
     view.put_record(record, index)
@@ -151,9 +151,9 @@ def release_nodes(record: Mapping[str, Any], members: list[str], index: int) -> 
     """Return a record whose rolling deployments no longer wait for nodes that are not among `members`."""
     rolling = {}
     for name, deployment in record["RollingIndexes"].items():
-        nodes = {node: each for node, each in deployment["ActiveDeployments"].items() if node in members}
-        waiting = next((node for node, each in nodes.items() if each["State"] == "Pending"), None)
-        if waiting is not None and not any(each["State"] == "Running" for each in nodes.values()):
+        nodes = {node: state for node, state in deployment["ActiveDeployments"].items() if node in members}
+        waiting = next((node for node, state in nodes.items() if state["State"] == "Pending"), None)
+        if waiting is not None and not any(state["State"] == "Running" for state in nodes.values()):
             nodes[waiting] = {**nodes[waiting], "State": "Running"}
         is_same = nodes == deployment["ActiveDeployments"]
         rolling[name] = deployment if is_same else {"ActiveDeployments": nodes, "RaftIndexChange": index}
@@ -182,11 +182,14 @@ def set_property(view: View, fields: Fields, index: int) -> bool:
     record = dict(view.record(fields["database"]))
     assert fields["property"] in PLAIN_FIELDS
     changed = False
-    for wanted in fields["names"]:
-        table = next((each for each in ("Indexes", "AutoIndexes") if find_name(record[each], wanted)), None)
+    for requested_name in fields["names"]:
+        table = next(
+            (candidate for candidate in ("Indexes", "AutoIndexes") if find_name(record[candidate], requested_name)),
+            None,
+        )
         if table is None:
-            raise IndexDoesNotExist(f"There is no index with '{wanted}' name.")
-        name = find_name(record[table], wanted)
+            raise IndexDoesNotExist(f"There is no index with '{requested_name}' name.")
+        name = find_name(record[table], requested_name)
         assert name is not None
         current = record[table][name]
         if current[fields["property"]] != fields["value"]:
@@ -202,9 +205,9 @@ def _check_output(record: Mapping[str, Any], name: str, definition: Mapping[str,
     collection = definition["OutputReduceToCollection"]
     if collection is None:
         return
-    for other, each in record["Indexes"].items():
-        theirs = each["OutputReduceToCollection"]
-        if other != name and theirs is not None and theirs.lower() == collection.lower():
+    for other_name, other_definition in record["Indexes"].items():
+        other_collection = other_definition["OutputReduceToCollection"]
+        if other_name != name and other_collection is not None and other_collection.lower() == collection.lower():
             raise OperationFailed(
-                f"index '{name}' cannot write its results to collection '{collection}': index '{other}' already does"
+                f"index '{name}' cannot write its results to collection '{collection}': index '{other_name}' already does"
             )

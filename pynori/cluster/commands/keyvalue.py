@@ -40,10 +40,10 @@ from pynori.errors import InvalidArgument, LimitExceeded, OperationFailed, RaftC
 def register(view: View, fields: Fields, index: int) -> None:
     """Record a node's settings. fields: id, name, address ("" if it no longer runs the service), zone."""
     nodes = _members(view)
-    if fields["name"] and any(each["name"] == fields["name"] for id, each in nodes.items() if id != fields["id"]):
+    if fields["name"] and any(node["name"] == fields["name"] for id, node in nodes.items() if id != fields["id"]):
         raise OperationFailed(f"another node of the cluster has the name '{fields['name']}' (NodeId)")
-    known = nodes.get(fields["id"], {"state": ALIVE, "leaving": False})
-    nodes[fields["id"]] = known | {name: fields[name] for name in ("name", "address", "zone")}
+    earlier = nodes.get(fields["id"], {"state": ALIVE, "leaving": False})
+    nodes[fields["id"]] = earlier | {name: fields[name] for name in ("name", "address", "zone")}
     _put_members(view, nodes, index)
 
 
@@ -66,7 +66,7 @@ def leave(view: View, fields: Fields, index: int) -> None:
     if fields["id"] not in nodes:
         return
     nodes[fields["id"]]["leaving"] = fields["leaving"]
-    if view.get("cluster", LAYOUT) is not None and all(each["leaving"] for each in nodes.values()):
+    if view.get("cluster", LAYOUT) is not None and all(node["leaving"] for node in nodes.values()):
         raise OperationFailed("no other node runs the key-value service, so the shards of this one cannot move")
     _put_members(view, nodes, index)
 
@@ -82,13 +82,16 @@ def start(view: View, fields: Fields, index: int) -> None:
     plan, nodes = view.get("cluster", PLAN), _members(view)
     for shard in fields["shards"]:
         if shard < len(plan["shards"]) and view.get("cluster", shard_key(shard)) is None:
-            founders = [each for each in planned(plan, shard) if each in nodes and not nodes[each]["leaving"]]
+            founders = [
+                node_id for node_id in planned(plan, shard) if node_id in nodes and not nodes[node_id]["leaving"]
+            ]
             if founders:  # else the plan is about to be replaced
                 view.put("cluster", shard_key(shard), _founded(founders, nodes, index))
 
 
 def _founded(founders: list[int], nodes: dict[int, Value], index: int) -> Value:
-    founders = sorted(founders, key=lambda each: nodes[each]["state"] != ALIVE)
+    """Return the entry of a shard that starts on `founders`. A live one, if any, comes first and is the leader."""
+    founders = sorted(founders, key=lambda node_id: nodes[node_id]["state"] != ALIVE)
     return {
         "founders": founders, "replicas": founders, "holders": founders, "goal": None,
         "step": 0, "leader": founders[0], "term": 0, "etag": index,
@@ -117,21 +120,21 @@ def revive(view: View, fields: Fields, index: int) -> None:
     if "least_term" in fields:
         levels.note_level(view, Feature.KEY_VALUE_HISTORIES)
     for shard in fields["shards"]:
-        known = view.get("cluster", shard_key(shard))
-        able = [each for each in (*known["holders"], *planned(plan, shard)) if each in nodes]
-        if is_stranded(known, nodes) and able:
+        stored = view.get("cluster", shard_key(shard))
+        candidates = [node_id for node_id in (*stored["holders"], *planned(plan, shard)) if node_id in nodes]
+        if is_stranded(stored, nodes) and candidates:
             # The whole gap, even past the clock: a replica whose term is not below the result would count as new.
-            known_term = max(known["term"], known.get("least_term", 0), view.get("cluster", LEAST_TERM) or 0)
+            known_term = max(stored["term"], stored.get("least_term", 0), view.get("cluster", LEAST_TERM) or 0)
             term = max(known_term + limits.REFORM_TERM_GAP, fields.get("least_term", 0))
-            changed = {"step": known["step"] + 1, "term": term, "least_term": term}
-            view.put("cluster", shard_key(shard), _founded(able[:1], nodes, index) | changed)
+            changed = {"step": stored["step"] + 1, "term": term, "least_term": term}
+            view.put("cluster", shard_key(shard), _founded(candidates[:1], nodes, index) | changed)
 
 
 def note_loss(view: View, fields: Fields, index: int) -> None:
     """Begin a new history of shards that go on although they may have lost writes. fields: shards."""
     for shard in fields["shards"]:
-        known = view.get("cluster", shard_key(shard))
-        view.put("cluster", shard_key(shard), known | {"lost_at": index, "etag": index})
+        stored = view.get("cluster", shard_key(shard))
+        view.put("cluster", shard_key(shard), stored | {"lost_at": index, "etag": index})
     levels.note_level(view, Feature.KEY_VALUE_HISTORIES)
 
 
@@ -146,10 +149,10 @@ def place(view: View, fields: Fields, index: int) -> None:
     """Change the plan of one shard. fields: shard, replicas with the preferred leader first."""
     plan = view.get("cluster", PLAN)
     positions = list(zones_of(plan))
-    if not all(each in positions for each in fields["replicas"]):
+    if not all(node_id in positions for node_id in fields["replicas"]):
         raise OperationFailed("a shard cannot move to a node that is leaving or lost, or has only just joined")
     shards = list(plan["shards"])
-    shards[fields["shard"]] = [positions.index(each) for each in fields["replicas"]]
+    shards[fields["shard"]] = [positions.index(node_id) for node_id in fields["replicas"]]
     view.put("cluster", PLAN, {**plan, "shards": shards, "etag": index})
 
 
@@ -158,28 +161,30 @@ def move(view: View, fields: Fields, index: int) -> None:
     _check_term(view, fields)
     nodes = _members(view)
     for shard, step, goal in fields["moves"]:
-        known = view.get("cluster", shard_key(shard))
-        new = [each for each in goal if each not in known["holders"]]
-        if known["step"] == step and all(each in nodes and not nodes[each]["leaving"] for each in new):
-            changed = {"goal": goal, "holders": known["holders"] + new, "step": step + 1, "etag": index}
-            view.put("cluster", shard_key(shard), known | changed)
+        stored = view.get("cluster", shard_key(shard))
+        new_holders = [node_id for node_id in goal if node_id not in stored["holders"]]
+        if stored["step"] == step and all(
+            node_id in nodes and not nodes[node_id]["leaving"] for node_id in new_holders
+        ):
+            changed = {"goal": goal, "holders": stored["holders"] + new_holders, "step": step + 1, "etag": index}
+            view.put("cluster", shard_key(shard), stored | changed)
 
 
 def moved(view: View, fields: Fields, index: int) -> None:
     """Record that a shard's voters are the goal of its step, and that it has no learners. fields: shard, step."""
-    known = view.get("cluster", shard_key(fields["shard"]))
-    goal = known["goal"]
-    if known["step"] == fields["step"] and goal is not None:
+    stored = view.get("cluster", shard_key(fields["shard"]))
+    goal = stored["goal"]
+    if stored["step"] == fields["step"] and goal is not None:
         changed = {"replicas": goal, "holders": goal, "goal": None, "etag": index}
-        view.put("cluster", shard_key(fields["shard"]), known | changed)
+        view.put("cluster", shard_key(fields["shard"]), stored | changed)
 
 
 def lead(view: View, fields: Fields, index: int) -> None:
     """Record a node as the leader of shards, unless a later term is known. fields: id; shards, as [shard, term]."""
     for shard, term in fields["shards"]:
-        known = view.get("cluster", shard_key(shard))
-        if term > known["term"]:
-            view.put("cluster", shard_key(shard), known | {"leader": fields["id"], "term": term, "etag": index})
+        stored = view.get("cluster", shard_key(shard))
+        if term > stored["term"]:
+            view.put("cluster", shard_key(shard), stored | {"leader": fields["id"], "term": term, "etag": index})
 
 
 def put_schedule(view: View, fields: Fields, index: int) -> bool:
@@ -193,21 +198,25 @@ def put_schedule(view: View, fields: Fields, index: int) -> bool:
         if len(schedules) >= limits.BACKUP_TASKS_MAX:
             raise LimitExceeded(f"at most {limits.BACKUP_TASKS_MAX} snapshot schedules are allowed (BACKUP_TASKS_MAX)")
         schedules[fields["name"]] = {**(earlier or {"id": index, "status": {}}), "task": fields["task"]}
-    view.put("cluster", SCHEDULES, schedules) if schedules else view.delete("cluster", SCHEDULES)
+    if schedules:
+        view.put("cluster", SCHEDULES, schedules)
+    else:
+        view.delete("cluster", SCHEDULES)
     return earlier is not None
 
 
 def put_status(view: View, fields: Fields, index: int) -> None:
     """Update the status of a snapshot schedule. fields: name and id of the schedule; status, the changed fields."""
     schedules = view.get("cluster", SCHEDULES) or {}
-    known = schedules.get(fields["name"])
-    if known is None or known["id"] != fields["id"]:
+    schedule = schedules.get(fields["name"])
+    if schedule is None or schedule["id"] != fields["id"]:
         raise InvalidArgument(f"there is no snapshot schedule '{fields['name']}'")
-    changed = known | {"status": known["status"] | fields["status"]}
+    changed = schedule | {"status": schedule["status"] | fields["status"]}
     view.put("cluster", SCHEDULES, {**schedules, fields["name"]: changed})
 
 
 def _check_term(view: View, fields: Fields) -> None:
+    """Raise RaftConcurrency if a command was decided by the leader of another term."""
     if fields["term"] != view.term:
         raise RaftConcurrency("the cluster has another leader than the one that decided this")
 
@@ -219,5 +228,5 @@ def _members(view: View) -> dict[int, Value]:
 
 
 def _put_members(view: View, nodes: dict[int, Value], index: int) -> None:
-    stored = {str(id): {name: value for name, value in each.items() if name != "tag"} for id, each in nodes.items()}
+    stored = {str(id): {name: value for name, value in node.items() if name != "tag"} for id, node in nodes.items()}
     view.put("cluster", NODES, {"nodes": stored, "etag": index})

@@ -59,15 +59,17 @@ def create(view: View, fields: Fields, index: int) -> Entry:
 
 
 def _create_in(view: View, fields: Fields, raft_index: int) -> Entry:
+    """Create the entry of one database or shard, with a free slot, and a free id if it has none."""
     entry = fields["entry"]
     others = [view.get(TABLE, key) for key in view.keys(TABLE, _key(view, fields, ""))]
     if len(others) >= limits.SUBSCRIPTIONS_MAX:
         raise LimitExceeded(f"a database can have at most {limits.SUBSCRIPTIONS_MAX} subscriptions (SUBSCRIPTIONS_MAX)")
-    ids, slots = {each["SubscriptionId"] for each in others}, {each["Slot"] for each in others}
-    if entry["SubscriptionId"] in ids:
+    used_ids = {other["SubscriptionId"] for other in others}
+    used_slots = {other["Slot"] for other in others}
+    if entry["SubscriptionId"] in used_ids:
         raise AlreadyExists(f"a subscription with the id {entry['SubscriptionId']} already exists")
-    id = entry["SubscriptionId"] or next(each for each in itertools.count(raft_index) if each not in ids)
-    slot = next(each for each in itertools.count() if each not in slots)
+    id = entry["SubscriptionId"] or next(number for number in itertools.count(raft_index) if number not in used_ids)
+    slot = next(number for number in itertools.count() if number not in used_slots)
     name = entry["SubscriptionName"] or str(id)
     return _put_new(
         view, fields, {**entry, "SubscriptionId": id, "SubscriptionName": name, "Slot": slot, "Version": raft_index}
@@ -114,11 +116,11 @@ def _acknowledge_in_successors(view: View, retired: Shard, entry: Entry) -> None
     own_versions = ", ".join(f"{tag}:{etag}-{id}" for id, (tag, etag) in entries if id in entry["Etags"])
     for successor in ShardMap(view.groups(retired.name)).shards:
         key = key_of(successor.name, entry["SubscriptionName"])
-        heir = view.get(TABLE, key)
-        shared = sharding.intersection(successor.buckets, retired.buckets)
-        if shared and heir is not None and heir["Version"] == entry["Version"]:
-            seen = entry["Seen"] if shared == successor.buckets else own_versions
-            view.put(TABLE, key, {**heir, "Seen": merge_vectors(heir["Seen"], seen)})
+        successor_entry = view.get(TABLE, key)
+        shared_buckets = sharding.intersection(successor.buckets, retired.buckets)
+        if shared_buckets and successor_entry is not None and successor_entry["Version"] == entry["Version"]:
+            seen = entry["Seen"] if shared_buckets == successor.buckets else own_versions
+            view.put(TABLE, key, {**successor_entry, "Seen": merge_vectors(successor_entry["Seen"], seen)})
 
 
 def drop(view: View, fields: Fields, index: int) -> None:
@@ -145,7 +147,7 @@ def _for_each_shard(view: View, fields: Fields, settings_field: str = "") -> lis
     `settings_field` names the field that may hold a position, which then has to be given for each shard in STARTS. With
     `is_alone` in the fields, the command is for one shard only.
     """
-    _key(view, fields, "")
+    _key(view, fields, "")  # Only to raise if the command is for another database of this name.
     settings = fields.get(settings_field, {})
     is_sharded = bool(fields["group"]) and sharding.is_shard(view.record(fields["database"]))
     if (not is_sharded and STARTS not in settings) or fields.get("is_alone"):

@@ -83,11 +83,9 @@ class Channels(ABC):
     def set_peers(self, urls: Mapping[int, str]) -> None:
         """Set the addresses of the other nodes, by raft id. Channels to nodes that have left or moved are closed."""
         for node_id, peer in list(self._peers.items()):
-            if (
-                urls.get(node_id) != peer.url
-                and not (peer.is_guest and node_id not in urls)
-                and not (peer.is_moved and node_id in urls)
-            ):
+            # The topology may not have caught up yet with a guest, or with a node's new address.
+            is_ahead_of_topology = peer.is_moved if node_id in urls else peer.is_guest
+            if urls.get(node_id) != peer.url and not is_ahead_of_topology:
                 self._drop(node_id, peer)
         self._callers = {node_id: caller for node_id, caller in self._callers.items() if caller[0] in self._incoming}
         for node_id, url in urls.items():
@@ -151,11 +149,13 @@ class Channels(ABC):
 
     def check(self, hello: dict[str, Any]) -> None:
         """Raise Forbidden if the caller is of another cluster, and Unavailable if it means another node of this one."""
-        own = self._hello()
-        if hello.get("topology") != own["topology"]:
+        own_hello = self._hello()
+        if hello.get("topology") != own_hello["topology"]:
             raise Forbidden(f"node {hello.get('node')} belongs to another cluster")
-        if hello.get("to", own["id"]) != own["id"]:
-            raise Unavailable(f"this is node {own['node']}, and not the one that node {hello.get('node')} has called")
+        if hello.get("to", own_hello["id"]) != own_hello["id"]:
+            raise Unavailable(
+                f"this is node {own_hello['node']}, and not the one that node {hello.get('node')} has called"
+            )
 
     def calls_from(self, node_id: int) -> str | None:
         """Return the address that a node has named on its channel to this one, or None if that is not open."""
@@ -178,7 +178,8 @@ class Channels(ABC):
 
         A node that has moved is refused too, but only until the channel of its dead process times out.
         """
-        now, silence_s = asyncio.get_running_loop().time(), limits.CHANNEL_SILENCE_MS / 1_000
+        now = asyncio.get_running_loop().time()
+        silence_s = limits.CHANNEL_SILENCE_MS / 1_000
         return {
             node_id: url
             for node_id, (url, first_at, last_at) in self._refused.items()
@@ -187,12 +188,12 @@ class Channels(ABC):
 
     def meet(self, node_id: int, url: str) -> None:
         """Use the address that a node has named, for a node that is unknown so far or that has moved."""
-        known = self._peers.get(node_id)
-        if known is None or (known.is_guest and known.url != url):
+        peer = self._peers.get(node_id)
+        if peer is None or (peer.is_guest and peer.url != url):
             if len(self._peers) < limits.CLUSTER_NODES_MAX:
                 self._peers[node_id] = _Peer(url, is_guest=True)
-        elif known.url != url:
-            self._drop(node_id, known)
+        elif peer.url != url:
+            self._drop(node_id, peer)
             self._peers[node_id] = moved = _Peer(url)
             moved.is_moved = True
             self._open(node_id, moved)
@@ -249,16 +250,18 @@ class Channels(ABC):
         await self._tasks.cancel()
 
     def _open(self, node_id: int, peer: _Peer) -> None:
+        """Start to connect to a node, unless that is under way, its pause is not over, or this node has no address."""
         now = asyncio.get_running_loop().time()
         if not peer.is_opening and now >= peer.next_try and not self._closed and self._hello()["url"]:
             peer.is_opening = True
             self._tasks.start(f"channel to {peer.url}", self._connect(node_id, peer))
 
     async def _connect(self, node_id: int, peer: _Peer) -> None:
+        """Open a channel to a node, in place of any earlier one. After a failure, schedule the next attempt."""
         earlier = peer.channel
         try:
             peer.channel = await connect(
-                peer.url, self._operation, self._hello() | {"to": node_id}, partial(self._answered, node_id, peer),
+                peer.url, self._operation, self._hello() | {"to": node_id}, partial(self._take_removal_notice, node_id, peer),
                 lambda reason: self._open_later(node_id, peer), only_nodes(self.tls),
             )  # fmt: skip
             if earlier is not None and earlier.is_open:
@@ -295,7 +298,7 @@ class Channels(ABC):
         # The extra PEER_RETRY_MS_MIN keeps a timer that fires a little early from coming before `next_try`.
         asyncio.get_running_loop().call_later(peer.backoff.last_ms / 1_000 + limits.PEER_RETRY_MS_MIN / 1_000, again)
 
-    def _answered(self, node_id: int, peer: _Peer, kind: int, payload: bytes) -> None:
+    def _take_removal_notice(self, node_id: int, peer: _Peer, kind: int, payload: bytes) -> None:
         """Handle the only frame that a caller can receive, which says that this node was removed from the cluster."""
         if kind != _REMOVED:
             raise ValueError("unexpected frame from the receiving node")

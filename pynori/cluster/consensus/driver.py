@@ -80,7 +80,10 @@ class Leaders:
 
     def see(self, leader: int, now: float) -> bool:
         """Record the leader that the core knows (0: none), and return whether it is a new leader."""
-        self._gone_since = None if leader else self._gone_since or now
+        if leader:
+            self._gone_since = None
+        elif not self._gone_since:
+            self._gone_since = now
         if not leader or leader == self._last:
             return False
         self.changes += self._last != 0
@@ -145,7 +148,7 @@ class Driver:
         process = int.from_bytes(rand.random_bytes(7), "big")
         self._proposals = Proposals(process, max(operation_ms, 6 * election_ms) / 1_000)
         self._state_machine = StateMachine(loaded, store, process, self._change_membership)
-        self._taking = False
+        self._is_take_scheduled = False  # a call of `_take` is scheduled
         self._orders = StorageOrders()
         self._writer: asyncio.Task[None] | None = None
         self._failure: BaseException | None = None
@@ -166,7 +169,7 @@ class Driver:
         if self.is_alone:
             self._node.campaign()
         self._pump()
-        self._arm()
+        self._schedule_tick()
         self._state_receiver.clear_soon()
 
     # ------------------------------------------------------------ what is known
@@ -241,8 +244,10 @@ class Driver:
         return [(self._loop.time() - at, text) for at, text in self._events]
 
     def _hear(self, sentence: Sentence, values: tuple[object, ...]) -> None:
+        """Keep a log line of the core for `events`, unless it is only for debugging."""
         if sentence.level > Level.DEBUG:
-            self._events.append((self._loop.time(), text := sentence.text(values)))
+            text = sentence.text(values)
+            self._events.append((self._loop.time(), text))
             log.debug("raft", text)
 
     # ------------------------------------------------------------ proposing
@@ -300,12 +305,12 @@ class Driver:
         Returns False if this node does not lead, or if there is no such voter.
         """
         connected = self.transport.connected()
-        voters = (each for each in self._node.membership.voters if each != self.node_id and connected.get(each))
-        voters = (each for each in voters if among is None or each in among)
-        known = {each: count for each in voters if (count := self.behind(each)) is not None}
-        if not (self._node.is_leader and known):
+        voters = (voter for voter in self._node.membership.voters if voter != self.node_id and connected.get(voter))
+        candidates = (voter for voter in voters if among is None or voter in among)
+        lags = {voter: lag for voter in candidates if (lag := self.behind(voter)) is not None}
+        if not (self._node.is_leader and lags):
             return False
-        self._node.transfer_leader(min(known, key=lambda each: known[each]))
+        self._node.transfer_leader(min(lags, key=lambda voter: lags[voter]))
         self._pump()
         return True
 
@@ -342,13 +347,13 @@ class Driver:
             self._proposals.give_up(error)
 
     def _take_soon(self) -> None:
-        if not self._taking:
-            self._taking = True
+        if not self._is_take_scheduled:
+            self._is_take_scheduled = True
             self._loop.call_soon(self._take)
 
     def _take(self) -> None:
         """Pass the new proposals and reads to the core. Without a leader they stay queued until there is one."""
-        self._taking = False
+        self._is_take_scheduled = False
         fresh = self._proposals.fresh
         if fresh and self._node.leader and self._failure is None and not self._closed:
             try:
@@ -359,7 +364,7 @@ class Driver:
         self._ask_reads()
         self._pump()
         self._arm_for_proposals()
-        self._arm()
+        self._schedule_tick()
 
     def _ask_reads(self) -> None:
         if self._reads.has_any and self._node.leader and self._failure is None and not self._closed:
@@ -389,7 +394,7 @@ class Driver:
         self._proposals.repeat(self._loop.time() - limits.PROPOSAL_RETRY_MS / 1_000)
         if self._proposals.fresh:
             self._take_soon()
-        self._arm()
+        self._schedule_tick()
 
     def _follows_quietly(self) -> bool:
         """Return whether this node follows a leader and no election is due.
@@ -404,12 +409,12 @@ class Driver:
         A node that was paused may still find a message of the leader in its unread input.
         """
         now = self._loop.time()
-        passed = int((now - self._ticked_at) / self._tick_s)
-        for _ in range(min(passed, self._node.election_ticks_left - 1)):
+        ticks_passed = int((now - self._ticked_at) / self._tick_s)
+        for _ in range(min(ticks_passed, self._node.election_ticks_left - 1)):
             self._node.tick()
-        self._ticked_at += passed * self._tick_s
+        self._ticked_at += ticks_passed * self._tick_s
 
-    def _arm(self) -> None:
+    def _schedule_tick(self) -> None:
         """Schedule the next tick, if one is needed. A quiet follower sleeps until just before its election timeout."""
         if self._next_tick is None and (self._proposals.fresh or not self.is_alone):
             is_quiet = self._follows_quietly() and not self._proposals.has_any
@@ -423,6 +428,7 @@ class Driver:
             self._next_tick = None
 
     def _receive(self, message: Message) -> None:
+        """Pass a message of another node through the recovery guard to the core."""
         if self._closed or self._failure is not None:
             return
         if (guarded := self._guarded(message)) is None:
@@ -461,9 +467,11 @@ class Driver:
         node = self._node
         while node.has_ready():
             ready = node.ready()
-            stores = any(message.target == APPEND_THREAD for message in ready.messages)
+            has_storage_order = any(message.target == APPEND_THREAD for message in ready.messages)
             # Vote requests are held back until the state that came with them is durable.
-            votes = [message for message in ready.messages if message.kind == MessageKind.VOTE] if stores else []
+            votes = (
+                [message for message in ready.messages if message.kind == MessageKind.VOTE] if has_storage_order else []
+            )
             for message in ready.messages:
                 if message.target == APPEND_THREAD:
                     self._orders.append(replace(message, responses=(*message.responses, *votes)) if votes else message)
@@ -548,14 +556,15 @@ class Driver:
         """
         if not entries or not self.is_alone or not self._node.is_leader:
             return []
-        found: list[Entry] = []
+        committed: list[Entry] = []
         for entry in entries:
-            if entry.index != applied_index + 1 + len(found) or entry.kind != EntryKind.NORMAL:
+            if entry.index != applied_index + 1 + len(committed) or entry.kind != EntryKind.NORMAL:
                 break
-            found.append(entry)
-        return found
+            committed.append(entry)
+        return committed
 
     def _add_applied(self, work: Round, applied: Applied | None) -> None:
+        """Add the outcome of applied entries to a round, and a compaction of the log if one is due."""
         if applied is not None:
             work.applied, work.applied_term = applied.index, applied.term
             work.changes, work.membership = applied.changes, applied.membership
@@ -576,28 +585,29 @@ class Driver:
 
     def _change_membership(self, change: MembershipChange, index: int) -> Membership:
         membership = self._node.apply_change(change, index)
-        self._arm()  # a node that is not alone any more needs ticks
+        self._schedule_tick()  # a node that is not alone any more needs ticks
         return membership
 
     def _publish(self, applied: Applied) -> None:
+        """Make a durable round visible: update the tables, and give the proposers their results."""
         self._state_machine.publish(applied)
-        self._moved_to(applied.index)
+        self._set_applied_index(applied.index)
         self._proposals.settle(applied.results)
         if applied.noted:
             self.on_publish(applied.noted)
 
-    def _moved_to(self, index: int) -> None:
+    def _set_applied_index(self, index: int) -> None:
         """Set the applied index, and wake those who wait for it."""
         self.applied_index = index
-        still: list[tuple[int, asyncio.Future[None]]] = []
-        for wanted, future in self._index_waiters:
+        still_waiting: list[tuple[int, asyncio.Future[None]]] = []
+        for awaited_index, future in self._index_waiters:
             if future.done():
                 continue
-            if wanted <= index:
+            if awaited_index <= index:
                 future.set_result(None)
             else:
-                still.append((wanted, future))
-        self._index_waiters = still
+                still_waiting.append((awaited_index, future))
+        self._index_waiters = still_waiting
 
     # ------------------------------------------------------------ files that may be an old copy
 
@@ -620,8 +630,10 @@ class Driver:
         if message.kind == MessageKind.HEARTBEAT and message.term >= node.term:
             message, has_lost = guard.check_heartbeat(message, self.applied_index, self._loop.time())
             if has_lost:
-                self._disown(message)
-        if message.kind == MessageKind.READ_INDEX_RESPONSE and READ_CONTEXT in (e.data for e in message.entries):
+                self._report_lost_entries(message)
+        if message.kind == MessageKind.READ_INDEX_RESPONSE and READ_CONTEXT in (
+            entry.data for entry in message.entries
+        ):
             guard.confirmed(message.term, message.index)  # the core refuses it while it knows no members
         is_let_in = guard.lets_in(message)
         self._look_at_guard()
@@ -633,7 +645,7 @@ class Driver:
         index, term = (overlap[-1].index, overlap[-1].term) if overlap else (append.index, append.log_term)
         return index <= self.applied_index and self._log.term(index) not in (None, term)
 
-    def _disown(self, heartbeat: Message) -> None:
+    def _report_lost_entries(self, heartbeat: Message) -> None:
         """Start the recovery guard and force a new term, because the leader counts on entries that this node has lost.
 
         Only a new term makes the leader ask again what this node has.
@@ -732,7 +744,7 @@ class Driver:
         self.is_forked = False
         if order.entries:
             self._orders.append_next(replace(order, snapshot=None))
-        self._moved_to(snapshot.index)
+        self._set_applied_index(snapshot.index)
         self.on_publish(changed)
         if not order.entries:
             self._deliver(list(order.responses))

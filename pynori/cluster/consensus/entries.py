@@ -44,18 +44,18 @@ class Recent:
 
     def __init__(self, marks: Iterable[Mark] = ()) -> None:
         self._marks: deque[Mark] = deque()
-        self._known: set[tuple[int, int]] = set()
+        self._known: set[tuple[int, int]] = set()  # proposer and number of each mark, for look-up
         for mark in marks:
             self.add(*mark)
 
     def add(self, index: int, proposer: int, number: int) -> None:
         """Record an applied command, and drop the marks that have left the window."""
-        marks, known = self._marks, self._known
+        marks, proposals = self._marks, self._known
         while marks and marks[0][0] < index - limits.RAFT_REPEAT_WINDOW:
             _, old_proposer, old_number = marks.popleft()
-            known.discard((old_proposer, old_number))
+            proposals.discard((old_proposer, old_number))
         marks.append((index, proposer, number))
-        known.add((proposer, number))
+        proposals.add((proposer, number))
 
     def was_applied(self, proposal: Proposal) -> bool:
         return (proposal.proposer, proposal.number) in self._known
@@ -68,9 +68,9 @@ class Recent:
 
 def marks_of(entries: Iterable[Entry], until: int) -> list[Mark]:
     """Return the marks of the commands among `entries`, up to the index `until`."""
-    found = []
+    marks = []
     for entry in entries:
         if entry.kind == EntryKind.NORMAL and entry.data and entry.index <= until:
             proposal = decode_proposal(entry.data)
-            found.append((entry.index, proposal.proposer, proposal.number))
-    return found
+            marks.append((entry.index, proposal.proposer, proposal.number))
+    return marks

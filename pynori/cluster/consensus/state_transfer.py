@@ -82,15 +82,16 @@ class StateSender:
         await self._tasks.cancel()
 
     async def _run(self, message: Message) -> None:
-        target, is_there = message.target, False
+        target = message.target
+        has_arrived = False
         try:
             await self._send(message)
-            is_there = True
+            has_arrived = True
         except (PynoriError, EngineError, TimeoutError) as error:
             log.warn("cluster", f"the state did not reach node {target}: {error or 'it stopped responding'}")
         finally:
             del self._running[target]
-            self._ended(target, is_there)
+            self._ended(target, has_arrived)
 
     async def _send(self, message: Message) -> None:
         url = self._url(message.target)
@@ -100,7 +101,8 @@ class StateSender:
         dump = await loop.run_in_executor(None, self._store.dump)
         try:
             self._running[message.target] = dump.index
-            connection, tls = _Sending(), only_nodes(self._tls())
+            connection = _Sending()
+            tls = only_nodes(self._tls())
             channel = await connect(url, OPERATION, self._hello(), connection.take, connection.end, tls)
             try:
                 await self._send_parts(message, dump, channel, connection)
@@ -110,17 +112,19 @@ class StateSender:
             await loop.run_in_executor(None, dump.close)
 
     async def _send_parts(self, message: Message, dump: Dump, channel: Channel, connection: _Sending) -> None:
+        """Send the parts, at most STATE_PARTS_WINDOW ahead of the accepted ones, and then the core's message."""
         loop = asyncio.get_running_loop()
         count = size_bytes = 0
         while (part := await loop.run_in_executor(None, dump.next_part)) is not None:
-            count, size_bytes = count + 1, size_bytes + len(part)
+            count += 1
+            size_bytes += len(part)
             await connection.wait(count - limits.STATE_PARTS_WINDOW)
             channel.send(_PART, part)
             await channel.drain()
         await connection.wait(count)
         totals = _encode_totals((count, size_bytes))
-        last = replace(message, snapshot=RaftSnapshot(dump.index, dump.term, dump.membership, totals))
-        channel.send(_END, encode_message(last))
+        final_message = replace(message, snapshot=RaftSnapshot(dump.index, dump.term, dump.membership, totals))
+        channel.send(_END, encode_message(final_message))
         await connection.wait(count + 1)
         summary = f"node {message.target} has the state of index {dump.index}: {size_bytes} bytes in {count} parts"
         log.info("cluster", summary)
@@ -189,7 +193,8 @@ class StateReceiver:
             if kind == _END:
                 break
             await loop.run_in_executor(self._executor, self._store.stage, payload)
-            count, size_bytes = count + 1, size_bytes + len(payload)
+            count += 1
+            size_bytes += len(payload)
             incoming.accepted(count)
         message = decode_message(payload)
         if message.kind != MessageKind.SNAPSHOT or message.snapshot is None:
@@ -203,6 +208,7 @@ class StateReceiver:
             self.clear_soon()
 
     async def _clear_alone(self) -> None:
+        """Empty the staging area outside of a transfer, unless it holds a snapshot that is about to be installed."""
         async with self._turn:
             if not self._is_installing:
                 await self._clear()

@@ -76,7 +76,7 @@ class Loaded:
     applied_term: int = 0
     membership: Membership = field(default_factory=Membership)
     hard_state: HardState = field(default_factory=HardState)
-    before: tuple[int, int] = (0, 0)
+    before: tuple[int, int] = (0, 0)  # index and term of the entry before the first of `entries`
     entries: list[Entry] = field(default_factory=list)
     recent: list[Mark] = field(default_factory=list)  # see `entries.py`
     node: dict[str, Any] | None = None  # what this node knows of itself; None: it is new
@@ -129,15 +129,15 @@ class Store:
         """Copy the state into the folder `System.removed`, in place of an earlier copy."""
         if self._directory is None:
             return
-        kept, unfinished = _folders_of_copy(self._directory)
+        finished, unfinished = _folders_of_copy(self._directory)
         shutil.rmtree(unfinished, ignore_errors=True)
         try:
             _copy_trees(self._env, unfinished, self._key)
-            shutil.rmtree(kept, ignore_errors=True)
-            unfinished.rename(kept)
+            shutil.rmtree(finished, ignore_errors=True)
+            unfinished.rename(finished)
         finally:
             shutil.rmtree(unfinished, ignore_errors=True)
-        sync_directory(kept.parent)
+        sync_directory(finished.parent)
 
     def load(self, tables: tuple[str, ...]) -> Loaded:
         """Read everything that a node needs to start. `tables` names the small tables."""
@@ -198,8 +198,8 @@ class Store:
             if work.hard_state is not None:
                 state.put(_HARD_STATE_KEY, _hard_state_bytes(work.hard_state))
             if work.applied:
-                state.put(_APPLIED_KEY, _bytes(work.applied))
-                state.put(_APPLIED_TERM_KEY, _bytes(work.applied_term))
+                state.put(_APPLIED_KEY, _encode_number(work.applied))
+                state.put(_APPLIED_TERM_KEY, _encode_number(work.applied_term))
             if work.membership is not None:
                 state.put(_MEMBERSHIP_KEY, wire.encode_membership(work.membership))
             if work.node is not None:
@@ -217,7 +217,7 @@ class Store:
                 else:
                     tree.put(key.encode("utf-8"), value if table in LARGE_TABLES else msgspec.json.encode(value))
 
-    # ---- large tables, read where they lie
+    # ---- large tables, read from the disk
 
     def get(self, table: str, key: str) -> bytes | None:
         """A durable value of a large table."""
@@ -228,7 +228,7 @@ class Store:
     def scan(
         self, table: str, prefix: str, skip: int = 0, limit: int | None = None, start: str = ""
     ) -> Iterator[tuple[str, bytes]]:
-        """(key, value) of the keys of a large table that begin with `prefix`, from `start` on, in order."""
+        """Yield key and value for the keys of a large table that begin with `prefix`, from `start` on, in order."""
         begin = prefix.encode("utf-8")
         end = begin + b"\xff"  # UTF-8 never has this byte.
         with self._env.read() as txn:
@@ -247,7 +247,7 @@ class Store:
     # ---- the whole state, for a node that has fallen too far behind
 
     def position(self) -> tuple[int, int, Membership]:
-        """Applied index, its term, membership."""
+        """Return the applied index, its term, and the membership."""
         with self._env.read() as txn:
             return _position(txn)
 
@@ -260,16 +260,16 @@ class Store:
 
         That set may hold a state that was replaced, or a snapshot that arrived incomplete.
         """
-        left = limits.STATE_CLEAR_STEP
+        deletions_left = limits.STATE_CLEAR_STEP
         with self._env.write() as txn:
             txn.tree(_STATE_TREE).delete(_RECENT_NEXT_KEY)
             for table in self._tables:
                 tree = txn.tree(_tree_name(table, 1 - self._generation), create=True)
-                keys = [bytes(key) for key in itertools.islice(tree, left)]
+                keys = [bytes(key) for key in itertools.islice(tree, deletions_left)]
                 for key in keys:
                     tree.delete(key)
-                left -= len(keys)
-        return left > 0
+                deletions_left -= len(keys)
+        return deletions_left > 0
 
     def stage(self, part: bytes) -> None:
         """Write a part of a snapshot to the unused set of trees. `clear_next` must empty it before the first part."""
@@ -287,17 +287,19 @@ class Store:
         """
         generation = 1 - self._generation
         with self._env.write() as txn:
-            kept = _hard_state(txn) if hard_state is None else hard_state
+            new_hard_state = _hard_state(txn) if hard_state is None else hard_state
             self._clear_log(txn)
             self._put_start(txn, index, term, membership)
             state = txn.tree(_STATE_TREE)
-            state.put(_HARD_STATE_KEY, _hard_state_bytes(replace(kept, commit=max(kept.commit, index))))
+            state.put(
+                _HARD_STATE_KEY, _hard_state_bytes(replace(new_hard_state, commit=max(new_hard_state.commit, index)))
+            )
             marks = state.get(_RECENT_NEXT_KEY)
             state.put(_RECENT_KEY, b"[]" if marks is None else bytes(marks))
             state.delete(_RECENT_NEXT_KEY)
             for table in self._tables:
                 txn.tree(_tree_name(table, generation), create=True)
-            state.put(_GENERATION_KEY, _bytes(generation))
+            state.put(_GENERATION_KEY, _encode_number(generation))
         self._generation = generation
 
     def _clear_log(self, txn: Any) -> None:
@@ -313,9 +315,10 @@ class Store:
                 tree.delete(key)
 
     def _put_start(self, txn: Any, index: int, term: int, membership: Membership) -> None:
+        """Record that everything up to `index` is committed and applied, and that the log begins after it."""
         state = txn.tree(_STATE_TREE)
-        state.put(_APPLIED_KEY, _bytes(index))
-        state.put(_APPLIED_TERM_KEY, _bytes(term))
+        state.put(_APPLIED_KEY, _encode_number(index))
+        state.put(_APPLIED_TERM_KEY, _encode_number(term))
         state.put(_MEMBERSHIP_KEY, wire.encode_membership(membership))
         state.put(_BEFORE_KEY, msgspec.json.encode((index, term)))
         state.put(_HARD_STATE_KEY, _hard_state_bytes(HardState(term, 0, index)))
@@ -356,10 +359,10 @@ def encrypt_store(directory: Path, key: Key, make_copy: Callable[[Path, Path, Ke
 
 def encrypt_kept_copy(directory: Path, key: Key) -> None:
     """Encrypt what `Store.keep_copy` has left beside a closed store, if anything."""
-    kept, unfinished = _folders_of_copy(directory)
+    finished, unfinished = _folders_of_copy(directory)
     shutil.rmtree(unfinished, ignore_errors=True)
-    if kept.exists():
-        encrypt_store(kept, key)
+    if finished.exists():
+        encrypt_store(finished, key)
 
 
 def _folders_of_copy(directory: Path) -> tuple[Path, Path]:
@@ -387,7 +390,8 @@ def _copy_trees(source: Env, copy: Path, key: Key | None) -> None:
 def _copy_part(items: Iterator[tuple[Any, bytes]], target: Env, name: bytes) -> bool:
     """Copy some items of a tree in one transaction, and return whether more may follow."""
     with target.write() as txn:
-        tree, size_bytes = txn.tree(name, create=True, integer=name == _LOG_TREE), 0
+        tree = txn.tree(name, create=True, integer=name == _LOG_TREE)
+        size_bytes = 0
         for count, (key, value) in enumerate(items):
             tree.put(key, value)
             size_bytes += len(value)
@@ -431,9 +435,10 @@ class Dump:
         """Yield the keys of a table that begin with `prefix`, without it, and their values. Not thread-safe."""
         begin = prefix.encode("utf-8")
         for key, value in self._txn.tree(_tree_name(table, self._generation)).items(begin):
-            if not (text := bytes(key)).startswith(begin):
+            full_key = bytes(key)
+            if not full_key.startswith(begin):
                 return
-            yield text[len(begin) :], bytes(value)
+            yield full_key[len(begin) :], bytes(value)
 
     def _read(self) -> Iterator[tuple[str, bytes, bytes]]:
         yield _RECENT_PART, b"", msgspec.json.encode(_recent(self._txn, self.index))
@@ -459,8 +464,8 @@ def _position(txn: Any) -> tuple[int, int, Membership]:
 
 def _recent(txn: Any, applied: int) -> list[Mark]:
     """Return the marks of the last applied commands: those that came with a snapshot, and those in the log."""
-    kept = txn.tree(_STATE_TREE).get(_RECENT_KEY)
-    marks = [] if kept is None else msgspec.json.decode(bytes(kept), type=list[Mark])
+    snapshot_marks = txn.tree(_STATE_TREE).get(_RECENT_KEY)
+    marks = [] if snapshot_marks is None else msgspec.json.decode(bytes(snapshot_marks), type=list[Mark])
     entries = (wire.decode_entry(bytes(value)) for _, value in txn.tree(_LOG_TREE, integer=True).items())
     return marks + marks_of(entries, applied)
 
@@ -478,7 +483,7 @@ def _tree_name(table: str, generation: int) -> bytes:
     return (_TABLE_PREFIXES[generation] + table).encode("ascii")
 
 
-def _bytes(number: int) -> bytes:
+def _encode_number(number: int) -> bytes:
     return number.to_bytes(8, "big")
 
 

@@ -87,9 +87,10 @@ class _Rumours:
 
     def forget(self, subject: int, unless: News | None = None) -> None:
         """Drop the news about a member. If `unless` is a suspicion, keep the suspicions of the same incarnation."""
-        for each in [each for each in self._left if each.subject == subject]:
-            if unless is None or each[:3] != unless[:3] or unless.state is not SUSPECT:
-                del self._left[each]
+        for news in [news for news in self._left if news.subject == subject]:
+            # The first three fields are subject, state and incarnation.
+            if unless is None or news[:3] != unless[:3] or unless.state is not SUSPECT:
+                del self._left[news]
 
     def holds(self, news: News) -> bool:
         return news in self._left
@@ -98,11 +99,11 @@ class _Rumours:
         """Return the news for the next message. Pieces that have the most repetitions left come first."""
         if not self._left:
             return []
-        taken = sorted(self._left, key=lambda each: -self._left[each])[:count_max]
-        for each in taken:
-            self._left[each] -= 1
-            if not self._left[each]:
-                del self._left[each]
+        taken = sorted(self._left, key=lambda news: -self._left[news])[:count_max]
+        for piece in taken:
+            self._left[piece] -= 1
+            if not self._left[piece]:
+                del self._left[piece]
         return taken
 
 
@@ -169,9 +170,10 @@ class Swim:
         probe = self._probe
         if probe is not None and now_ms >= probe.end_ms:
             self._end_probe(probe, now_ms)
-            self._probe, self._next_probe_ms = None, now_ms
+            self._probe = None
+            self._next_probe_ms = now_ms
         elif probe is not None and now_ms >= probe.next_ms:
-            self._press(probe)
+            self._continue_probe(probe)
         if self._probe is None and self.members and now_ms >= self._next_probe_ms:
             self._begin_probe(now_ms)
         self._plan()
@@ -209,9 +211,9 @@ class Swim:
     def _begin_probe(self, now_ms: float) -> None:
         period_ms = self._options.period_ms
         target = self._choose()
-        long_ms = period_ms * (1 + self.score)
+        duration_ms = period_ms * (1 + self.score)
         self._number += 1
-        self._probe = probe = _Probe(target, self._number, now_ms, long_ms / _STEPS, now_ms + long_ms)
+        self._probe = probe = _Probe(target, self._number, now_ms, duration_ms / _STEPS, now_ms + duration_ms)
         if self.members[target].state is FAILED:
             # A failed member gets a single ping, which tells it its state. No helpers are asked.
             probe.steps, probe.end_ms = _ASK_STEP, now_ms + period_ms
@@ -232,12 +234,14 @@ class Swim:
         self._order = self._shuffled(self.members)
         return self._order.pop()
 
-    def _press(self, probe: _Probe) -> None:
+    def _continue_probe(self, probe: _Probe) -> None:
         """Continue a probe that has no response yet: ping again, and at _ASK_STEP also ask helpers."""
         probe.steps += 1
         self._send(SwimKind.PING, probe.target, probe.number)
         if probe.steps == _ASK_STEP:
-            others = [each.id for each in self.members.values() if each.state is ALIVE and each.id != probe.target]
+            others = [
+                member.id for member in self.members.values() if member.state is ALIVE and member.id != probe.target
+            ]
             for helper in self._shuffled(others)[: self._options.helpers]:
                 probe.helpers += 1
                 self._send(SwimKind.REQUEST, helper, probe.number, probe.target)
@@ -249,7 +253,7 @@ class Swim:
             return
         self.counts.missed += 1
         if not probe.helpers or probe.nacks < probe.helpers:
-            self._feel(1)
+            self._adjust_score(1)
         self._suspect(member, member.incarnation, self.node_id, now_ms)
 
     def _take_ack(self, message: SwimMessage, now_ms: float) -> None:
@@ -270,7 +274,7 @@ class Swim:
         if probe is None or probe.is_answered or (probe.number, probe.target) != (message.number, subject):
             return
         probe.is_answered = True
-        self._feel(-1)
+        self._adjust_score(-1)
         if message.subject:
             self.counts.answered_to_others += 1
         else:
@@ -300,7 +304,7 @@ class Swim:
                 del self._relays[number]
                 self._send(SwimKind.NACK, relay.asker, relay.asker_number, relay.subject)
 
-    def _feel(self, change: int) -> None:
+    def _adjust_score(self, change: int) -> None:
         """Change this node's health score, within its bounds."""
         self.score = min(max(self.score + change, 0), self._options.score_max)
 
@@ -349,9 +353,14 @@ class Swim:
         self._spread(News(member.id, FAILED, member.incarnation, self.node_id))
 
     def _become(self, member: Member, state: Liveness, incarnation: int, now_ms: float) -> None:
-        before, member.state, member.incarnation = member.state, state, incarnation
+        before = member.state
+        member.state = state
+        member.incarnation = incarnation
         member.since_ms = now_ms
-        (self._suspected.add if state is SUSPECT else self._suspected.discard)(member.id)
+        if state is SUSPECT:
+            self._suspected.add(member.id)
+        else:
+            self._suspected.discard(member.id)
         if state is ALIVE:
             member.accusers = []
         if state is not before:
@@ -360,6 +369,7 @@ class Swim:
     # ------------------------------------------------------------ news
 
     def _hear(self, news: News, source: int, now_ms: float) -> None:
+        """Apply a piece of news that `source` has sent, and spread it if it is new here."""
         if news.subject == self.node_id:
             self._hear_of_self(news, source)
             return
@@ -382,10 +392,10 @@ class Swim:
         if news.incarnation >= self.incarnation:
             self.incarnation = news.incarnation + 1
             self.counts.refuted += 1
-            self._feel(1)
-        word = News(self.node_id, ALIVE, self.incarnation, 0)
-        if not self._rumours.holds(word):
-            self._spread(word)
+            self._adjust_score(1)
+        refutation = News(self.node_id, ALIVE, self.incarnation, 0)
+        if not self._rumours.holds(refutation):
+            self._spread(refutation)
         if news.state is FAILED:
             self._send_table(SwimKind.TABLE, source)
 
@@ -396,15 +406,16 @@ class Swim:
     def _send_table(self, kind: SwimKind, target: int) -> None:
         """Send all that this node knows about the members. Those that were never suspected are left out."""
         self._lacks_table = False
-        known = [
-            News(each.id, each.state, each.incarnation, each.accusers[0] if each.accusers else 0)
-            for each in self.members.values()
-            if each.state is not ALIVE or each.incarnation
+        table = [
+            News(member.id, member.state, member.incarnation, member.accusers[0] if member.accusers else 0)
+            for member in self.members.values()
+            if member.state is not ALIVE or member.incarnation
         ]
-        known.append(News(self.node_id, ALIVE, self.incarnation, 0))
-        self._messages.append(SwimMessage(kind, target, self.node_id, 0, 0, tuple(known)))
+        table.append(News(self.node_id, ALIVE, self.incarnation, 0))
+        self._messages.append(SwimMessage(kind, target, self.node_id, 0, 0, tuple(table)))
 
     def _send(self, kind: SwimKind, target: int, number: int, subject: int = 0) -> None:
+        """Queue a message with piggybacked news. A target that is suspected or failed is always told so."""
         member = self.members.get(target)
         if member is None:
             return
@@ -421,7 +432,7 @@ class Swim:
         late_ms = now_ms - self.next_ms
         if late_ms <= self._options.period_ms / 2:
             return
-        self._feel(1)
+        self._adjust_score(1)
         if self._probe is not None:
             self._probe.begun_ms += late_ms
             self._probe.end_ms += late_ms
@@ -441,12 +452,12 @@ class Swim:
         if self._relays:
             self.next_ms = min(self.next_ms, min(relay.end_ms for relay in self._relays.values()))
         if self._suspected:
-            ends = (self._suspicion_end_ms(self.members[each]) for each in self._suspected)
+            ends = (self._suspicion_end_ms(self.members[suspected]) for suspected in self._suspected)
             self.next_ms = min(self.next_ms, min(ends))
 
     def _shuffled(self, ids: Iterable[int]) -> list[int]:
-        found = list(ids)
-        for position in range(len(found) - 1, 0, -1):
+        order = list(ids)
+        for position in range(len(order) - 1, 0, -1):
             other = self._options.random_below(position + 1)
-            found[position], found[other] = found[other], found[position]
-        return found
+            order[position], order[other] = order[other], order[position]
+        return order
