@@ -99,9 +99,8 @@ class LsmDisk:
         self.round_number += 1
         self.on_durable(self.round_number)
         if pressure := self.syncs.pressure():
-            self._loop.call_later(
-                limits.SHARD_THROTTLE_MS / 1_000 * (pressure / _PRESSURE_STALL) ** 2, self._synced, None
-            )
+            delay_s = limits.SHARD_THROTTLE_MS / 1_000 * (pressure / _PRESSURE_STALL) ** 2
+            self._loop.call_later(delay_s, self._synced, None)
         else:
             self._synced(None)
 
@@ -114,6 +113,7 @@ class LsmDisk:
             if future.cancelled() or self._is_closed:
                 return
             future.exception()  # Discard any error here. `then` repeats the read, and gets the error itself.
+            # Let the repeated read block if it must, so that it cannot fail as cold a second time.
             peek, self.peek = self.peek, partial(self.lsm.get)
             try:
                 then()
@@ -142,9 +142,9 @@ class LsmDisk:
     def _close(self) -> None:
         self.syncs.close()
         os.close(self._descriptor)
-        for each in (self.lsm, self.env):
+        for resource in (self.lsm, self.env):
             with contextlib.suppress(DiskError, DiskFull, Poisoned, UnknownOutcome):  # acknowledged writes are synced
-                each.close()
+                resource.close()
 
 
 def _copy(directory: Path, copy: Path, key: Key) -> None:

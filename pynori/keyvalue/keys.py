@@ -86,6 +86,7 @@ class Keys:
         self._change(DELETE, Put(key, b"", 0, if_match, idempotency_key), done, timeout_ms)
 
     def _change(self, operation: int, put: Put, done: Done, timeout_ms: float) -> None:
+        """Validate and submit a put or a delete, with its condition, TTL and idempotency key."""
         key, value, ttl_ms, if_match, idempotency_key = put
         if (error := refusal_of(put)) is not None:
             done(error)
@@ -105,29 +106,30 @@ class Keys:
 
         Puts of different keys run concurrently, and puts of the same key one after another, in their order.
         """
-        # `following` maps the position of a put to that of the next put of the same key.
-        takes, following, latest = _gathering(len(puts), done), dict[int, int](), dict[bytes, int]()
+        result_callbacks = _gathering(len(puts), done)
+        following: dict[int, int] = {}  # by the position of a put, that of the next put of the same key
+        latest: dict[bytes, int] = {}  # by key, the position of its last put so far
 
         def start(position: int) -> None:
             while (error := refusal_of(puts[position])) is not None:
-                takes[position](error)
+                result_callbacks[position](error)
                 if (position := following.get(position, -1)) < 0:
                     return
             self._change(PUT, puts[position], partial(finish, position), timeout_ms)
 
         def finish(position: int, outcome: Result | PynoriError) -> None:
-            takes[position](outcome)
+            result_callbacks[position](outcome)
             if position in following:
                 start(following[position])
 
-        first = []
+        first_of_each_key = []
         for position, put in enumerate(puts):
             if put.key in latest:
                 following[latest[put.key]] = position
             else:
-                first.append(position)
+                first_of_each_key.append(position)
             latest[put.key] = position
-        for position in first:
+        for position in first_of_each_key:
             start(position)
 
     def scan(

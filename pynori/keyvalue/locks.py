@@ -84,6 +84,7 @@ def release(draft: Draft, command: ReleaseLock) -> bytes | None:
 
 
 def _name(draft: Draft, kind: bytes, namespace: bytes, key: bytes) -> bytes:
+    """Return the name of a lock's LOCK record, or the prefix of its TICKET or WAITER records."""
     return record_prefix(draft.side, namespace, kind) + len(key).to_bytes(2, "big") + key
 
 
@@ -132,6 +133,7 @@ def _enqueue(draft: Draft, command: AcquireLock, expires: int) -> None:
 
 
 def _dequeue(draft: Draft, namespace: bytes, key: bytes, holder: int) -> None:
+    """Remove a waiter's ticket, if it has one."""
     waiter_name = _name(draft, WAITER, namespace, key) + _NUMBER.pack(holder)
     if (waiter := draft.get(waiter_name)) is not None:
         draft.delete_record(waiter_name)
@@ -148,7 +150,9 @@ def _hand_over(draft: Draft, namespace: bytes, key: bytes) -> None:
     (holder,) = _NUMBER.unpack_from(record, RECORD.size)
     _dequeue(draft, namespace, key, holder)
     lock = _Lock(ticket + 1, holder, fencing_token(draft.term, draft.index))
-    _hold(draft, namespace, key, lock, record[RECORD.size + _NUMBER.size :], RECORD.unpack_from(record)[2])
+    value = record[RECORD.size + _NUMBER.size :]
+    _, _, expires = RECORD.unpack_from(record)
+    _hold(draft, namespace, key, lock, value, expires)
     draft.changes.append((*grant_signal(namespace, key, holder), b"", False))
 
 

@@ -127,6 +127,7 @@ class KeyMachine:
 
     def apply(self, group: Group, index: int, entry: bytes) -> bytes | None:
         state: ShardState = group.state or self._state(group)
+        # The last byte of the head is the entry's kind, and the first byte after it is the operation.
         if entry[ENTRY.size - 1] == EMPTY:
             return self._expire(group, state, index, entry)
         if entry[ENTRY.size] == commands.EXTENDED:
@@ -152,7 +153,10 @@ class KeyMachine:
         """Put or delete a hashed key."""
         term, stamp, _, _, operation, has_condition, key_size, idempotency_size, ttl_ms = _unpack_change(entry)
         end = _KEY_AT + key_size + idempotency_size
-        key, outcome, stored_expires, version = entry[_KEY_AT : _KEY_AT + key_size], None, 0, None
+        key = entry[_KEY_AT : _KEY_AT + key_size]
+        outcome = None  # set if the change is not carried out
+        stored_expires = 0
+        version = None  # of the key before this entry, if it exists and has not expired
         name = bytes([operation]) + key_size.to_bytes(2, "big") + entry[_KEY_AT:end]
         if idempotency_size and (first := self._remembered(group, state, name)) is not None:
             return first
@@ -193,10 +197,10 @@ class KeyMachine:
         """Return the outcome that is stored for an idempotency key, or None if the key is new."""
         if not state.generation:
             return None
-        first = self._get(group, _generation_key(state.generation) + name)
-        if first is None and state.generation > 1:
+        outcome = self._get(group, _generation_key(state.generation) + name)
+        if outcome is None and state.generation > 1:
             return self._disk.get(group.store, _generation_key(state.generation - 1) + name)
-        return first
+        return outcome
 
     def _remember(self, group: Group, state: ShardState, name: bytes, outcome: bytes, stamp: int, index: int) -> None:
         """Store the outcome for an idempotency key. Begin a new generation first if the current one is old or full."""
@@ -221,9 +225,9 @@ class KeyMachine:
     def _restore(self, group: Group, state: ShardState, index: int, entry: bytes) -> bytes | None:
         """Apply one step of a restore: begin it, load a part into the spare side, switch to that side, or cancel."""
         term, stamp, _, _ = ENTRY.unpack_from(entry)
-        operation, begun = commands.RESTORE_HEAD.unpack_from(entry, ENTRY.size)
+        operation, restore_index = commands.RESTORE_HEAD.unpack_from(entry, ENTRY.size)
         spare = 1 - state.side
-        if operation != commands.BEGIN_RESTORE and begun != state.loading:
+        if operation != commands.BEGIN_RESTORE and restore_index != state.loading:
             return OUTCOME.pack(MISMATCH, 0, 0)
         if operation == commands.LOAD:
             self._settle()
@@ -233,7 +237,9 @@ class KeyMachine:
             draft.write()
             return None
         if operation == commands.FINISH_RESTORE:
-            state.side, spare, state.restored, state.due = spare, state.side, (term, index), 1
+            state.side, spare = spare, state.side
+            state.restored = (term, index)
+            state.due = 1  # long ago, so that the restored keys are checked for expiration
             if entry[ENTRY.size + commands.RESTORE_HEAD.size :] == commands.FORGET:
                 self._batch.delete_range(group.store, _IDEMPOTENCY, prefix_end(_IDEMPOTENCY))
         state.loading = index if operation == commands.BEGIN_RESTORE else 0

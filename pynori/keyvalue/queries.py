@@ -76,24 +76,24 @@ class Reader:
     def scan(self, query: ScanQuery) -> bytes | None:
         """Return the applied index, the items, and the last key that was read if more follow."""
         table = key_prefix(self._state.side, query.namespace)
-        items: list[tuple[bytes, bytes, int]] = []
-        last = None
+        items: list[tuple[bytes, bytes, int]] = []  # key, outcome, and the size of a value that is too large to send
+        last_key = None
         size_bytes = read_bytes = 0
         with closing(self._rows(table, query)) as cursor:
             for count, (name, record, _) in enumerate(cursor):
                 is_full = count >= query.count or size_bytes >= query.size_bytes or read_bytes > _READ_SIZE_BYTES_MAX
-                if last is not None and is_full:
-                    return encode((self._group.applied, items, last))
-                last = name[len(table) :]
+                if last_key is not None and is_full:
+                    return encode((self._group.applied, items, last_key))
+                last_key = name[len(table) :]
                 value_size = len(record) - RECORD.size
                 read_bytes += value_size
-                left_out = value_size if value_size > query.value_size_bytes else 0
-                outcome = self._outcome(query.namespace, record[: RECORD.size] if left_out else record)
+                omitted_bytes = value_size if value_size > query.value_size_bytes else 0
+                outcome = self._outcome(query.namespace, record[: RECORD.size] if omitted_bytes else record)
                 if outcome is None:
                     return None
                 if outcome is not NOT_THERE:
-                    items.append((last, outcome, left_out))
-                    size_bytes += len(last) + value_size - left_out
+                    items.append((last_key, outcome, omitted_bytes))
+                    size_bytes += len(last_key) + value_size - omitted_bytes
         return encode((self._group.applied, items, None))
 
     def encode_page(self, query: ListQuery) -> bytes | None:
@@ -121,7 +121,7 @@ class Reader:
         items: list[tuple[bytes, bytes, int]] = []
         while (name := self._first_name(start, prefix_end(table))) is not None:
             namespace, kind, _ = split_name(name)
-            if kind < KEY:
+            if kind < KEY:  # a lease or a lock: jump to the keys of its namespace
                 start = key_prefix(self._state.side, namespace)
                 continue
             start = table + namespace + b"\1"

@@ -26,8 +26,8 @@ class Retention:
     def __init__(self, node: Node, replicas: Replicas) -> None:
         self._node, self._engine, self._replicas = node, node.engine, replicas
         self.spare_bytes: int | None = None  # free space above the level at which puts are refused; None: not known
-        self._rounds_then = 0  # at the last sweep
-        self._applied_then: dict[int, int] = {}
+        self._rounds_at_last_sweep = 0
+        self._applied_at_last_sweep: dict[int, int] = {}
         self._oldest: dict[int, tuple[int, int]] = {}  # by shard, index and shard time of the first entry
 
     def sweep(self, held: dict[int, int]) -> None:
@@ -60,15 +60,16 @@ class Retention:
 
         That search begins at the commit index that the write's sender knew, which must be at least `recent`.
         """
-        if self._rounds_then == self._engine.rounds:
+        if self._rounds_at_last_sweep == self._engine.rounds:
             return
-        self._rounds_then = self._engine.rounds
+        self._rounds_at_last_sweep = self._engine.rounds
         for group in self._node.led():
-            applied_then = self._applied_then.get(group.shard, 0)
+            applied_then = self._applied_at_last_sweep.get(group.shard, 0)
             group.recent = max(group.before, applied_then - self._node.options.log_entries_min)
-            self._applied_then[group.shard] = group.applied
+            self._applied_at_last_sweep[group.shard] = group.applied
 
     def _budget(self, total_bytes: int) -> int:
+        """Return how many bytes all logs may take: the configured size, or less when disk space is short."""
         configured = self._node.options.log_size_bytes
         if self.spare_bytes is None:
             return configured
@@ -86,10 +87,11 @@ class Retention:
         """Return the last index to remove, so that the log takes about its share of the budget."""
         if group.log_bytes <= share:
             return 0
-        options, count = self._node.options, group.last - group.before
-        index = min(group.last - count * share // group.log_bytes, group.applied)
+        options = self._node.options
+        entry_count = group.last - group.before
+        index = min(group.last - entry_count * share // group.log_bytes, group.applied)
         if budget == options.log_size_bytes:
-            kept_count = min(options.log_entries_min, count * limits.KV_VALUE_SIZE_BYTES_MAX // group.log_bytes)
+            kept_count = min(options.log_entries_min, entry_count * limits.KV_VALUE_SIZE_BYTES_MAX // group.log_bytes)
             return min(index, group.last - kept_count)
         # Space is short. A follower that keeps up must still not come to need a snapshot, for which it may lack room.
         matches = [
@@ -103,18 +105,20 @@ class Retention:
 
     def _end_by_age(self, group: Group) -> int:
         """Return the last index to remove if the first entry is too old, and otherwise 0."""
-        age_ms, first = self._node.options.log_age_ms, group.before + 1
-        if not age_ms or first > group.applied:
+        age_ms = self._node.options.log_age_ms
+        first_index = group.before + 1
+        if not age_ms or first_index > group.applied:
             return 0
-        if self._oldest.get(group.shard, (0, 0))[0] != first:
-            self._oldest[group.shard] = (first, self._stamp(group, first))
+        if self._oldest.get(group.shard, (0, 0))[0] != first_index:
+            self._oldest[group.shard] = (first_index, self._stamp(group, first_index))
         now = self._engine.shard_time(group)
         if now - self._oldest[group.shard][1] < age_ms:
             return 0
-        applied = range(first, group.applied + 1)
+        applied = range(first_index, group.applied + 1)
         return group.before + bisect_right(applied, now - age_ms * _KEPT_SHARE, key=lambda at: self._stamp(group, at))
 
     def _stamp(self, group: Group, index: int) -> int:
+        """Return the shard time of a log entry."""
         stamp: int = ENTRY.unpack_from(self._engine.entry(group, index))[1]
         return stamp
 

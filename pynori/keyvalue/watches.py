@@ -73,10 +73,11 @@ class Watch:
         self.is_over = False
 
     def position(self, shard: int) -> int:
-        own = self.positions.get(shard, 0)
+        """Return the log index of a shard up to which this watch has delivered events."""
+        own_position = self.positions.get(shard, 0)
         if self.is_over or shard in self.behind:
-            return own
-        return max(own, self._watches.feeds.get(shard, 0))
+            return own_position
+        return max(own_position, self._watches.feeds.get(shard, 0))
 
     def token(self) -> bytes:
         """Return a token that resumes after everything that has been delivered."""
@@ -119,7 +120,7 @@ class Watches:
         self._users: Counter[range] = Counter()  # the number of watches of each shard, and of all shards
         self._all: dict[Watch, None] = {}
         self._by_target: dict[tuple[bytes, bytes, bool], dict[Watch, None]] = {}
-        self._prefix_sizes: Counter[int] = Counter()
+        self._prefix_sizes: Counter[int] = Counter()  # by length of the prefix, the number of its watches
         self._due: dict[int, None] = {}  # feeds that may have more to read
         self._reading: set[int] = set()
         self._stalled: dict[Watch, None] = {}  # to be tried again with the next tick
@@ -183,14 +184,14 @@ class Watches:
         watch.behind = dict.fromkeys(shards)
         watch.unknown += len(shards)
         for shard in shards:
-            self.locate(shard, partial(self._located, watch, shard, begins_now))
+            self.locate(shard, partial(self._take_position, watch, shard, begins_now))
         self._count_located(watch)
 
     def locate(self, shard: int, done: Callable[[int | PynoriError], object]) -> None:
         """Ask the leader of a shard for its position."""
         self._engine.submit(shard, READ, _POSITION, done, _decode_position, _WAIT_S)
 
-    def _located(self, watch: Watch, shard: int, begins_now: bool, position: int | PynoriError) -> None:
+    def _take_position(self, watch: Watch, shard: int, begins_now: bool, position: int | PynoriError) -> None:
         """Take the position of one shard for a new watch, and check the watch's starting point against it."""
         if watch.is_over:
             return
@@ -354,14 +355,15 @@ class Watches:
         watch.reading.discard(shard)
         if watch.is_over or watch.is_paused:
             return
-        if isinstance(changes, PynoriError) and not _may_pass(changes):
+        if isinstance(changes, PynoriError) and not _is_temporary(changes):
             self.end(watch, changes)
         elif isinstance(changes, PynoriError) or changes[0] <= watch.positions[shard]:
             self._stalled[watch] = None
             self.is_polling = True
         else:
-            watch.positions[shard] = changes[0]
-            if events := list(filter(watch.target.covers, changes[2])):
+            reached_index, _, shard_events = changes
+            watch.positions[shard] = reached_index
+            if events := list(filter(watch.target.covers, shard_events)):
                 watch.deliver(events)
             self.catch_up(watch)
 
@@ -373,17 +375,19 @@ class Watches:
     def changed(self, shards: Iterable[int]) -> None:
         """Note that these shards may have new entries, and start reads for the feeds that are due, up to _READS_MAX."""
         self._due.update((shard, None) for shard in shards)
-        for shard in list(self._due) if len(self._reading) < _READS_MAX else ():
+        if len(self._reading) >= _READS_MAX:
+            return
+        for shard in list(self._due):
             if shard in self._reading:
                 continue
             del self._due[shard]
             if (after := self.feeds.get(shard)) is not None:
                 self._reading.add(shard)
-                self._read(shard, after, b"", partial(self._fed, shard, after))
+                self._read(shard, after, b"", partial(self._take_feed_result, shard, after))
                 if len(self._reading) >= _READS_MAX:
                     return
 
-    def _fed(self, shard: int, after: int, changes: _Changes | PynoriError) -> None:
+    def _take_feed_result(self, shard: int, after: int, changes: _Changes | PynoriError) -> None:
         """Handle the result of a feed's read that began after the index `after`."""
         if isinstance(changes, HistoryGone) and self.feeds.get(shard) == after:
             self.locate(shard, partial(self._skip, shard, after))
@@ -391,24 +395,25 @@ class Watches:
         self._reading.discard(shard)
         has_more = self.feeds.get(shard) != after  # The feed was removed or recreated during the read.
         if not has_more and not isinstance(changes, PynoriError):
-            has_more = changes[1]
-            self._dispatch(shard, changes[0], changes[2])
+            reached_index, has_more, events = changes
+            self._dispatch(shard, reached_index, events)
         elif not has_more and isinstance(changes, PynoriError):
             self.is_polling = True
-            for watch in [] if _may_pass(changes) else self._watches_of(shard):
-                self.end(watch, changes)
+            if not _is_temporary(changes):
+                for watch in self._watches_of(shard):
+                    self.end(watch, changes)
         self.changed([shard] if has_more else [])
 
     def _skip(self, shard: int, after: int, position: int | PynoriError) -> None:
         """Move a feed past entries that are gone. Each of its watches finds out by itself whether it can follow."""
         if isinstance(position, PynoriError):
-            self._fed(shard, after, position)
+            self._take_feed_result(shard, after, position)
             return
         watches = self._watches_of(shard) if self.feeds.get(shard) == after else []
         for watch in watches:
             if shard not in watch.behind:
                 watch.fall_behind(shard)
-        self._fed(shard, after, (position, True, []))
+        self._take_feed_result(shard, after, (position, True, []))
         for watch in watches:
             self.catch_up(watch)
 
@@ -448,7 +453,8 @@ class Watches:
             if not is_routed(group):
                 node.seek(group)
             if self._engine.serves_stale_reads(group):
-                due += [shard] if group.applied > position else []
+                if group.applied > position:
+                    due.append(shard)
             elif group.route is not None and not group.route.is_down:
                 polls.setdefault(group.route, {})[shard] = position
         for peer, positions in polls.items():
@@ -479,6 +485,6 @@ def _lost_writes(shard: int) -> HistoryGone:
     return HistoryGone(f"shard {shard} may have lost writes. Read the keys again, and watch from there.")
 
 
-def _may_pass(error: PynoriError) -> bool:
+def _is_temporary(error: PynoriError) -> bool:
     """Return whether an error is temporary, as when a shard has no leader. Such an error does not end a watch."""
     return isinstance(error, Unavailable | RequestTimeout)

@@ -101,17 +101,20 @@ class AsyncClient:
     async def get_many(self, keys: Iterable[Data], *, stale: bool = False) -> list[Entry | None]:
         if isinstance(keys, str | bytes):
             raise InvalidArgument("keys must be a list of keys, got a single key")
-        wanted, found = [as_bytes(key, "key") for key in keys], list[Entry | None]()
-        while batch := wanted[len(found) : len(found) + limits.RPC_BATCH_KEYS_MAX]:
+        all_keys = [as_bytes(key, "key") for key in keys]
+        entries: list[Entry | None] = []
+        # A response may cover only the first keys of a batch, so each batch begins after the entries so far.
+        while batch := all_keys[len(entries) : len(entries) + limits.RPC_BATCH_KEYS_MAX]:
             request = messages.BatchGetRequest(batch, values.consistency(stale))
             response = await self._router.call(methods.BATCH_GET, request, None, self._attempts(is_write=False))
-            found += [None if each.version is None else values.entry_of(each.key, each) for each in response.entries]
-        return found
+            entries += [None if item.version is None else values.entry_of(item.key, item) for item in response.entries]
+        return entries
 
     async def put_many(self, items: Mapping[Key, Data], *, ttl: Duration | None = None) -> dict[Key, Version]:
         if not isinstance(items, Mapping):
             raise InvalidArgument(f"items must be a mapping of keys to values, got {type(items).__name__}")
-        ttl_ms, keys = values.ttl_ms(ttl), list(items)
+        ttl_ms = values.ttl_ms(ttl)
+        keys = list(items)
         puts = [
             messages.PutRequest(as_bytes(key, "key"), as_bytes(items[key], "value"), ttl_ms, self._once(None))
             for key in keys
@@ -163,14 +166,17 @@ class AsyncClient:
         return self._router.view
 
     async def snapshot_shard(self, shard: int, destination: str = "") -> ShardInfo:
-        return await self._router.call_once(methods.SNAPSHOT_SHARD, ShardInfo(_shard(shard), (), destination), None)
+        return await self._router.call_once(
+            methods.SNAPSHOT_SHARD, ShardInfo(_validate_shard(shard), (), destination), None
+        )
 
     async def restore_shard(self, shard: int, source: str = "") -> ShardInfo:
-        return await self._router.call_once(methods.RESTORE_SHARD, ShardInfo(_shard(shard), (), source), None)
+        return await self._router.call_once(methods.RESTORE_SHARD, ShardInfo(_validate_shard(shard), (), source), None)
 
     async def transfer_shard(self, shard: int, nodes: Sequence[str] = (), leader: str | None = None) -> ShardInfo:
-        names = dict.fromkeys([*([nodes] if isinstance(nodes, str) else nodes), *([leader] if leader else [])])
-        request = ShardInfo(_shard(shard), [messages.ShardReplica(name, name == leader) for name in names])
+        listed = [nodes] if isinstance(nodes, str) else list(nodes)
+        names = dict.fromkeys([*listed, leader] if leader else listed)
+        request = ShardInfo(_validate_shard(shard), [messages.ShardReplica(name, name == leader) for name in names])
         return await self._router.call_once(methods.TRANSFER_SHARD, request, None)
 
     def _attempts(self, is_write: bool) -> Attempts:
@@ -180,35 +186,41 @@ class AsyncClient:
         return self._router.idempotency_key_for(idempotency_key)
 
     async def _put_batch(self, puts: list[messages.PutRequest]) -> list[Version]:
-        attempts, versions = self._attempts(is_write=True), dict[int, Version]()
-        while places := [place for place in range(len(puts)) if place not in versions]:
-            request = messages.BatchPutRequest([puts[place] for place in places])
+        """Send a batch, repeat the puts that have failed for a temporary reason, and return all versions in order."""
+        attempts = self._attempts(is_write=True)
+        versions: dict[int, Version] = {}  # by position in `puts`
+        while pending := [position for position in range(len(puts)) if position not in versions]:
+            request = messages.BatchPutRequest([puts[position] for position in pending])
             response = await self._router.call(methods.BATCH_PUT, request, None, attempts)
             failures = []
-            for place, result in zip(places, response.results, strict=True):
+            for position, result in zip(pending, response.results, strict=True):
                 if result.code:
-                    key = puts[place].key[:100]
+                    key = puts[position].key[:100]
                     failures.append(RpcError(Status(result.code), f"the key {key!r}: {result.message}", result.error))
                 else:
-                    versions[place] = values.version_of(result.version)
+                    versions[position] = values.version_of(result.version)
             if failures:
+                # Prefer a permanent failure, which ends the retries.
                 await attempts.failed("", min(failures, key=is_passing))
-        return [versions[place] for place in range(len(puts))]
+        return [versions[position] for position in range(len(puts))]
 
 
 def _batches(puts: list[messages.PutRequest]) -> Iterator[list[messages.PutRequest]]:
-    batch, size_bytes = list[messages.PutRequest](), 0
+    """Split puts into batches that stay within the limits on count and size."""
+    batch: list[messages.PutRequest] = []
+    size_bytes = 0
     for put in puts:
         put_size_bytes = len(put.key) + len(put.value) + _PUT_SIZE_BYTES
         if len(batch) == limits.RPC_BATCH_KEYS_MAX or size_bytes + put_size_bytes > limits.RPC_RESPONSE_SIZE_BYTES:
             yield batch
-            batch, size_bytes = [], 0
+            batch = []
+            size_bytes = 0
         batch.append(put)
         size_bytes += put_size_bytes
     yield batch
 
 
-def _shard(shard: int) -> int:
+def _validate_shard(shard: int) -> int:
     if not isinstance(shard, int) or not 0 <= shard < _SHARD_END:
         raise InvalidArgument(f"shard must be the number of a shard, got {shard!r:.60}")
     return shard

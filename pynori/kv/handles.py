@@ -34,6 +34,7 @@ class ClientThread:
         self._thread.start()
 
     def run(self, work: Coroutine[Any, Any, Result]) -> Result:
+        """Run a coroutine on the client's event loop, and block until it has returned."""
         if self.process_id != os.getpid():
             work.close()
             raise InvalidArgument("a scan, watch, lock, lease or transaction belongs to the process that has made it")
@@ -53,7 +54,8 @@ class ClientThread:
         if self.process_id != os.getpid() or self._is_stopped:
             return
         with self._lock:
-            was_stopped, self._is_stopped = self._is_stopped, True
+            was_stopped = self._is_stopped
+            self._is_stopped = True
         if not was_stopped:
             self._loop.call_soon_threadsafe(self._loop.stop)
         if threading.current_thread() is not self._thread:

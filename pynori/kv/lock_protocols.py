@@ -64,7 +64,7 @@ class QueuedLock:
         """Wait for the lock until the deadline. Raise UpgradeRequired if the cluster has no queues."""
         may_wait = deadline is None or now() < deadline
         grant = None
-        leave_s = _LEAVE_S
+        leave_s = _LEAVE_S  # how long to try to leave the queue if the lock is not granted; 0: not at all
         try:
             grant = await self._wait(inf if deadline is None else deadline, may_wait)
             leave_s = min(self._router.timeout_s, self._claim.ttl_s) if may_wait else 0
@@ -80,6 +80,7 @@ class QueuedLock:
         return grant
 
     async def _wait(self, deadline: float, may_wait: bool) -> Grant | None:
+        """Ask for the lock again and again, until it is granted or the deadline has passed."""
         ttl_s = self._claim.ttl_s
         while True:
             sent_at = now()
@@ -123,10 +124,11 @@ class QueuedLock:
     async def _ask(
         self, timeout_s: float, wait: bool = False, renew: bool = False
     ) -> tuple[ClientStream[LockRequest, LockResponse], LockResponse]:
+        """Send a lock request, and return its stream and first response. A grant may follow on the stream."""
         namespace, key, value, ttl_s = self._claim
         await self._router.start()
-        once = self._router.idempotency_key()
-        request = LockRequest(namespace, key, self._holder, value, ttl_ms(ttl_s), wait, renew, once)
+        idempotency_key = self._router.idempotency_key()
+        request = LockRequest(namespace, key, self._holder, value, ttl_ms(ttl_s), wait, renew, idempotency_key)
         return await self._router.open(methods.LOCK, request, self._routing_key, timeout_s)
 
     async def release(self, timeout_s: float) -> bool:
@@ -154,6 +156,7 @@ class PolledLock:
         return grant
 
     async def _try(self) -> Grant | None:
+        """Create the lock's key, or return None if it exists. The empty version makes `renew` require its absence."""
         self._version = messages.Version()
         sent_at = now()
         try:
@@ -167,17 +170,19 @@ class PolledLock:
         return Grant(token, sent_at)
 
     async def _until_free(self, timeout_s: float) -> None:
+        """Wait until the lock's key is deleted or has expired, for at most `timeout_s`."""
         key = self._claim.key
         with suppress(TimeoutError, HistoryGone):
             async with asyncio.timeout(timeout_s), AsyncWatch(self._router, messages.WatchRequest(key)) as watch:
                 attempts = Attempts(self._router.timeout_s, is_write=False)
-                found = await self._router.call(methods.GET, messages.GetRequest(key), key, attempts)
-                if found.version is not None:
+                current = await self._router.call(methods.GET, messages.GetRequest(key), key, attempts)
+                if current.version is not None:
                     async for event in watch:
                         if event.value is None:
                             return
 
     async def renew(self, timeout_s: float) -> None:
+        """Put the key with a new TTL, on the condition that it still has the version that this holder wrote last."""
         _, key, value, ttl_s = self._claim
         request = messages.PutRequest(key, value, ttl_ms(ttl_s), self._router.idempotency_key(), self._version)
         response = await self._router.call(methods.PUT, request, key, Attempts(timeout_s, is_write=True))

@@ -68,7 +68,7 @@ class Router:
         self._seeds = seeds
         self._nodes = {address: Node(address, tls) for address in seeds}
         self._leaders: list[Node | None] = []  # by shard
-        self._follower: asyncio.Task[None] | None = None
+        self._follower: asyncio.Task[None] | None = None  # the task that watches the view; None before `start`
         self._views: ClientStream[ClusterView, ClusterView] | None = None
         self._name = SystemRand().random_bytes(10).hex()
         self._writes = itertools.count()
@@ -89,7 +89,8 @@ class Router:
         if self._follower is not None or self.is_closed:  # a concurrent call was faster
             stream.close()
             return
-        self._views, self._follower = stream, asyncio.create_task(self._follow())
+        self._views = stream
+        self._follower = asyncio.create_task(self._follow())
         dialing = [node.channel.prepare() for node in self._nodes.values()]
         await asyncio.wait(dialing, timeout=limits.RPC_CLIENT_PREPARE_MS / 1_000)
 
@@ -213,6 +214,7 @@ class Router:
         return node
 
     def _best_node(self, key: bytes | None, may_be_foreign: bool) -> Node:
+        """Return the leader of the key's shard if it is usable now, and otherwise the most promising node."""
         if self.is_closed:
             raise InvalidArgument("the client is closed")
         now = asyncio.get_running_loop().time()
@@ -223,15 +225,16 @@ class Router:
             if leader.retry_at < now:
                 leader.retry_at = now + limits.RPC_CLIENT_AVOID_MS / 1_000
                 leader.channel.prepare()
-        own = [node for address, node in self._nodes.items() if may_be_foreign or self._identity.may_call(address)]
+        usable = [node for address, node in self._nodes.items() if may_be_foreign or self._identity.may_call(address)]
         return min(
-            own or self._nodes.values(),
+            usable or self._nodes.values(),
             key=lambda node: (max(node.avoided_until, now), not node.channel.is_connected, node.is_doubtful),
         )
 
     # ---------------------------------------------------------------- the view
 
     async def _follow(self) -> None:
+        """Adopt each new view, and open the stream of views again whenever it ends."""
         while True:
             with suppress(RpcError, PynoriError):  # calls go on with the last view, and report what is wrong
                 if self._views is None:
@@ -268,13 +271,14 @@ class Router:
     def _addresses_in(self, view: ClusterView) -> dict[str, Address]:
         """Return the addresses by the ids of their nodes."""
         addresses = {}
-        for each in view.nodes:
+        for node in view.nodes:
             with suppress(ValueError):  # a node without the service has no address
-                addresses[each.id] = Address.parse(with_scheme(each.addr, self._seeds[0].scheme))
+                addresses[node.id] = Address.parse(with_scheme(node.addr, self._seeds[0].scheme))
         return addresses
 
     def _route_by(self, view: ClusterView) -> None:
-        doubtful_ids = {each.id for each in view.nodes if each.role in DOUBTFUL_ROLES}
+        """Add and drop nodes as a view lists them, and note the leader of each shard. Seeds are never dropped."""
+        doubtful_ids = {member.id for member in view.nodes if member.role in DOUBTFUL_ROLES}
         listed: dict[str, Node] = {}
         for id, address in self._addresses_in(view).items():
             if address not in self._nodes:
@@ -285,7 +289,8 @@ class Router:
             if address not in self._seeds and node not in listed.values():
                 self._nodes.pop(address).channel.close()
         self._leaders = [
-            next((listed.get(each.node_id) for each in shard.replicas if each.leader), None) for shard in view.shards
+            next((listed.get(member.node_id) for member in shard.replicas if member.leader), None)
+            for shard in view.shards
         ]
 
 
@@ -299,6 +304,7 @@ def _start(work: Coroutine[Any, Any, T], running: set[asyncio.Task[Any]]) -> asy
 async def _first_response(
     node: Node, method: Method[Request, Response], request: Request, timeout_s: float
 ) -> tuple[ClientStream[Request, Response], Response]:
+    """Start a streaming call, and return the stream and its first response. A failure closes the stream."""
     stream = first = None
     try:
         async with asyncio.timeout(timeout_s):

@@ -25,6 +25,7 @@ def scan_request(prefix: Data, start_after: Data, limit: int | None, keys_only: 
     if limit is not None and (not isinstance(limit, int) or limit < 0):
         raise InvalidArgument(f"limit must be an integer that is not negative, got {limit!r:.60}")
     bounds = as_bytes(prefix, "prefix"), as_bytes(start_after, "start_after")
+    # The limit is 0 here, because `AsyncScan` sets it for each page.
     return ScanRequest(*bounds, 0, bool(keys_only), consistency(stale))
 
 
@@ -75,7 +76,7 @@ class AsyncScan:
         self._left = self._left - len(page.entries) if page.more else 0
         if page.entries:
             self._request.start_after = page.entries[-1].key
-        return [entry_of(each.key, each) for each in page.entries]
+        return [entry_of(item.key, item) for item in page.entries]
 
 
 class AsyncWatch:
@@ -155,6 +156,7 @@ class AsyncWatch:
         self._take(first)
 
     async def _receive(self) -> None:
+        """Take one step: receive a response, or reopen the stream if it has ended. A permanent error is raised."""
         if self._stream is None:
             try:
                 await self._open(self._router.timeout_s)
@@ -177,9 +179,13 @@ class AsyncWatch:
                 self._take(response)
 
     def _take(self, response: WatchResponse) -> None:
+        """Collect a response's events. They are handed out only once a resume token has come that covers them.
+
+        After a failure the watch continues from the last token, so events without one would be delivered twice.
+        """
         self._group += [
-            Event(each.key, None if each.deleted else each.value, version_of(each.version), each.expired)
-            for each in response.events
+            Event(event.key, None if event.deleted else event.value, version_of(event.version), event.expired)
+            for event in response.events
         ]
         if response.resume_token:
             self._request = replace(self._request, after=None, resume_token=response.resume_token)

@@ -70,6 +70,7 @@ class Shared:
         self.queue = deque[Call]()
 
     def next_turn(self) -> None:
+        """Start a new turn, and begin the calls that the last one has queued."""
         self.begun = 0
         while self.queue and self.begun < limits.RPC_CALLS_PER_TURN:
             call = self.queue.popleft()
@@ -140,7 +141,8 @@ class Connection(_Base):
         self.transport.pause_reading()  # or responses to what it sends would pile up
 
     def resume_writing(self) -> None:
-        self.is_paused, self.has_heard = False, True
+        self.is_paused = False
+        self.has_heard = True
         self.transport.resume_reading()
         self.shared.loop.call_soon(self.flush)
 
@@ -174,6 +176,7 @@ class Connection(_Base):
             defect(call, error)
 
     def _begin(self, call: Call) -> None:
+        """Check the headers of a new call and route it, or queue it if too many have begun in this turn."""
         shared = self.shared
         if not shared.begun:
             shared.loop.call_soon(shared.next_turn)
@@ -207,6 +210,7 @@ class Connection(_Base):
 
     def _receive(self, call: Call, route: Route) -> None:
         """Wait for the one message of a request, and for its end."""
+        # `call.expected` is the size of a message that has begun to arrive, and is negative while there is none.
         count = len(call.messages)
         if call.has_ended and count == 1 and call.expected < 0:
             if (request := self.next_request(call, route.method)) is not None:
@@ -219,7 +223,8 @@ class Connection(_Base):
             raise RpcError(Status.INTERNAL, f"{route.method.name} takes exactly one request message")
         elif not count:
             self.await_request(call)
-        call.state, call.is_followed = route, True
+        call.state = route
+        call.is_followed = True
         self.arriving.add(call)
 
     def await_request(self, call: Call) -> None:
@@ -242,7 +247,8 @@ class Connection(_Base):
         """Decode the first message, or return None if it has to wait for room. Raises: RpcError, Overloaded."""
         data = call.messages[0]
         if type(data) is Compressed:
-            compressed, data = data, _inflated(call, data, limits.RPC_SMALL_SIZE_BYTES)
+            compressed = data
+            data = _inflated(call, data, limits.RPC_SMALL_SIZE_BYTES)
             if len(data) > limits.RPC_SMALL_SIZE_BYTES:
                 if not self.reserve(call, limits.RPC_MESSAGE_SIZE_BYTES_MAX):
                     return None
@@ -258,6 +264,7 @@ class Connection(_Base):
         return request
 
     def _closed(self, call: Call) -> None:
+        """Clean up after a closed call: finish it or tell its handler, and give back its room."""
         self.arriving.discard(call)
         call.messages.clear()
         state, call.state = call.state, _RUNNING
@@ -306,9 +313,9 @@ class Connection(_Base):
         self._reserved_bytes += size_bytes - call.reserved
         call.reserved = size_bytes
         while self._waiting and self._reserved_bytes < limits.RPC_CONNECTION_ROOM_BYTES:
-            first = next(iter(self._waiting))
-            size_bytes, then = self._waiting.pop(first)
-            first.reserved = size_bytes
+            oldest = next(iter(self._waiting))
+            size_bytes, then = self._waiting.pop(oldest)
+            oldest.reserved = size_bytes
             self._reserved_bytes += size_bytes
             self.shared.loop.call_soon(then)
 

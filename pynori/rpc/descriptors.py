@@ -72,14 +72,15 @@ class FileDescriptor(Message):
 
 def describe(name: str, package: str, methods: Sequence[Method[Any, Any]]) -> FileDescriptor:
     """The file with the methods of one package, and the messages that they reach."""
-    messages = dict.fromkeys(_reached(each for method in methods for each in (method.request, method.response)))
+    messages = dict.fromkeys(_reached(side for method in methods for side in (method.request, method.response)))
     services = [
         ServiceDescriptor(
-            service.removeprefix(f"{package}."), [_method(package, each) for each in methods if each.service == service]
+            service.removeprefix(f"{package}."),
+            [_method(package, method) for method in methods if method.service == service],
         )
         for service in dict.fromkeys(method.service for method in methods)
     ]
-    outermost = [_message(package, each) for each in messages if "." not in each.__qualname__]
+    outermost = [_message(package, message) for message in messages if "." not in message.__qualname__]
     return FileDescriptor(name, package, outermost, services, "proto3")
 
 
@@ -91,30 +92,31 @@ def symbols(file: FileDescriptor) -> Iterator[str]:
     for message in file.message_type:
         yield f"{file.package}.{message.name}"
         for inner in (message.nested_type, message.enum_type, message.field):
-            yield from (f"{file.package}.{message.name}.{each.name}" for each in inner)
+            yield from (f"{file.package}.{message.name}.{member.name}" for member in inner)
 
 
 def _reached(messages: Iterable[type[Message]]) -> Iterator[type[Message]]:
+    """Yield these message classes, and all that their fields refer to."""
     for message in messages:
         yield message
         yield from _reached(field.target for field in fields_of(message) if field.type == Type.MESSAGE)
 
 
 def _method(package: str, method: Method[Any, Any]) -> MethodDescriptor:
-    request, response = (f".{package}.{each.__name__}" for each in (method.request, method.response))
+    request, response = (f".{package}.{message.__name__}" for message in (method.request, method.response))
     return MethodDescriptor(method.name, request, response, method.streams_requests, method.streams_responses)
 
 
 def _message(package: str, message: type[Message]) -> MessageDescriptor:
-    inner = [each for each in vars(message).values() if isinstance(each, type)]
+    nested_classes = [nested for nested in vars(message).values() if isinstance(nested, type)]
     return MessageDescriptor(
         message.__name__,
         [_field(package, field, field.name in message.ONE_OF[1:]) for field in fields_of(message)],
-        [_message(package, each) for each in inner if issubclass(each, Message)],
+        [_message(package, nested) for nested in nested_classes if issubclass(nested, Message)],
         [
-            EnumDescriptor(each.__name__, [Named(value.name, value.value) for value in each])
-            for each in inner
-            if issubclass(each, IntEnum)
+            EnumDescriptor(nested.__name__, [Named(value.name, value.value) for value in nested])
+            for nested in nested_classes
+            if issubclass(nested, IntEnum)
         ],
         MessageOptions(True) if message.IS_MAP_ENTRY else None,
         [Named(name) for name in message.ONE_OF[:1]],
@@ -130,5 +132,5 @@ def _field(package: str, field: Field, is_in_one_of: bool) -> FieldDescriptor:
         field.type,
         f".{package}.{field.target.__qualname__}" if field.type in (Type.MESSAGE, Type.ENUM) else "",
         0 if is_in_one_of else None,
-        first + "".join(each.capitalize() for each in others),
+        first + "".join(word.capitalize() for word in others),
     )

@@ -94,10 +94,19 @@ def schema_of(message: type[AnyMessage]) -> Schema[AnyMessage]:
 
 
 def fields_of(message: type[Message]) -> Iterator[Field]:
-    hints, empty = get_type_hints(message, include_extras=True), message()
+    """Yield the fields of a message class, as its annotations declare them."""
+    hints = get_type_hints(message, include_extras=True)
+    defaults = message()
     for name in message.__struct_fields__:
-        annotation, number, *given = get_args(hints[name])
-        target = next((each for each in get_args(annotation) if each is not NoneType), annotation)
-        found = _SCALARS.get(target) or (Type.MESSAGE if issubclass(target, Message) else Type.ENUM)
+        annotation, number, *explicit_types = get_args(hints[name])
+        target = next((argument for argument in get_args(annotation) if argument is not NoneType), annotation)
+        inferred_type = _SCALARS.get(target) or (Type.MESSAGE if issubclass(target, Message) else Type.ENUM)
         is_repeated = get_origin(annotation) is Sequence
-        yield Field(name, number, given[0] if given else found, getattr(empty, name), is_repeated, target)
+        yield Field(
+            name,
+            number,
+            explicit_types[0] if explicit_types else inferred_type,
+            getattr(defaults, name),
+            is_repeated,
+            target,
+        )

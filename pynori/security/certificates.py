@@ -46,20 +46,20 @@ class Certificate:
                 self.x509 = parsed = x509.load_der_x509_certificate(der)
                 self.subject = parsed.subject.rfc4514_string()
                 self.issuer = parsed.issuer.rfc4514_string()
-                names = parsed.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+                common_names = parsed.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
                 self.not_before = parsed.not_valid_before_utc
                 self.not_after = parsed.not_valid_after_utc
                 self.pinning_hash = _pinning_hash(parsed)
                 extensions = {type(extension.value): extension.value for extension in parsed.extensions}
         except UNREADABLE as error:
             raise InvalidArgument(f"the certificate is malformed: {error}") from None
-        self.name = str(names[0].value) if names else self.subject
+        self.name = str(common_names[0].value) if common_names else self.subject
         usages = extensions.get(x509.ExtendedKeyUsage)
         serves_all = usages is None or ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE in usages
         self.serves_clients = serves_all or ExtendedKeyUsageOID.CLIENT_AUTH in (usages or ())
         self.serves_servers = serves_all or ExtendedKeyUsageOID.SERVER_AUTH in (usages or ())
-        others = extensions.get(x509.SubjectAlternativeName, ())
-        hosts = [str(each.value) for each in others if isinstance(each, x509.DNSName | x509.IPAddress)]
+        alternative_names = extensions.get(x509.SubjectAlternativeName, ())
+        hosts = [str(entry.value) for entry in alternative_names if isinstance(entry, x509.DNSName | x509.IPAddress)]
         self.hosts = tuple(host.lower() for host in hosts or [self.name])
 
     def __eq__(self, other: object) -> bool:
@@ -120,9 +120,9 @@ def fingerprint(der: bytes) -> str:
 
 def read_certificates(data: bytes, password: str | None = None) -> list[Certificate]:
     """The certificates of a file, at least one. Those that have issued others come last. Raises: InvalidArgument."""
-    found, _ = read_contents(data, password)
-    issuers = {each.issuer for each in found if each.issuer != each.subject}
-    return sorted(found, key=lambda each: each.subject in issuers)
+    certificates, _ = read_contents(data, password)
+    issuers = {issued.issuer for issued in certificates if issued.issuer != issued.subject}
+    return sorted(certificates, key=lambda certificate: certificate.subject in issuers)
 
 
 def load_certificates(path: Path, password: str | None = None) -> list[Certificate]:
@@ -136,10 +136,11 @@ def load_certificates(path: Path, password: str | None = None) -> list[Certifica
 
 def read_contents(data: bytes, password: str | None) -> tuple[list[Certificate], PrivateKeyTypes | None]:
     """The certificates of a file in their order, and the key if the file is a PFX. Raises: InvalidArgument."""
-    data, key = unwrapped(data), None
+    data = unwrapped(data)
+    key = None
     if _PFX.match(data):
         encoded, key = _read_pfx(data, password)
-    elif data.startswith((b"\x30\x81", b"\x30\x82")):
+    elif data.startswith((b"\x30\x81", b"\x30\x82")):  # a DER sequence
         encoded = [data]
     elif blocks := pem_blocks(data):
         encoded = [block.der() for block in blocks if block.label == "CERTIFICATE"]
@@ -156,10 +157,13 @@ def read_contents(data: bytes, password: str | None) -> tuple[list[Certificate],
 
 def _read_pfx(data: bytes, password: str | None) -> tuple[list[bytes], PrivateKeyTypes | None]:
     # A password that the file does not need does no harm.
-    for attempt in (password.encode(errors="replace"), None) if password and "\0" not in password else (None,):
+    attempts = (password.encode(errors="replace"), None) if password and "\0" not in password else (None,)
+    for attempt in attempts:
         with contextlib.suppress(*UNREADABLE), _without_warnings():
-            key, own, others = pkcs12.load_key_and_certificates(data, attempt)
-            return [each.public_bytes(Encoding.DER) for each in (own, *others) if each is not None], key
+            key, leaf, others = pkcs12.load_key_and_certificates(data, attempt)
+            return [
+                certificate.public_bytes(Encoding.DER) for certificate in (leaf, *others) if certificate is not None
+            ], key
     cause = "the password of the PFX is wrong" if password else "the PFX needs a password"
     raise InvalidArgument(f"{cause}, or the file is damaged")
 

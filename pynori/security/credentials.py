@@ -27,7 +27,7 @@ class Credential:
 
     def pem(self, password: str | None = None) -> bytes:
         """Certificate, chain and key in one text."""
-        return b"".join(each.pem for each in (self.certificate, *self.chain)) + self.key_pem(password)
+        return b"".join(certificate.pem for certificate in (self.certificate, *self.chain)) + self.key_pem(password)
 
     def key_pem(self, password: str | None = None) -> bytes:
         # The Node client finds only an "RSA PRIVATE KEY". That form protects poorly with a password.
@@ -36,7 +36,7 @@ class Credential:
         return self.key.private_bytes(Encoding.PEM, form, _encryption(password))
 
     def pfx(self, password: str | None = None) -> bytes:
-        chain = [each.x509 for each in self.chain]
+        chain = [issuer.x509 for issuer in self.chain]
         # Java skips a key that is not encrypted. The constructor refuses the empty password, which all readers try.
         encryption = serialization.BestAvailableEncryption(b"-")
         encryption.password = (password or "").encode()
@@ -50,23 +50,27 @@ def read_credential(data: bytes, password: str | None = None, key_data: bytes | 
         key = _read_key(data if key_data is None else key_data, password)
     if not isinstance(key, Key):
         raise InvalidArgument("TLS does not support its key type; use RSA or ECDSA")
-    own = next((each for each in certificates if each.x509.public_key() == key.public_key()), None)
-    if own is None:
+    leaf = next((candidate for candidate in certificates if candidate.x509.public_key() == key.public_key()), None)
+    if leaf is None:
         raise InvalidArgument(f"the private key does not belong to the certificate '{certificates[0].name}'")
-    chain, rest = [own], [each for each in certificates if each != own]
-    while issuer := next((each for each in rest if each.subject == chain[-1].issuer), None):
+    # Follow the issuers upwards, as far as the file has their certificates.
+    chain = [leaf]
+    rest = [candidate for candidate in certificates if candidate != leaf]
+    while issuer := next((candidate for candidate in rest if candidate.subject == chain[-1].issuer), None):
         chain.append(issuer)
         rest.remove(issuer)
-    return Credential(own, key, tuple(chain[1:]))
+    return Credential(leaf, key, tuple(chain[1:]))
 
 
 def load_credential(path: Path, password: str | None = None, key_path: Path | None = None) -> Credential:
     """`read_credential` of files. Raises: InvalidArgument, which names them."""
-    data, key_data = read_file(path), None if key_path is None else read_file(key_path)
+    data = read_file(path)
+    key_data = None if key_path is None else read_file(key_path)
     try:
         return read_credential(data, password, key_data)
     except InvalidArgument as error:
-        raise InvalidArgument(f"{path}{f' with {key_path}' if key_path else ''} cannot be used: {error}") from None
+        files = f"{path} with {key_path}" if key_path else f"{path}"
+        raise InvalidArgument(f"{files} cannot be used: {error}") from None
 
 
 def _read_key(data: bytes, password: str | None) -> PrivateKeyTypes:

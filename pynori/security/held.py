@@ -82,6 +82,8 @@ class HeldFile:
         raise CannotStart(f"{self._path} has version {version}, but this Pynori reads {VERSION}")
 
     def _held(self, stored: _Stored, of_file: Credential) -> Held:
+        """Combine the stored credentials with the one that the settings' file has now."""
+
         def opened(pem: str) -> Credential:
             is_of_file = read_certificates(pem.encode())[0] == of_file.certificate  # then the password may be new
             return of_file if is_of_file else read_credential(pem.encode(), self._password)

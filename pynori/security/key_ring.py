@@ -62,7 +62,8 @@ class KeyRing:
     @classmethod
     def read(cls, path: Path, master: Key) -> KeyRing:
         """Read the first of the files that is intact, and change none. Raises: WrongKey, StorageFailed."""
-        ring, failures = cls(path, master), []
+        ring = cls(path, master)
+        failures = []
         for name in FILES:
             try:
                 ring._saved = _read(path.with_name(name), master)
@@ -109,7 +110,9 @@ class KeyRing:
     def put(self, name: str, key: Key | None) -> None:
         """Store the key of a database, or remove it if `key` is None."""
         with self._changing:
-            others = {each: secret for each, secret in self._saved.databases.items() if each != name.lower()}
+            others = {
+                database: secret for database, secret in self._saved.databases.items() if database != name.lower()
+            }
             if key != self.get(name):
                 self._save(self._master, databases=others if key is None else {**others, name.lower(): key.secret})
 
@@ -123,7 +126,8 @@ class KeyRing:
 
     def _save(self, master: Key | None, **changes: Any) -> None:
         saved = msgspec.structs.replace(self._saved, **changes)
-        for path in [self._path.with_name(name) for name in reversed(FILES)] if self._path else ():
+        paths = [self._path.with_name(name) for name in reversed(FILES)] if self._path else []
+        for path in paths:
             try:
                 replace_file(path, msgspec.json.encode(_part(saved, path.name)), master)
             except OSError as error:
@@ -132,11 +136,15 @@ class KeyRing:
 
 
 def _part(saved: _Saved, name: str) -> _Saved:
+    """Return what the file with this name holds of the ring."""
     return msgspec.structs.replace(saved, databases={}) if name == SYSTEM_KEY else saved
 
 
 def _read(path: Path, master: Key) -> _Saved:
-    """Raises: WrongKey; Corrupt, also for a lost file; StorageFailed where a later try may succeed."""
+    """Read one file of the ring.
+
+    Raises: WrongKey; Corrupt, also for a lost file; StorageFailed where a later try may succeed.
+    """
     try:
         return msgspec.json.decode(read_file(path, master), type=_Saved)
     except OSError as error:
@@ -152,6 +160,6 @@ def _unreadable(path: Path, failures: list[WrongKey | Corrupt]) -> WrongKey | Co
         f"restore {KEYS} from a copy of the data directory. Without such a copy, rescue each database with "
         f"`{rescue}`, adding --key-file if it is encrypted."
     )
-    if any(isinstance(each, WrongKey) for each in failures):
+    if any(isinstance(failure, WrongKey) for failure in failures):
         return WrongKey(f"{path} is encrypted with another master key, or damaged. If the key is right, {way_out}")
     return Corrupt(f"{failures[0]}, and neither {KEYS_COPY} nor {SYSTEM_KEY} is usable. To recover, {way_out}")

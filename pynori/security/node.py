@@ -80,8 +80,8 @@ class NodeTls:
 
     def is_node(self, der: bytes) -> bool:
         """Whether a certificate is that of a node of this cluster, whatever its dates and usage."""
-        found = fingerprint(der)
-        return found in self._peers or found in self.own_fingerprints or found in self.held.introduced
+        presented = fingerprint(der)
+        return presented in self._peers or presented in self.own_fingerprints or presented in self.held.introduced
 
     def is_well_known(self, certificate: Certificate) -> bool:
         """Whether the settings name a certificate as that of a cluster admin."""
@@ -129,6 +129,11 @@ class NodeTls:
         self._tell()
 
     def _prepare(self, held: Held) -> tuple[tuple[TlsContext, TlsContext], ssl.SSLContext, ssl.SSLContext]:
+        """Build the TLS contexts for `held`: the server's pair, for clients and for nodes, and two for outgoing calls.
+
+        The first of those verifies the server's chain and host name. The second verifies neither, and is for nodes,
+        which are recognized by their fingerprints.
+        """
         new_context(held.serving.pem())  # names the cause when OpenSSL finds it too weak
         context, unchecked = new_context(held.known.pem()), new_context(held.known.pem())
         unchecked.check_hostname = False
@@ -138,5 +143,5 @@ class NodeTls:
             context.load_default_certs()
         else:
             trust(context, read_authorities(self._settings.certificate_authority_path))
-        trust(context, [each.der for each in (held.serving.certificate, *held.serving.chain)])
+        trust(context, [certificate.der for certificate in (held.serving.certificate, *held.serving.chain)])
         return (create_server_context(held.serving), create_server_context(held.known)), context, unchecked

@@ -205,9 +205,9 @@ def _check_output(record: Mapping[str, Any], name: str, definition: Mapping[str,
     collection = definition["OutputReduceToCollection"]
     if collection is None:
         return
-    for other_name, other_definition in record["Indexes"].items():
+    for other, other_definition in record["Indexes"].items():
         other_collection = other_definition["OutputReduceToCollection"]
-        if other_name != name and other_collection is not None and other_collection.lower() == collection.lower():
+        if other != name and other_collection is not None and other_collection.lower() == collection.lower():
             raise OperationFailed(
-                f"index '{name}' cannot write its results to collection '{collection}': index '{other_name}' already does"
+                f"index '{name}' cannot write its results to collection '{collection}': index '{other}' already does"
             )

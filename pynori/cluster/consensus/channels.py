@@ -261,9 +261,13 @@ class Channels(ABC):
         earlier = peer.channel
         try:
             peer.channel = await connect(
-                peer.url, self._operation, self._hello() | {"to": node_id}, partial(self._take_removal_notice, node_id, peer),
-                lambda reason: self._open_later(node_id, peer), only_nodes(self.tls),
-            )  # fmt: skip
+                peer.url,
+                self._operation,
+                self._hello() | {"to": node_id},
+                partial(self._take_removal_notice, node_id, peer),
+                lambda reason: self._open_later(node_id, peer),
+                only_nodes(self.tls),
+            )
             if earlier is not None and earlier.is_open:
                 earlier.close("another channel replaces it")
             peer.backoff.reset()

@@ -198,8 +198,8 @@ class Store:
             if work.hard_state is not None:
                 state.put(_HARD_STATE_KEY, _hard_state_bytes(work.hard_state))
             if work.applied:
-                state.put(_APPLIED_KEY, _encode_number(work.applied))
-                state.put(_APPLIED_TERM_KEY, _encode_number(work.applied_term))
+                state.put(_APPLIED_KEY, _number_bytes(work.applied))
+                state.put(_APPLIED_TERM_KEY, _number_bytes(work.applied_term))
             if work.membership is not None:
                 state.put(_MEMBERSHIP_KEY, wire.encode_membership(work.membership))
             if work.node is not None:
@@ -299,7 +299,7 @@ class Store:
             state.delete(_RECENT_NEXT_KEY)
             for table in self._tables:
                 txn.tree(_tree_name(table, generation), create=True)
-            state.put(_GENERATION_KEY, _encode_number(generation))
+            state.put(_GENERATION_KEY, _number_bytes(generation))
         self._generation = generation
 
     def _clear_log(self, txn: Any) -> None:
@@ -317,8 +317,8 @@ class Store:
     def _put_start(self, txn: Any, index: int, term: int, membership: Membership) -> None:
         """Record that everything up to `index` is committed and applied, and that the log begins after it."""
         state = txn.tree(_STATE_TREE)
-        state.put(_APPLIED_KEY, _encode_number(index))
-        state.put(_APPLIED_TERM_KEY, _encode_number(term))
+        state.put(_APPLIED_KEY, _number_bytes(index))
+        state.put(_APPLIED_TERM_KEY, _number_bytes(term))
         state.put(_MEMBERSHIP_KEY, wire.encode_membership(membership))
         state.put(_BEFORE_KEY, msgspec.json.encode((index, term)))
         state.put(_HARD_STATE_KEY, _hard_state_bytes(HardState(term, 0, index)))
@@ -483,7 +483,7 @@ def _tree_name(table: str, generation: int) -> bytes:
     return (_TABLE_PREFIXES[generation] + table).encode("ascii")
 
 
-def _encode_number(number: int) -> bytes:
+def _number_bytes(number: int) -> bytes:
     return number.to_bytes(8, "big")
 
 

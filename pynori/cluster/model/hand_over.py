@@ -125,10 +125,10 @@ class Survey:
 
 def note_departures(error: PynoriError, tags: Iterable[str], names: Iterable[str]) -> None:
     """Add to the error of a command that these nodes have left these groups before it failed."""
-    done = (
+    note = (
         f"Node {', '.join(sorted(tags))} has left the group of {', '.join(sorted(map(describe_group, names)))} already."
     )
-    error.args = (f"{error.message.rstrip('.')}. {done}",)
+    error.args = (f"{error.message.rstrip('.')}. {note}",)
 
 
 def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_late: bool) -> Wait | Retire | Delete:
@@ -138,20 +138,21 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
     others, so a member needs only this much for the retirement. `is_late` says that the time for the hand-over has
     passed.
     """
-    own, topology = survey.reports.get(tag), survey.topology
-    if own is not None and own.is_opening and not is_late:
+    report = survey.reports.get(tag)
+    topology = survey.topology
+    if report is not None and report.is_opening and not is_late:
         return Wait(f"the instance of {survey.title} on node {tag} is being opened. Try again.")
-    if own is None or own.vector is None:
+    if report is None or report.vector is None:
         return _without_hand_over(survey, tag, terms)
     keepers = [other for other in _staying(topology.members, tag, terms) if survey.is_sound(other)]
     if not keepers:
         return _without_keeper(survey, tag, terms)
     is_retired = topology.is_retired(tag)
-    needed = own.vector if is_retired or sampled is None else sampled
+    needed = report.vector if is_retired or sampled is None else sampled
     covering = [keeper for keeper in keepers if survey.has_all(keeper, needed)]
     standstill = "" if covering else survey.standstill(tag, keepers)
-    if is_retired and covering and own.is_sealed and survey.is_current(tag) and survey.is_current(covering[0]):
-        return Delete(covering[0], None if own.is_damaged else survey.vector(covering[0]))
+    if is_retired and covering and report.is_sealed and survey.is_current(tag) and survey.is_current(covering[0]):
+        return Delete(covering[0], None if report.is_damaged else survey.vector(covering[0]))
     complete = covering or [keeper for keeper in keepers if survey.is_complete(keeper)]
     if not complete:
         return _beside_old_copies(survey, tag, keepers, standstill)
@@ -160,8 +161,8 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
     unsent = f"node {tag} has writes to {survey.title} that no other member has"
     if standstill:
         raise OperationFailed(f"{unsent}, and {standstill}. To give them up, add --force.")
-    sends = tag in topology.members or topology.is_drained(tag)
-    if not is_retired and (covering or terms.force or not sends):
+    is_replicating = tag in topology.members or topology.is_drained(tag)
+    if not is_retired and (covering or terms.force or not is_replicating):
         return Retire()
     return Wait(f"{unsent}. Check its replication links. To give them up, add --force.")
 
@@ -192,9 +193,13 @@ def _without_keeper(survey: Survey, tag: str, terms: Terms) -> Wait | Delete:
     if members and tag in topology.promotables and (terms.force or not survey.vector(tag)):
         return _without_hand_over(survey, tag, terms)
     others = _staying(topology.instances, tag, terms)
-    coming = [other for other in others if other in survey.reports and not topology.is_retired(other)]
-    is_opening = any(survey.reports[other].is_opening for other in coming)
-    is_fed = not survey.is_disabled and any(map(survey.is_sound, coming)) and not survey.standstill(tag, coming)
+    future_keepers = [other for other in others if other in survey.reports and not topology.is_retired(other)]
+    is_opening = any(survey.reports[other].is_opening for other in future_keepers)
+    is_fed = (
+        not survey.is_disabled
+        and any(map(survey.is_sound, future_keepers))
+        and not survey.standstill(tag, future_keepers)
+    )
     refusal = _last_copy(survey, tag, terms)
     if is_opening or is_fed:
         return Wait(refusal.message)

@@ -53,8 +53,8 @@ def first(tag: str, node_id: int, url: str) -> dict[str, Any]:
 
 def nodes(topology: Mapping[str, Any]) -> dict[str, Node]:
     """The nodes by tag, in the order in which they came."""
-    found: dict[str, Node] = topology["nodes"]
-    return found
+    by_tag: dict[str, Node] = topology["nodes"]
+    return by_tag
 
 
 def tag_of(topology: Mapping[str, Any], node_id: int) -> str:
@@ -73,7 +73,7 @@ def drained(topology: Mapping[str, Any]) -> list[str]:
 
 def next_tag(topology: Mapping[str, Any]) -> str:
     """Return the tag after the last one that was ever assigned, in the order A, B, ... Z, AA, AB, ..."""
-    letters = [ord(letter) - 65 for letter in topology["last"]]
+    letters = [ord(letter) - ord("A") for letter in topology["last"]]  # A is 0, and Z is 25
     position = len(letters) - 1
     while position >= 0 and letters[position] == 25:
         letters[position] = 0
@@ -82,7 +82,7 @@ def next_tag(topology: Mapping[str, Any]) -> str:
         letters.insert(0, 0)
     else:
         letters[position] += 1
-    return "".join(chr(65 + letter) for letter in letters)
+    return "".join(chr(ord("A") + letter) for letter in letters)
 
 
 def check_tag(tag: str) -> str:
@@ -131,33 +131,35 @@ def changed(topology: Mapping[str, Any], change: MembershipChange, index: int) -
     Also return the tag of the node whose database instances are to be removed with it, or "" if there is none.
     """
     context = msgspec.json.decode(change.context, type=_Context)
-    known = dict(nodes(topology))
-    gone = known.pop(context.tag, None) if context.node is None else None
-    last = topology["last"]
+    new_nodes = dict(nodes(topology))
+    removed_node = new_nodes.pop(context.tag, None) if context.node is None else None
+    last_tag = topology["last"]
     if context.node is not None:
-        known[context.tag] = context.node
-        last = max(last, context.tag, key=lambda tag: (len(tag), tag))
-    out = removed(topology)
-    if gone is not None:
-        out = [*out, {"tag": context.tag, "id": gone["id"], "url": gone["url"]}][-limits.CLUSTER_REMOVED_KEPT :]
-    leaving = context.tag if context.leaves_groups and gone is not None else ""
-    return {"nodes": known, "last": last, "etag": index, "removed": out}, leaving
+        new_nodes[context.tag] = context.node
+        last_tag = max(last_tag, context.tag, key=lambda tag: (len(tag), tag))
+    removed_nodes = removed(topology)
+    if removed_node is not None:
+        removed_nodes = [*removed_nodes, {"tag": context.tag, "id": removed_node["id"], "url": removed_node["url"]}][
+            -limits.CLUSTER_REMOVED_KEPT :
+        ]
+    leaving = context.tag if context.leaves_groups and removed_node is not None else ""
+    return {"nodes": new_nodes, "last": last_tag, "etag": index, "removed": removed_nodes}, leaving
 
 
 def removed(topology: Mapping[str, Any]) -> list[dict[str, Any]]:
     """The nodes that have left lately: tag, raft id and address of each, the last one last."""
-    found: list[dict[str, Any]] = topology.get("removed", [])
-    return found
+    removed_nodes: list[dict[str, Any]] = topology.get("removed", [])
+    return removed_nodes
 
 
 def is_removed(topology: Mapping[str, Any], node_id: object) -> bool:
     """Whether a raft id is that of a node that has left."""
-    return any(each["id"] == node_id for each in removed(topology))
+    return any(node["id"] == node_id for node in removed(topology))
 
 
 def tag_for(topology: Mapping[str, Any], url: str) -> str:
     """Return the tag for a node that joins: the one that this address had before if it is free, or else the next."""
-    former = next((each["tag"] for each in reversed(removed(topology)) if each["url"] == url), None)
+    former = next((node["tag"] for node in reversed(removed(topology)) if node["url"] == url), None)
     return former if former is not None and former not in nodes(topology) else next_tag(topology)
 
 

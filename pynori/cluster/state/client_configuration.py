@@ -31,21 +31,22 @@ class ClientConfiguration:
         """
         stored = self._replica.tables["cluster"].get("client_configuration")
         server_etag = int(stored["Etag"]) if stored else 0
-        server = stored["Configuration"] if stored else None
+        server_wide = stored["Configuration"] if stored else None
         if db is None:
-            return server_etag, copy.deepcopy(server)
-        own = self._replica.record(db)["Client"]
-        own_etag = int(own.get("Etag", 0)) if own else 0
-        if own and (not own.get("Disabled") or server is None or server.get("Disabled")):
-            return max(own_etag, server_etag), copy.deepcopy(own)
-        return max(own_etag, server_etag), copy.deepcopy(server)
+            return server_etag, copy.deepcopy(server_wide)
+        of_database = self._replica.record(db)["Client"]
+        database_etag = int(of_database.get("Etag", 0)) if of_database else 0
+        if of_database and (not of_database.get("Disabled") or server_wide is None or server_wide.get("Disabled")):
+            return max(database_etag, server_etag), copy.deepcopy(of_database)
+        return max(database_etag, server_etag), copy.deepcopy(server_wide)
 
     def id_separator(self, own: dict[str, Any] | None) -> str:
         """Return the separator of a database with this configuration: its own, else the server's, else a slash.
 
         Earlier releases stored any string. One that is not a separator is skipped.
         """
-        for configuration in (own or {}, self.get()[1] or {}):
+        _, server_wide = self.get()
+        for configuration in (own or {}, server_wide or {}):
             separator = configuration.get("IdentityPartsSeparator")
             if not configuration.get("Disabled") and is_separator(separator):
                 return str(separator)

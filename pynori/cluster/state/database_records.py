@@ -50,8 +50,8 @@ class DatabaseRecords:
 
     def names(self) -> list[str]:
         """Names of all databases as they were first spelt, in order."""
-        found = (str(record["DatabaseName"]) for record in self._replica.tables["records"].values())
-        return sorted(found, key=str.lower)
+        spellings = (str(record["DatabaseName"]) for record in self._replica.tables["records"].values())
+        return sorted(spellings, key=str.lower)
 
     def has(self, name: str) -> bool:
         """Whether there is such a database."""
@@ -78,17 +78,17 @@ class DatabaseRecords:
     def topology(self, name: str) -> Topology:
         """Return the topology of a database. It is read once for each change, so requests may ask for it."""
         record = self._replica.record(name)
-        known = self._topologies.get(name.lower())
-        if known is None or not known.is_read_from(record):
-            known = self._topologies[name.lower()] = Topology.of_record(record)
+        cached = self._topologies.get(name.lower())
+        if cached is None or not cached.is_read_from(record):
+            cached = self._topologies[name.lower()] = Topology.of_record(record)
             self._forget_deleted()
-        return known
+        return cached
 
     def _forget_deleted(self) -> None:
         """Keep no more topologies than there are databases."""
         stored = self._replica.tables["records"]
         if len(self._topologies) > len(stored):
-            self._topologies = {key: known for key, known in self._topologies.copy().items() if key in stored}
+            self._topologies = {key: cached for key, cached in self._topologies.copy().items() if key in stored}
 
     def instances(self, name: str) -> list[str]:
         """The nodes that have an instance of the database."""
@@ -124,9 +124,10 @@ class DatabaseRecords:
         await replica.found()
         ids = (base64_id(self._rand), base64_id(self._rand))
         named = database_topology.named_members(Topology.of_record(given))
-        nodes, mine = topology.nodes(replica.topology), replica.node_tag
+        nodes = topology.nodes(replica.topology)
+        own_tag = replica.node_tag
         # Nodes that are still catching up come last. Among equals this node comes first, since the client knows it.
-        candidates = sorted(nodes, key=lambda tag: (nodes[tag]["role"] == topology.PROMOTABLE, tag != mine))
+        candidates = sorted(nodes, key=lambda tag: (nodes[tag]["role"] == topology.PROMOTABLE, tag != own_tag))
         record = records.new_record(given, named, ids)
         fields = {"record": record, "factor": replication_factor, "candidates": candidates, "away": replica.away()}
         index, _ = await replica.driver.propose("database.create", fields, 2)
@@ -203,7 +204,7 @@ class DatabaseRecords:
             return
         promoted = database_topology.promote(before, step.keeper)
         await self.replace_topology(name, before, database_topology.leave(promoted, tag, False, shrinks))
-        await self.delete(name, True, [tag])
+        await self.delete(name, hard=True, nodes=[tag])
 
         def finish(known: Topology) -> Topology:
             return database_topology.with_factor(database_topology.not_leaving(known, tag), changed.replication_factor)
@@ -222,13 +223,15 @@ class DatabaseRecords:
         checked only if all nodes have level 4.
         """
         fields: dict[str, Any] = {"name": name, "hard": hard, "nodes": nodes, "spared": spared or []}
-        fields |= {"keeps_permissions": True} if keeps_permissions else {}
+        if keeps_permissions:
+            fields["keeps_permissions"] = True
         version = 2
         if expected_index is not None and await self._supports(Feature.GUARDED_REMOVALS):
-            version, fields["expected_index"] = 3, expected_index
-        index, found = await self._replica.driver.propose("database.delete", fields, version)
+            version = 3
+            fields["expected_index"] = expected_index
+        index, existed = await self._replica.driver.propose("database.delete", fields, version)
         await self.purge()
-        return index, bool(found)
+        return index, bool(existed)
 
     async def purge(self) -> None:
         """Remove the values that deleted databases have left, in steps, so that other commands can come in between."""

@@ -39,21 +39,26 @@ class Definitions:
 
     def settings(self, db: str) -> Mapping[str, str | None]:
         """The settings of a database's record, which hold for its indexes; shared: not to be changed."""
-        found: Mapping[str, str | None] = self._replica.record(db)["Settings"] or {}
-        return found
+        settings: Mapping[str, str | None] = self._replica.record(db)["Settings"] or {}
+        return settings
 
     def registered(self, kind: str, db: str | None) -> dict[str, str]:
         """Return the code of the analyzers or sorters that a database can use, by name.
 
         Its own hide server-wide ones of the same name. If `db` is None, only the server-wide ones are returned.
         """
-        found: dict[str, Any] = dict(self._replica.tables["cluster"].get(kind.lower()) or {})
-        for name, each in (self._replica.record(db).get(kind) or {}).items() if db is not None else ():
-            shared = next((other for other in found if other.lower() == name.lower()), None)
-            if shared is not None:
-                del found[shared]
-            found[name] = each
-        return {name: str(each.get("Code", "")) for name, each in found.items() if isinstance(each, Mapping)}
+        by_name: dict[str, Any] = dict(self._replica.tables["cluster"].get(kind.lower()) or {})
+        of_database = {} if db is None else self._replica.record(db).get(kind) or {}
+        for name, definition in of_database.items():
+            hidden_name = next((other for other in by_name if other.lower() == name.lower()), None)
+            if hidden_name is not None:
+                del by_name[hidden_name]
+            by_name[name] = definition
+        return {
+            name: str(definition.get("Code", ""))
+            for name, definition in by_name.items()
+            if isinstance(definition, Mapping)
+        }
 
     async def register(self, kind: str, db: str | None, definitions: list[dict[str, str]]) -> int:
         """Add or replace analyzers or sorters of a database, or of all for None; returns the raft index."""
@@ -65,5 +70,5 @@ class Definitions:
     async def unregister(self, kind: str, db: str | None, name: str) -> tuple[int, bool]:
         """Remove an analyzer or sorter; returns the raft index and whether there was one."""
         fields = {"kind": kind, "database": db, "name": name}
-        index, found = await self._replica.driver.propose("definitions.delete", fields)
-        return index, bool(found)
+        index, existed = await self._replica.driver.propose("definitions.delete", fields)
+        return index, bool(existed)

@@ -33,7 +33,8 @@ from pynori.runtime.scheduling.tasks import Tasks
 
 OPERATION = "join"
 SEED_OPERATION = "seed"  # see `server/services/seeds.py`
-# Takes a node out of the groups of databases: `Removal.vacate` of the server.
+# Takes a node out of the groups of databases: `Removal.vacate` of the server. Its arguments are the
+# node's tag, the terms, the nodes that do not respond, and whether this is a dry run.
 Vacate = Callable[[str, Terms, frozenset[str], bool], Awaitable[dict[str, str]]]
 
 __all__ = ["OPERATION", "SEED_OPERATION", "Introductions", "Nodes", "ask_node"]
@@ -90,16 +91,17 @@ class Nodes:
         """
         state = self._state
         await state.found()
-        known, topology_id = state.topology, state.topology_id
-        topology.check_room(known)
+        current = state.topology
+        topology_id = state.topology_id
+        topology.check_room(current)
         url = url.rstrip("/")
         if is_secure(url) != (state.tls is not None):
             kind, scheme = ("is secured", "https") if state.tls else ("has no certificates", "http")
             raise InvalidArgument(f"this cluster {kind}, so a node's address must begin with {scheme}: {url}")
-        if url in topology.urls(known).values():
+        if url in topology.urls(current).values():
             raise InvalidArgument(f"a node with the address {url} is already in the cluster")
-        tag = topology.tag_for(known, url) if tag is None else topology.check_tag(tag)
-        if tag in topology.nodes(known):
+        tag = topology.tag_for(current, url) if tag is None else topology.check_tag(tag)
+        if tag in topology.nodes(current):
             raise InvalidArgument(f"node '{tag}' is already in the cluster")
         await state.driver.read_barrier()  # without a majority, the other node must not be told that it has joined
         if self._node(state.node_tag)["url"] != state.url:
@@ -135,7 +137,8 @@ class Nodes:
             if not lacks_operation(error):
                 raise
             return 0
-        return level if isinstance(level := response.get("level"), int) else 0
+        level = response.get("level")
+        return level if isinstance(level, int) else 0
 
     async def _require_shard_commands(self, url: str) -> None:
         """Raise OperationFailed if a node is too old for the key-value service, whose commands in the log would stop
@@ -178,17 +181,18 @@ class Nodes:
             await self.preview_removal(tag, force=force, is_lost=is_lost)
             await state.driver.propose("shards.leave", {"id": node["id"], "leaving": True})
             return await self.wait_for_removal(tag)
-        terms, call = Terms(force=force, is_lost=is_lost), await self._roll_call(tag)
+        terms = Terms(force=force, is_lost=is_lost)
+        call = await self._roll_call(tag)
         # Make a dry run first, so that a request that is refused, perhaps again and again, adds no entry to the log.
         await self.vacate(tag, terms, call.silent, True)
         await call.prove_majority(tag)
-        held = self._databases_on(tag)
+        databases_before = self._databases_on(tag)
         try:
             losses = await self.vacate(tag, terms, call.silent, False)
             await self._leave(tag, node["id"], topology.Guard(call.live, sorted(losses) if force else []))
         except PynoriError as error:
-            if not state.was_removed and (gone := held - self._databases_on(tag)):
-                note_departures(error, [tag], gone)
+            if not state.was_removed and (vacated := databases_before - self._databases_on(tag)):
+                note_departures(error, [tag], vacated)
             raise
         log.info("cluster", f"node {tag} was removed")
         for name, loss in losses.items():
@@ -200,7 +204,7 @@ class Nodes:
         """Take a node that has handed over its instances out of the membership."""
         state = self._state
         # An earlier removal, from another cluster, says nothing about this one.
-        is_first_own = node_id == state.driver.node_id and not state.was_removed
+        removes_itself = node_id == state.driver.node_id and not state.was_removed
 
         def check() -> None:
             removals.check_majority(state.topology, tag, guard.live)
@@ -209,15 +213,15 @@ class Nodes:
         def is_removed() -> bool:
             state.refuse_after_removal(unless_tag=tag)
             # This node may be told of its own removal before it has applied it.
-            return not topology.tag_of(state.topology, node_id) or (is_first_own and state.was_removed)
+            return not topology.tag_of(state.topology, node_id) or (removes_itself and state.was_removed)
 
         await self._change(topology.removal(tag, node_id, await self._if_supported(guard)), is_removed, check)
 
     async def preview_removal(self, tag: str, *, force: bool = False, is_lost: bool = False) -> dict[str, str]:
         """Return what `remove` would give up now, by database. Raises OperationFailed if it would refuse."""
         self._node(tag)
-        call = await self._roll_call(tag)
-        losses = await self.vacate(tag, Terms(force=force, is_lost=is_lost), call.silent, True)
+        roll_call = await self._roll_call(tag)
+        losses = await self.vacate(tag, Terms(force=force, is_lost=is_lost), roll_call.silent, True)
         self._state.refuse_after_removal(unless_tag=tag)
         return losses
 
@@ -239,9 +243,9 @@ class Nodes:
             if not node["leaving"]:
                 raise OperationFailed(f"the removal of node '{tag}' was cancelled")
             if loop.time() > deadline:
-                if not (held := keyvalue.held_by(table, node_id)):
+                if not (shard_count := keyvalue.held_by(table, node_id)):
                     await self.preview_removal(tag)  # raises what keeps the leader from removing it
-                return max(1, held)
+                return max(1, shard_count)
             await asyncio.sleep(limits.SHARD_REPORT_MS / 1_000)
         self._state.refuse_after_removal(unless_tag=tag)
         return 0
@@ -253,13 +257,13 @@ class Nodes:
             return
         guard = None
         if role == topology.WATCHER:
-            call = await self._roll_call(tag)
-            await call.prove_majority(tag)
-            guard = topology.Guard(call.live)
-        ends = (topology.PROMOTABLE, topology.MEMBER) if role == topology.PROMOTABLE else (role,)
+            roll_call = await self._roll_call(tag)
+            await roll_call.prove_majority(tag)
+            guard = topology.Guard(roll_call.live)
+        final_roles = (topology.PROMOTABLE, topology.MEMBER) if role == topology.PROMOTABLE else (role,)
         await self._change(
             topology.addition(tag, node["id"], node["url"], role, await self._if_supported(guard)),
-            lambda: topology.nodes(self._state.topology).get(tag, {}).get("role") in ends,
+            lambda: topology.nodes(self._state.topology).get(tag, {}).get("role") in final_roles,
             lambda: None if guard is None else removals.check_majority(self._state.topology, tag, guard.live),
         )
 
@@ -290,7 +294,9 @@ class Nodes:
 
     async def _tell_when_moved(self) -> None:
         """Correct this node's address in the topology whenever it differs. A late entry of the log may set it back."""
-        state, node_id, changed = self._state, self._state.driver.node_id, asyncio.Event()
+        state = self._state
+        node_id = state.driver.node_id
+        changed = asyncio.Event()
         state.listen_to_nodes(changed.set)
         while len(topology.nodes(state.topology)) > 1 and (tag := topology.tag_of(state.topology, node_id)):
             changed.clear()
@@ -317,12 +323,12 @@ class Nodes:
         hello: dict[str, Any] = {"topology": self._state.topology_id, "tag": tag, "from": self._state.node_tag}
         if self.introductions is not None:
             hello["certificates"] = self.introductions.fingerprints()
-        answer = await ask_node(url, OPERATION, hello, self._state.tls)
-        if "id" not in answer:
-            raise OperationFailed(f"the node at {url} cannot join: {answer.get('error')}")
+        response = await ask_node(url, OPERATION, hello, self._state.tls)
+        if "id" not in response:
+            raise OperationFailed(f"the node at {url} cannot join: {response.get('error')}")
         if self.introductions is not None:
-            await self.introductions.meet_node(int(answer["id"]), str(answer.get("certificate")))
-        return int(answer["id"])
+            await self.introductions.meet_node(int(response["id"]), str(response.get("certificate")))
+        return int(response["id"])
 
     async def _change(
         self, change: MembershipChange, done: Callable[[], bool], check: Callable[[], None] = lambda: None
@@ -394,7 +400,7 @@ class Nodes:
         tag = topology.check_tag(str(hello.get("tag")))
         response: dict[str, Any] = {"id": await self._state.begin_anew(str(hello.get("topology")), tag)}
         if self.introductions is not None:
-            fingerprints = [str(each) for each in hello.get("certificates", ())]
+            fingerprints = [str(fingerprint) for fingerprint in hello.get("certificates", ())]
             response["certificate"] = await self.introductions.meet_cluster(fingerprints)
         log.info("cluster", f"this node joins the cluster of node {hello.get('from')} as node {tag}")
         return response

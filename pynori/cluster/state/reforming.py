@@ -36,7 +36,7 @@ class Reformation:
     removed: dict[str, str]  # the addresses of the other nodes, by tag
     complete: list[str]  # the databases of which this node was a member
     behind: list[str]  # those of which it was a rehab or a promotable
-    absent: list[str]
+    absent: list[str]  # those of which it had no instance
     shard_count: int  # 0: the key-value service was not used
     started: list[int]  # the shards that were in use
     keeps_shards: bool  # False: this node did not run the key-value service
@@ -53,13 +53,14 @@ def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
     Raises: OperationFailed if the node has no cluster.
     """
     loaded = store.load(SMALL_TABLES)
-    last = max(loaded.applied, loaded.entries[-1].index if loaded.entries else 0)
-    index, term = last + limits.REFORM_INDEX_GAP, loaded.hard_state.term + limits.REFORM_TERM_GAP
+    last_index = max(loaded.applied, loaded.entries[-1].index if loaded.entries else 0)
+    index = last_index + limits.REFORM_INDEX_GAP
+    term = loaded.hard_state.term + limits.REFORM_TERM_GAP
     view = View(loaded.tables, {}, store, term)
-    if tail := [each for each in loaded.entries if each.index > loaded.applied]:
-        view.changes = StateMachine(loaded, store, 0, lambda change, index: Membership()).apply(tail).changes
-    known = view.get(*topology.KEY)
-    if loaded.node is None or known is None or not topology.tag_of(known, loaded.node["id"]):
+    if unapplied := [entry for entry in loaded.entries if entry.index > loaded.applied]:
+        view.changes = StateMachine(loaded, store, 0, lambda change, index: Membership()).apply(unapplied).changes
+    old_topology = view.get(*topology.KEY)
+    if loaded.node is None or old_topology is None or not topology.tag_of(old_topology, loaded.node["id"]):
         raise OperationFailed("the node is not a member of a cluster, so there is nothing to re-form")
     tag, node_id = loaded.node["tag"], loaded.node["id"]
     by_role: dict[str | None, list[str]] = {"Member": [], "Rehab": [], "Promotable": [], None: []}
@@ -69,11 +70,11 @@ def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
         _keep_database(view, key, tag, index)
     for key in view.keys("identities"):
         view.put("identities", key, view.get("identities", key) + limits.REFORM_IDENTITY_GAP)
-    others = {each: node for each, node in topology.nodes(known).items() if each != tag}
+    others = {other_tag: node for other_tag, node in topology.nodes(old_topology).items() if other_tag != tag}
     addresses = {other: node["url"] for other, node in others.items()}
-    for each, node in others.items():
-        nodes.change_membership(view, topology.removal(each, node["id"]), index)
-    url = topology.nodes(known)[tag]["url"]
+    for other_tag, node in others.items():
+        nodes.change_membership(view, topology.removal(other_tag, node["id"]), index)
+    url = topology.nodes(old_topology)[tag]["url"]
     nodes.change_membership(view, topology.addition(tag, node_id, url, topology.MEMBER), index)
     layout = view.get("cluster", keyvalue.LAYOUT)
     started = sorted(int(key.removeprefix(keyvalue.SHARD)) for key in view.keys("cluster", keyvalue.SHARD))
@@ -91,34 +92,44 @@ def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
         membership=Membership(frozenset((node_id,))), before=(index, term), first_index=index + 1,
     )  # fmt: skip
     return Reformation(
-        tag, node_id, loaded.node["topology_id"], last, addresses, by_role["Member"],
-        by_role["Rehab"] + by_role["Promotable"], by_role[None], 0 if layout is None else layout["shards"], started,
-        keeps_shards, least_term, work,
-    )  # fmt: skip
+        tag=tag,
+        node_id=node_id,
+        topology_id=loaded.node["topology_id"],
+        known_index=last_index,
+        removed=addresses,
+        complete=by_role["Member"],
+        behind=by_role["Rehab"] + by_role["Promotable"],
+        absent=by_role[None],
+        shard_count=0 if layout is None else layout["shards"],
+        started=started,
+        keeps_shards=keeps_shards,
+        least_term=least_term,
+        round=work,
+    )
 
 
 def _keep_database(view: View, key: str, tag: str, index: int) -> None:
     """Make this node a database's only instance. The replication factor stays, so new nodes can get copies again."""
     record = view.record(key)
-    known = Topology.of_record(record)
-    if tag not in known.instances:  # so that it does not count as a new instance, which would be made empty
-        record = database_topology.in_record(record, database_topology.add(known, tag))
-    databases.put_topology(view, record, database_topology.only_on(known, tag), index)
+    old_topology = Topology.of_record(record)
+    if tag not in old_topology.instances:  # so that it does not count as a new instance, which would be made empty
+        record = database_topology.in_record(record, database_topology.add(old_topology, tag))
+    databases.put_topology(view, record, database_topology.only_on(old_topology, tag), index)
     count = view.get("cluster_transactions", group_id(record)) or 0
     view.put("cluster_transactions", group_id(record), count + limits.REFORM_INDEX_GAP)
 
 
 def _keep_shards(view: View, node_id: int, index: int) -> bool:
     """Place all shards on this node. If it does not run the service, the service begins again without keys."""
-    own = (view.get("cluster", keyvalue.NODES) or {}).get("nodes", {}).get(str(node_id))
-    if own is None:
+    own_entry = (view.get("cluster", keyvalue.NODES) or {}).get("nodes", {}).get(str(node_id))
+    if own_entry is None:
         for key in set(view.keys("cluster", keyvalue.PREFIX)) - {keyvalue.SCHEDULES}:
             view.delete("cluster", key)
         return False
-    own = {**own, "state": keyvalue.ALIVE, "leaving": False}
-    view.put("cluster", keyvalue.NODES, {"nodes": {str(node_id): own}, "etag": index})
+    own_entry = {**own_entry, "state": keyvalue.ALIVE, "leaving": False}
+    view.put("cluster", keyvalue.NODES, {"nodes": {str(node_id): own_entry}, "etag": index})
     if (layout := view.get("cluster", keyvalue.LAYOUT)) is not None:
-        plan = keyvalue.plan_value({node_id: own["zone"]}, [[node_id]] * layout["shards"])
+        plan = keyvalue.plan_value({node_id: own_entry["zone"]}, [[node_id]] * layout["shards"])
         view.put("cluster", keyvalue.PLAN, {**plan, "etag": index})
     for key in view.keys("cluster", keyvalue.SHARD):
         entry = view.get("cluster", key)

@@ -31,14 +31,14 @@ class Shapes:
         `url` is this node's address as the client knows it. `urls` replaces the addresses of all nodes, by tag.
         """
         spelling = self._replica.record(name)["DatabaseName"]
-        found = records.topology_nodes(spelling, self._records.topology(name), urls or self._replica.node_urls(url))
-        return {**found, "Etag": self.database_topology_etag(name)}
+        response = records.topology_nodes(spelling, self._records.topology(name), urls or self._replica.node_urls(url))
+        return {**response, "Etag": self.database_topology_etag(name)}
 
     def sharded_topology(self, shard_map: ShardMap, urls: Mapping[str, str], with_shards: bool) -> dict[str, Any]:
         """Return what `/topology` answers for a sharded database: the nodes that orchestrate its requests."""
-        found = records.topology_nodes(shard_map.name, shard_map.shown_topology, urls)
+        response = records.topology_nodes(shard_map.name, shard_map.shown_topology, urls)
         if with_shards:
-            found["Shards"] = [
+            response["Shards"] = [
                 {
                     "Number": shard.number,
                     "Name": shard.name,
@@ -49,7 +49,7 @@ class Shapes:
                 for shard in shard_map.shards
                 if urls.get(shard.members[0])
             ]
-        return {**found, "Etag": self.sharded_topology_etag(shard_map)}
+        return {**response, "Etag": self.sharded_topology_etag(shard_map)}
 
     def sharded_topology_etag(self, shard_map: ShardMap) -> int:
         return max(shard_map.topology_index, int(self._replica.topology["etag"]))
@@ -62,12 +62,12 @@ class Shapes:
         """Return the response of `/cluster/topology`. The arguments are those of `database_topology`."""
         replica = self._replica
         # Clients take their list of nodes from here, so a passive server describes itself as a cluster of one.
-        known = topology.first(FIRST_TAG, replica.driver.node_id, url) if replica.is_passive else replica.topology
-        mine = urls or {replica.node_tag: url}
+        shown = topology.first(FIRST_TAG, replica.driver.node_id, url) if replica.is_passive else replica.topology
+        overrides = urls or {replica.node_tag: url}
 
         def having(*roles: str) -> dict[str, str]:
-            found = topology.urls(known, *roles)
-            return {tag: mine.get(tag, found[tag]) for tag in found}
+            stored_urls = topology.urls(shown, *roles)
+            return {tag: overrides.get(tag, stored_urls[tag]) for tag in stored_urls}
 
         # A node without a vote stands for no election, so its Raft core never forgets a leader that is gone.
         has_lost_leader = replica.node_tag not in having(topology.MEMBER) and replica.driver.is_cut_off
@@ -79,18 +79,18 @@ class Shapes:
             "CurrentTerm": replica.driver.term,
             "NodeLicenseDetails": {},
             "LastStateChangeReason": "",
-            "Etag": known["etag"],
+            "Etag": shown["etag"],
             "Topology": {
                 "TopologyId": replica.topology_id,
                 "AllNodes": having(),
                 "Members": having(topology.MEMBER),
                 "Promotables": having(topology.PROMOTABLE),
                 "Watchers": having(topology.WATCHER),
-                "LastNodeId": known["last"],
-                "Etag": known["etag"],
+                "LastNodeId": shown["last"],
+                "Etag": shown["etag"],
             },
             "Quorum": topology.quorum(len(having(topology.MEMBER))),
-            "Drained": topology.drained(known),
+            "Drained": topology.drained(shown),
             "Status": self._status(),
         }
 
@@ -98,12 +98,12 @@ class Shapes:
         """Describe each other node by tag: its connection, its gossip, and on the leader how many entries it lacks."""
         replica = self._replica
         peers = replica.driver.transport.peers()
-        found: dict[str, Any] = {}
+        statuses: dict[str, Any] = {}
         for tag, node in topology.nodes(replica.topology).items():
             if tag == replica.node_tag:
                 continue
             is_connected, since_s = peers.get(node["id"], (False, None))
-            found[tag] = {
+            statuses[tag] = {
                 "Name": tag,
                 "Connected": is_connected,
                 "SilentForMs": None if is_connected or since_s is None else int(since_s * 1_000),
@@ -111,7 +111,7 @@ class Shapes:
                 "ErrorDetails": None if is_connected else f"node {tag} at {node['url']} cannot be reached",
                 "Gossip": self._seen(node["id"]),
             }
-        return found
+        return statuses
 
     def _seen(self, node_id: int) -> dict[str, Any] | None:
         """Describe what gossip knows about a node, or return None if it knows nothing."""

@@ -39,6 +39,7 @@ class ShardedDatabases:
             self._read(set(map(sharding.plain_name, affected)))
 
     def _read(self, databases: set[str]) -> None:
+        """Rebuild the maps of these databases, given by their plain names in lower case, from their records."""
         for key in [key for key in self.maps if sharding.plain_name(key) in databases]:
             del self.maps[key]
         groups: dict[str, dict[str, Record]] = {}
@@ -115,11 +116,15 @@ class ShardedDatabases:
 
     def open_nodes(self, name: str) -> list[str]:
         """Return the nodes that may get further instances of a database's shards."""
-        known = self._replica.topology
+        cluster_topology = self._replica.topology
         shard_map = self.maps.get(name.lower())
-        drained = topology.drained(known)
+        drained = topology.drained(cluster_topology)
         emptied = () if shard_map is None else shard_map.settings.get(EMPTIED, ())
-        return [tag for tag, node in topology.nodes(known).items() if tag not in drained and node["id"] not in emptied]
+        return [
+            tag
+            for tag, node in topology.nodes(cluster_topology).items()
+            if tag not in drained and node["id"] not in emptied
+        ]
 
     async def wait_for_retirement(self, name: str) -> None:
         """Return when a database has no retired groups, or after the time for which they usually stay."""
