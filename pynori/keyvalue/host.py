@@ -92,7 +92,7 @@ class Host:
         if node_id == node.id or self._control.is_closed:
             return
         peer = node.peer(node_id)
-        if is_alive == peer.is_down:
+        if is_alive == peer.is_down:  # The others disagree with this node, so check with a frame.
             self.engine.notify(peer, True)
         if not is_alive and node.loop.time() - peer.heard_at > node.election_s:
             self._control.lose(peer)
@@ -112,7 +112,8 @@ class Host:
             self.engine.notify(node.peer(node_id), True)
         for shard, search in node.searches.items():
             if not earlier.founders[shard]:
-                search.at, search.steps = 0.0, 0
+                search.at = 0.0  # The shard may have founders now, so start again.
+                search.steps = 0
         self._control.take_early()
         self._control.watches.add_shards(self._control.used.update())
         node.on_search()
@@ -210,16 +211,18 @@ class Host:
         self, shard: int, node_id: int, done: Callable[[PynoriError | None], object], timeout_ms: float = 0
     ) -> None:
         """Make a voter the leader, until it fails or the shard's placement changes."""
-        late = f"node {self._node.name_of(node_id)} did not take the lead of shard {shard} in time"
-        self._ask_until(shard, lambda members: members.leader == node_id, done, timeout_ms, late, leader=node_id)
+        timeout_text = f"node {self._node.name_of(node_id)} did not take the lead of shard {shard} in time"
+        self._ask_until(
+            shard, lambda members: members.leader == node_id, done, timeout_ms, timeout_text, leader=node_id
+        )
 
     def raise_term(
         self, shard: int, least_term: int, done: Callable[[PynoriError | None], object], timeout_ms: float = 0
     ) -> None:
         """Raise a shard's term to at least `least_term`, so that new versions differ from all those of lower terms."""
-        late = f"shard {shard} did not elect a leader of term {least_term} in time"
+        timeout_text = f"shard {shard} did not elect a leader of term {least_term} in time"
         self._ask_until(
-            shard, lambda members: members.term >= least_term, done, timeout_ms, late, least_term=least_term
+            shard, lambda members: members.term >= least_term, done, timeout_ms, timeout_text, least_term=least_term
         )
 
     def _ask_until(
@@ -274,7 +277,8 @@ class Host:
 
     def status(self) -> list[ShardStatus]:
         """Return the status of each replica on this node that has been used."""
-        node, control, statuses = self._node, self._control, []
+        node, control = self._node, self._control
+        statuses = []
         for shard, record in sorted(control.replicas.records.items()):
             group, membership = node.groups.get(shard), control.replicas.membership(shard)
             if not membership.voters:
@@ -290,15 +294,20 @@ class Host:
 
     def summary(self) -> Summary:
         """Return the totals of `status` that metrics and health checks need, without an object for each shard."""
-        node, control, summary = self._node, self._control, Summary()
+        node, control = self._node, self._control
+        summary = Summary()
         summary.in_doubt = control.recovery.replicas_in_doubt()
         summary.lost = list(filter(control.recovery.has_lost_majority, summary.in_doubt))
         has_quorum = cache(lambda voters: node.has_quorum(Membership(frozenset(voters))))
         for shard, record in control.replicas.records.items():
             group = node.groups.get(shard)
-            if not (voters := tuple(record.voters) if group is None else group.membership.voters):
+            voters = tuple(record.voters) if group is None else group.membership.voters
+            if not voters:
                 continue
-            summary.roles["idle" if group is None else "leader" if group.is_leader else "follower"] += 1
+            if group is None:
+                summary.roles["idle"] += 1
+            else:
+                summary.roles["leader" if group.is_leader else "follower"] += 1
             if not has_quorum(voters):
                 summary.without_quorum.append(shard)
             if failure := control.roles.halted.get(shard):

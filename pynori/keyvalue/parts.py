@@ -122,7 +122,7 @@ class Cutter:
             if kind not in (LEASE, KEY):
                 continue
             term, index, expires = RECORD.unpack_from(record)
-            lease = max(0, expires - LEASED)
+            lease = max(0, expires - LEASED)  # 0 unless this is a key with a lease
             if lease and (namespace, lease) not in live_leases:
                 yield None, len(record)
                 continue
@@ -154,8 +154,8 @@ def _take(sized_items: Iterator[tuple[object, int]]) -> list[object]:
 def check_part(part: bytes, shard: int, shard_count: int) -> None:
     """Raise InvalidArgument unless a part is well formed, within the limits, and belongs to this shard."""
     if len(part) > limits.KV_PAGE_SIZE_BYTES:
-        most = limits.KV_PAGE_SIZE_BYTES
-        raise InvalidArgument(f"a part of an export must have at most {most} bytes, got {len(part)}")
+        limit = limits.KV_PAGE_SIZE_BYTES
+        raise InvalidArgument(f"a part of an export must have at most {limit} bytes, got {len(part)}")
     for key, value, _, _, ttl_ms in items_of(part):
         _check_key(key, value, ttl_ms)
         _check_shard("key", key, shard, shard_count)
@@ -187,7 +187,7 @@ def load_part(draft: Draft, part: bytes) -> None:
     """Store the items of a checked part. The draft must be that of the spare side, with the version (0, 0)."""
     for key, value, _, _, ttl_ms in items_of(part):
         name = HASHED_KEYS[draft.side] + key
-        expires = ttl_ms and draft.stamp + ttl_ms
+        expires = draft.stamp + ttl_ms if ttl_ms else 0
         draft.put(name, RECORD.pack(0, 0, expires) + value)
         draft.index_expiration(name, expires)
     for item in namespace_items_of(part):
@@ -195,5 +195,6 @@ def load_part(draft: Draft, part: bytes) -> None:
             name = lease_name(draft.side, item.namespace, item.lease)
             draft.put_record(name, leases.TTL.pack(item.ttl_ms), draft.stamp + item.left_ms)
         else:
-            expires = LEASED + item.lease if item.lease else item.ttl_ms and draft.stamp + item.ttl_ms
+            own_expiration = draft.stamp + item.ttl_ms if item.ttl_ms else 0
+            expires = LEASED + item.lease if item.lease else own_expiration
             draft.put_key(item.namespace, item.key, item.value, expires)

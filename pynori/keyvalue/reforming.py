@@ -38,8 +38,9 @@ def reach_of(disk: LsmDisk, shard: int) -> tuple[int, int] | None:
         return None
     with closing(disk.scan(_log_store(shard), b"", b"", reverse=True)) as cursor:
         for key, entry, _ in cursor:
-            if len(key) == 8:
-                return ENTRY.unpack_from(entry)[0], int.from_bytes(key, "big")
+            if len(key) == 8:  # a log entry, since the key of an outcome is longer
+                term, _, _, _ = ENTRY.unpack_from(entry)
+                return term, int.from_bytes(key, "big")
     return record.before_term, record.before
 
 
@@ -67,7 +68,7 @@ def copy_replica(source: LsmDisk, target: LsmDisk, shard: int) -> None:
 def make_only_voter(disk: LsmDisk, node_id: int, shards: Iterable[int], least_term: int = 0) -> None:
     """Durably make this node the only voter of these shards. A shard without a state here becomes an empty one."""
     for shard in shards:
-        record = _record(disk, shard) or Record(0, 0, 0, 0, 0, [], [])
+        record = _record(disk, shard) or _blank_record()
         term = max(least_term, term_after(record.term, limits.REFORM_TERM_GAP, least_term))
         _make_only_voter(disk, node_id, shard, record, term)
     disk.batch.delete(NODE_STORE, RECOVERY_KEY)
@@ -83,7 +84,7 @@ def end_old_groups(disk: LsmDisk, node_id: int, revived: Mapping[int, Revival]) 
     """
     empty = []
     for shard, (term, replicas) in revived.items():
-        record = _record(disk, shard) or Record(0, 0, 0, 0, 0, [], [])
+        record = _record(disk, shard) or _blank_record()
         if record.term < term and replicas == [node_id]:
             if not record.voters:
                 empty.append(shard)
@@ -100,7 +101,10 @@ def _make_only_voter(disk: LsmDisk, node_id: int, shard: int, record: Record, te
         _cancel_changes(disk, shard)
     else:
         _clear(disk, shard)
-    record.term, record.vote, record.voters, record.learners = term, 0, [node_id], []
+    record.term = term
+    record.vote = 0
+    record.voters = [node_id]
+    record.learners = []
     disk.batch.put(NODE_STORE, _key(RECORD_PREFIX, shard), msgspec.msgpack.encode(record))
 
 
@@ -110,15 +114,19 @@ def _cancel_changes(disk: LsmDisk, shard: int) -> None:
     applied = 0 if progress is None else PROGRESS.unpack(progress)[0]
     with closing(disk.scan(_log_store(shard), log_key(applied + 1), b"")) as cursor:
         for key, entry, _ in cursor:
-            if len(key) == 8 and (head := ENTRY.unpack_from(entry))[3] == _MEMBERSHIP:
-                disk.batch.put(_log_store(shard), key, ENTRY.pack(*head[:3], _EMPTY))
+            if len(key) != 8:  # not a log entry
+                continue
+            term, stamp, call_id, kind = ENTRY.unpack_from(entry)
+            if kind == _MEMBERSHIP:
+                disk.batch.put(_log_store(shard), key, ENTRY.pack(term, stamp, call_id, _EMPTY))
 
 
 def _clear(disk: LsmDisk, shard: int) -> None:
+    """Delete a replica's log and state, and mark it as blank."""
     for store in range(_log_store(shard), _log_store(shard + 1)):
         disk.batch.delete_range(store, b"", b"")
     disk.batch.delete(NODE_STORE, _key(PROGRESS_PREFIX, shard))
-    disk.batch.put(NODE_STORE, _key(RECORD_PREFIX, shard), msgspec.msgpack.encode(Record(0, 0, 0, 0, 0, [], [])))
+    disk.batch.put(NODE_STORE, _key(RECORD_PREFIX, shard), msgspec.msgpack.encode(_blank_record()))
 
 
 def _write(disk: LsmDisk, sync: bool) -> None:
@@ -129,6 +137,10 @@ def _write(disk: LsmDisk, sync: bool) -> None:
 def _record(disk: LsmDisk, shard: int) -> Record | None:
     stored = disk.get(NODE_STORE, _key(RECORD_PREFIX, shard))
     return None if stored is None else msgspec.msgpack.decode(stored, type=Record)
+
+
+def _blank_record() -> Record:
+    return Record(term=0, vote=0, side=0, before=0, before_term=0, voters=[], learners=[])
 
 
 def _key(prefix: bytes, shard: int) -> bytes:

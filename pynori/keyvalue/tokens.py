@@ -63,6 +63,7 @@ class Tokens:
         return self._marks[shard]
 
     def encode(self, first_shard: int, positions: Sequence[int]) -> bytes:
+        """Return a token with the positions of consecutive shards, which begin at `first_shard`."""
         if self._marks_tokens:
             return _encode((_MARKED, first_shard, positions, self._mark(first_shard if len(positions) == 1 else None)))
         return _encode((_UNMARKED, first_shard, positions))
@@ -89,10 +90,11 @@ class Tokens:
                 "the resume token is of another cluster, or from before a shard lost its majority. Read the keys again,"
                 " and watch from there."
             )
-        is_listed = len(token.shards) == len(token.positions) and max(token.shards, default=0) < shard_count
-        if token.format == _SPARSE and is_listed:
+        has_valid_shards = len(token.shards) == len(token.positions) and max(token.shards, default=0) < shard_count
+        if token.format == _SPARSE and has_valid_shards:
             return {shard: at for shard, at in zip(token.shards, token.positions, strict=True) if shard in shards}
-        first, end = token.first_shard, token.first_shard + len(token.positions)
+        first = token.first_shard
+        end = first + len(token.positions)
         if token.format not in (_UNMARKED, _MARKED) or not first <= shards[0] <= shards[-1] < end <= shard_count:
             raise InvalidArgument("a resume token must come from a watch of the same keys in the same cluster")
         return {shard: token.positions[shard - first] for shard in shards}

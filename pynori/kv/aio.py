@@ -75,7 +75,11 @@ class AsyncClient:
             raise InvalidArgument("if_match and if_absent exclude each other")
         condition = messages.Version() if if_absent else values.version_message(if_match, "if_match")
         request = messages.PutRequest(
-            as_bytes(key, "key"), as_bytes(value, "value"), values.ttl_ms(ttl), self._once(idempotency_key), condition
+            as_bytes(key, "key"),
+            as_bytes(value, "value"),
+            values.ttl_ms(ttl),
+            self._idempotency_key(idempotency_key),
+            condition,
         )
         response = await self._router.call(methods.PUT, request, request.key, self._attempts(is_write=True))
         return values.version_of(response.version)
@@ -94,7 +98,7 @@ class AsyncClient:
 
     async def delete(self, key: Data, *, if_match: Version | None = None, idempotency_key: str | None = None) -> bool:
         condition = values.version_message(if_match, "if_match")
-        request = messages.DeleteRequest(as_bytes(key, "key"), self._once(idempotency_key), condition)
+        request = messages.DeleteRequest(as_bytes(key, "key"), self._idempotency_key(idempotency_key), condition)
         response = await self._router.call(methods.DELETE, request, request.key, self._attempts(is_write=True))
         return response.tombstoned
 
@@ -116,7 +120,9 @@ class AsyncClient:
         ttl_ms = values.ttl_ms(ttl)
         keys = list(items)
         puts = [
-            messages.PutRequest(as_bytes(key, "key"), as_bytes(items[key], "value"), ttl_ms, self._once(None))
+            messages.PutRequest(
+                as_bytes(key, "key"), as_bytes(items[key], "value"), ttl_ms, self._idempotency_key(None)
+            )
             for key in keys
         ]
         versions = [version for batch in _batches(puts) for version in await self._put_batch(batch)]
@@ -182,7 +188,7 @@ class AsyncClient:
     def _attempts(self, is_write: bool) -> Attempts:
         return Attempts(self._router.timeout_s, is_write)
 
-    def _once(self, idempotency_key: str | None) -> str:
+    def _idempotency_key(self, idempotency_key: str | None) -> str:
         return self._router.idempotency_key_for(idempotency_key)
 
     async def _put_batch(self, puts: list[messages.PutRequest]) -> list[Version]:

@@ -148,7 +148,7 @@ class Router:
             try:
                 response = await node.channel.call(method, request, attempts.timeout_s)
             except RpcError as error:
-                await self._failed(node, error, attempts)
+                await self._handle_failure(node, error, attempts)
                 continue
             if not self._identity.has_id and attempts.is_write:
                 await self._learn_id(node, attempts.timeout_s)
@@ -173,7 +173,7 @@ class Router:
             except RpcError as error:
                 if error.code not in (NOT_SENT, OTHER_CLUSTER):
                     raise as_error(error) from None
-                await self._failed(node, error, attempts)
+                await self._handle_failure(node, error, attempts)
 
     async def open(
         self, method: Method[Request, Response], request: Request, key: bytes | None, timeout_s: float
@@ -185,14 +185,15 @@ class Router:
             try:
                 return await _first_response(node, method, request, attempts.timeout_s)
             except RpcError as error:
-                await self._failed(node, error, attempts)
+                await self._handle_failure(node, error, attempts)
 
-    async def _failed(self, node: Node, error: RpcError, attempts: Attempts) -> None:
+    async def _handle_failure(self, node: Node, error: RpcError, attempts: Attempts) -> None:
+        """Note a failed attempt, and pause before the next. Raise a PynoriError if the call is not to be repeated."""
         if error.code == WRONG_PEER and len(self._nodes) > 1:  # one node's certificate need not stop the others
             error = RpcError(error.status, error.message, NOT_SENT)
         if error.code == OTHER_CLUSTER:
             foreign = attempts.failed_with(OTHER_CLUSTER) | {node.name}
-            if all(known.name in foreign for known in self._nodes.values()):  # waiting will not help
+            if all(other.name in foreign for other in self._nodes.values()):  # waiting will not help
                 error = RpcError(error.status, error.message, WRONG_PEER)
         if error.status in (Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED):
             self.avoid(node.channel.address)
@@ -258,7 +259,7 @@ class Router:
                     undo.pop_all()
                 return stream
             except RpcError as error:
-                await self._failed(node, error, attempts)
+                await self._handle_failure(node, error, attempts)
 
     def _adopt(self, view: ClusterView, sender: Address) -> None:
         """Route by a new view from now on. Raises: RpcError, if the view is of another cluster."""

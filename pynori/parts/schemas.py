@@ -47,17 +47,19 @@ def checked_schemas(given: Mapping[str, Any]) -> dict[str, Any]:
 def changed_schemas(current: Any, given: Mapping[str, Any]) -> dict[str, Any]:
     """Return the configuration after a request, which replaces all of it, or only the schema of `OnlyCollection`."""
     new = checked_schemas(given)
-    only = typed(given, OnlyCollection=TEXT).get("OnlyCollection")
-    if only is None:
+    only_collection = typed(given, OnlyCollection=TEXT).get("OnlyCollection")
+    if only_collection is None:
         return new
     try:
         is_disabled, definitions = _read(current)
     except InvalidArgument:  # an earlier version has stored it unchecked
         is_disabled, definitions = False, {}
-    kept = {name: definition for name, definition in definitions.items() if key_of(name) != key_of(only)}
-    kept |= {name: definition for name, definition in new[VALIDATORS].items() if key_of(name) == key_of(only)}
-    _check_size(kept)
-    return {"Disabled": is_disabled, VALIDATORS: kept}
+    merged = {name: definition for name, definition in definitions.items() if key_of(name) != key_of(only_collection)}
+    merged |= {
+        name: definition for name, definition in new[VALIDATORS].items() if key_of(name) == key_of(only_collection)
+    }
+    _check_size(merged)
+    return {"Disabled": is_disabled, VALIDATORS: merged}
 
 
 def enabled_schemas(stored: Any) -> tuple[dict[str, Schema], list[str]]:
@@ -166,6 +168,7 @@ class DatabaseSchemas(Part):
         self._tasks.start(f"marks of the schemas of {self._database.name}", self._confirm(written))
 
     async def _confirm(self, written: asyncio.Future[Any]) -> None:
+        """Wait for the write of the marks. If it fails, write them again after a pause."""
         try:
             await written
         except PynoriError:
@@ -177,7 +180,9 @@ class DatabaseSchemas(Part):
 def _mark_of(collections: Collection[str]) -> int:
     """Return a hash of a set of collections, or 0 for the empty set."""
     keys = b"\0".join(sorted(map(key_of, collections)))
-    return int.from_bytes(hashlib.blake2b(keys, digest_size=8).digest(), "little") | 1 if keys else 0
+    if not keys:
+        return 0
+    return int.from_bytes(hashlib.blake2b(keys, digest_size=8).digest(), "little") | 1  # never 0
 
 
 @with_our_errors

@@ -31,7 +31,7 @@ class Delay:
         self._clock = clock
         self._watch = ClockWatch(clock)
         self._due_ms = 0.0  # monotonic time at which the next item is old enough
-        self._known: _Maturity | None = None
+        self._maturity: _Maturity | None = None
         self._old_etag = 0  # items up to this etag are old enough, whatever their time of change
 
     def bounds(self) -> tuple[int, int]:
@@ -42,17 +42,17 @@ class Delay:
         """
         if not self._delay_ms:
             return 0, 0
-        if self._known is not None and self._known.due_ms <= self._clock.monotonic_ms():
-            self._old_etag = self._known.etag
-            self._known = None
+        if self._maturity is not None and self._maturity.due_ms <= self._clock.monotonic_ms():
+            self._old_etag = self._maturity.etag
+            self._maturity = None
         return max(1, self._now_ticks() - self._delay_ms * TICKS_PER_MS), self._old_etag
 
     def hold(self, ticks: int, last_etag: int) -> None:
         """Note that the next item, last changed at `ticks`, is too young to send. `last_etag` is the database's."""
         now_ms = self._clock.monotonic_ms()
-        self._known = self._known or _Maturity(now_ms + self._delay_ms, last_etag)
+        self._maturity = self._maturity or _Maturity(now_ms + self._delay_ms, last_etag)
         age_ms = (self._now_ticks() - ticks) / TICKS_PER_MS
-        self._due_ms = min(now_ms + self._delay_ms - age_ms, self._known.due_ms)
+        self._due_ms = min(now_ms + self._delay_ms - age_ms, self._maturity.due_ms)
 
     def wait_ms(self) -> float:
         """How long the link has to wait before it reads again."""

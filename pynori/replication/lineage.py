@@ -128,7 +128,7 @@ class Lineage:
         """Note that a receiver has accepted a position."""
         if not self.is_set_back:
             self.accepted = max(self.accepted, etag)
-            self._unconfirmed = {each for each in self._unconfirmed if each > self.accepted}
+            self._unconfirmed = {sent for sent in self._unconfirmed if sent > self.accepted}
 
     async def begin_recovery(self) -> None:
         """Durably note that the instance has to be fed."""
@@ -152,7 +152,7 @@ class Lineage:
         """
         database, tag = self._database, self._database.node_tag
         if self.is_recovering:
-            tag = tag[0] + "".join(ascii_uppercase[each % 26] for each in database.store.database_id[:3])
+            tag = tag[0] + "".join(ascii_uppercase[byte % 26] for byte in database.store.database_id[:3])
         if tag != database.id_tag:
             database.end_ids_with(tag)
 
@@ -223,22 +223,27 @@ def _fill(old: Database, shared: int, check: Callable[[], None], store: Document
             count += restore_rows(store, old.store.database_id, [(rows, _ALL_ALIVE)])
         # Replication positions are not copied, so the peers send everything again. That includes cluster-wide
         # transactions, which they had skipped because this instance applied them itself.
-        positions = _POSITION + REPLICATION_POSITION.encode()
+        skipped_prefix = _POSITION + REPLICATION_POSITION.encode()
         for of_collections in (True, False):
             start = b""
             while records := backup_records(snapshot, of_collections, start, limits.REPLICATION_BATCH_ITEMS_MAX):
-                restore_records(store, of_collections, [each for each in records if not each[0].startswith(positions)])
-                start = records[-1][0] + b"\0"
-    noted = {_FORMER + old.id: shared, _RECOVERING: 1}
-    restore_records(store, False, [(_POSITION + key_of(name), struct.pack("<Q", n)) for name, n in noted.items()])
+                copied = [record for record in records if not record[0].startswith(skipped_prefix)]
+                restore_records(store, of_collections, copied)
+                start = records[-1][0] + b"\0"  # just after the last key
+    new_positions = {_FORMER + old.id: shared, _RECOVERING: 1}
+    restore_records(
+        store, False, [(_POSITION + key_of(name), struct.pack("<Q", value)) for name, value in new_positions.items()]
+    )
+    # In the new change vector, the old id counts only as far as the other instances share its history.
     entries = [(tag, etag, format_database_id(id)) for tag, etag, id in parse_vector(old.store.change_vector)]
-    kept = ((tag, shared if id == old.id else etag, id) for tag, etag, id in entries)
-    restore_state(store, ", ".join(f"{tag}:{etag}-{id}" for tag, etag, id in kept if etag).encode(), count)
+    new_entries = ((tag, shared if id == old.id else etag, id) for tag, etag, id in entries)
+    restore_state(store, ", ".join(f"{tag}:{etag}-{id}" for tag, etag, id in new_entries if etag).encode(), count)
 
 
 def _rows(snapshot: DocumentSnapshot) -> Iterator[bytes]:
     """Yield all rows of a snapshot in batches. The buffer grows if a single row does not fit."""
-    buffer, after = bytearray(limits.REPLICATION_BATCH_SIZE_BYTES_MAX), 0
+    buffer = bytearray(limits.REPLICATION_BATCH_SIZE_BYTES_MAX)
+    after = 0
     while True:
         size_bytes, count, after, _ = backup_rows(snapshot, after, buffer)
         if count:

@@ -84,14 +84,14 @@ class HeldFile:
     def _held(self, stored: _Stored, of_file: Credential) -> Held:
         """Combine the stored credentials with the one that the settings' file has now."""
 
-        def opened(pem: str) -> Credential:
+        def load_pem(pem: str) -> Credential:
             is_of_file = read_certificates(pem.encode())[0] == of_file.certificate  # then the password may be new
             return of_file if is_of_file else read_credential(pem.encode(), self._password)
 
         is_same_file = stored.of_file == of_file.certificate.fingerprint
-        serving = opened(stored.serving) if is_same_file else of_file
-        known = opened(stored.known) if stored.has_peers else serving
-        waiting = opened(stored.waiting) if stored.waiting and is_same_file else None
+        serving = load_pem(stored.serving) if is_same_file else of_file
+        known = load_pem(stored.known) if stored.has_peers else serving
+        waiting = load_pem(stored.waiting) if stored.waiting and is_same_file else None
         return Held(of_file, serving, known, stored.introduced, stored.has_peers, waiting)
 
     def write(self, held: Held) -> None:

@@ -70,9 +70,9 @@ def criteria_of(text: str) -> Criteria:
     native_operands = [operand for operand in operands if _is_native(operand, query)]
     native_condition = _all_of(native_operands)
     condition = None if native_condition is None else _compile(native_condition, query)
-    rest = _all_of([operand for operand in operands if operand not in native_operands])
+    python_condition = _all_of([operand for operand in operands if operand not in native_operands])
     collection = "" if query.source.kind is SourceKind.ALL_DOCUMENTS else query.source.name
-    return Criteria(collection, condition, replace(query, filter=rest))
+    return Criteria(collection, condition, replace(query, filter=python_condition))
 
 
 def _compile(condition: Expression, query: Query) -> Program:
@@ -84,6 +84,7 @@ def _compile(condition: Expression, query: Query) -> Program:
 
 
 def _refuse_clauses(query: Query) -> None:
+    """Raise InvalidQuery if the query has a clause that a subscription cannot use."""
     refused = {
         "an index": query.source.kind is SourceKind.INDEX,
         "group by": query.group_by,
@@ -92,10 +93,10 @@ def _refuse_clauses(query: Query) -> None:
         "when()": query.when_tests,
         "distinct": query.select is not None and query.select.distinct,
         "limit": query.skip or query.take or query.filter_limit,
-        **{f"include {each.name}()": each.name not in _INCLUDED for each in query.includes if isinstance(each, Call)},
+        **{f"include {call.name}()": call.name not in _INCLUDED for call in query.includes if isinstance(call, Call)},
     }
-    for clause, is_there in refused.items():
-        if is_there:
+    for clause, is_used in refused.items():
+        if is_used:
             raise InvalidQuery(f"the query of a subscription cannot use {clause}")
 
 
@@ -116,20 +117,22 @@ def _with_call_methods(query: Query) -> Query:
 
 
 def _without_intersect(node: Expression) -> Expression:
+    """Replace each `intersect(a, b)` with `a and b`, which means the same for a single document."""
     if is_call(node, "intersect") and len(node.arguments) > 1:
         return And(tuple(map(_without_intersect, node.arguments)))
     return with_children(node, _without_intersect)
 
 
 def _all_of(operands: list[Expression]) -> Expression | None:
+    """Return the conjunction of the operands, or None if there are none."""
     return And(tuple(operands)) if len(operands) > 1 else next(iter(operands), None)
 
 
 def _is_native(condition: Expression, query: Query) -> bool:
     """Return whether the engine can test a condition: it needs no script, clock or metadata that the server adds."""
-    others = declared_functions(query) | {"regex", *FUNCTIONS}
+    python_functions = declared_functions(query) | {"regex", *FUNCTIONS}
     return not query.source.revisions and not any(
-        (isinstance(node, Call) and node.name in others) or (isinstance(node, Path) and METADATA in node.text)
-        for each in (condition, *(load.path for load in query.loads))
-        for node in walk(each)
+        (isinstance(node, Call) and node.name in python_functions) or (isinstance(node, Path) and METADATA in node.text)
+        for expression in (condition, *(load.path for load in query.loads))
+        for node in walk(expression)
     )

@@ -75,7 +75,10 @@ class Store(ABC):
 
     def known(self, name: str = "", id: int = 0) -> Entry:
         """Return an entry, by its id if one is given. Raises SubscriptionDoesNotExist."""
-        entry = next((entry for entry in self.all() if entry["SubscriptionId"] == id), None) if id else self.get(name)
+        if id:
+            entry = next((entry for entry in self.all() if entry["SubscriptionId"] == id), None)
+        else:
+            entry = self.get(name)
         if entry is None:
             raise missing_subscription("id", id) if id else missing_subscription("name", name)
         return entry
@@ -101,8 +104,8 @@ class Position(NamedTuple):
 
     def fields(self, database: Database) -> dict[str, Any]:
         """Return the position as the fields of an entry."""
-        own = f"{database.node_tag}:{self.etag}-{database.id}" if self.etag else ""
-        return {"Seen": merge_vectors(self.seen, own), "Etags": {database.id: self.etag}}
+        own_entry = f"{database.node_tag}:{self.etag}-{database.id}" if self.etag else ""
+        return {"Seen": merge_vectors(self.seen, own_entry), "Etags": {database.id: self.etag}}
 
 
 def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:
@@ -175,14 +178,14 @@ def settings_in(options: Mapping[str, Any], database: Database) -> dict[str, Any
         raise InvalidArgument(f"'ChangeVector' must not be later than the database's last change, got '{start[:80]}'")
     # An etag in `Etags` asserts that its instance has come that far. Cap each at what is known here, since only that
     # instance could confirm a later one.
-    known = counts_of(database.change_vector) | {database.id: database.last_etag}
-    return settings | {"Seen": seen, "Etags": {id: min(etag, known.get(id, 0)) for id, etag in etags.items()}}
+    known_etags = counts_of(database.change_vector) | {database.id: database.last_etag}
+    return settings | {"Seen": seen, "Etags": {id: min(etag, known_etags.get(id, 0)) for id, etag in etags.items()}}
 
 
 def imported(state: Mapping[str, Any]) -> dict[str, Any]:
     """Return the options for a subscription from a dump, without its position and node, which mean nothing here."""
-    kept = {field: state.get(field) for field in _SETTINGS if "Mentor" not in field}
-    return kept | {"Name": state.get("SubscriptionName")}
+    options = {field: state.get(field) for field in _SETTINGS if "Mentor" not in field}
+    return options | {"Name": state.get("SubscriptionName")}
 
 
 def shown(entry: Entry) -> dict[str, Any]:

@@ -87,7 +87,10 @@ class Renderer:
         query = self._query
         script = query.select.script if query.select is not None else None
         if script is not None or query.declarations:
-            sources = ("null" if script is None else script.text, *(each.script for each in query.declarations))
+            sources = (
+                "null" if script is None else script.text,
+                *(declaration.script for declaration in query.declarations),
+            )
             try:
                 self._database.scripts.define(Program("project", sources, (UNNAMED,), self._database.id))
             except JavaScriptParseError as error:
@@ -96,21 +99,23 @@ class Renderer:
     def messages(self, versions: Sequence[Version]) -> list[bytes]:
         """Return for each version its concatenated messages, or b"" if it is filtered out. Raises: one of FAILURES."""
         snapshot, includes = self._snapshot, self._includes
-        rows = passed = [Row(snapshot, each.id, stored=each) for each in versions]
+        rows = passed = [Row(snapshot, version.id, stored=version) for version in versions]
         if self._filter is not None:
             passed = self._filter.passing(rows)
         if self._query.loads:
             load_documents([row for row in passed if not row.loaded], self._query, self._values)
-        made: dict[Row, bytes] = {}
+        by_row: dict[Row, bytes] = {}
         has_includes = includes.wanted
         for row, result in zip(passed, self._projector.render(passed), strict=True):
             if isinstance(result, bytes) and (self._are_whole or result.endswith(_BARE_METADATA)):
-                made[row] = b'{"Type":"Data","Data":%b}' % (result if self._are_whole else _with_identity(result, row))
+                by_row[row] = b'{"Type":"Data","Data":%b}' % (
+                    result if self._are_whole else _with_identity(result, row)
+                )
                 if has_includes:
                     includes.add(row, result)
             elif result:
-                made[row] = b"".join(self._completed(row, result if isinstance(result, list) else [result]))
-        return [made.get(row, b"") for row in rows]
+                by_row[row] = b"".join(self._completed(row, result if isinstance(result, list) else [result]))
+        return [by_row.get(row, b"") for row in rows]
 
     def _completed(self, row: Row, results: list[bytes]) -> Iterator[bytes]:
         """Yield a message for each result, adding the document's id and change vector, which a worker always needs."""
@@ -121,21 +126,24 @@ class Renderer:
                 raise InvalidQuery(f"the projection must return an object, got {result[:40].decode(errors='replace')}")
             self._includes.add(row, result)
             fields = fields_of(result)
-            own = decode(fields.get(METADATA, b"null"))
-            kept = {name: own[name] for name in own if name not in _IDENTITY} if isinstance(own, dict) else {}
+            own_metadata = decode(fields.get(METADATA, b"null"))
+            other_metadata = {}
+            if isinstance(own_metadata, dict):
+                other_metadata = {name: value for name, value in own_metadata.items() if name not in _IDENTITY}
             identity = {name: value for name, value in row.metadata().items() if name in _IDENTITY}
-            data = {**fields, METADATA: kept | identity | {"@projection": True}}
+            data = {**fields, METADATA: other_metadata | identity | {"@projection": True}}
             yield encode({"Type": "Data", "Data": data})
 
     def included(self) -> bytes:
         """Return the messages with the includes, which follow the documents. Raises: LimitExceeded."""
-        text, includes = b"", self._includes
+        text = b""
+        includes = self._includes
         if includes.paths or self._scripts.included:
             text = b'{"Type":"Includes","Includes":{%b}}' % b"".join(includes.write(self._snapshot))
         members = includes.extension_members(self._snapshot)
-        for kind, more in (("CounterIncludes", ("IncludedCounterNames",)), ("TimeSeriesIncludes", ())):
+        for kind, extra_names in (("CounterIncludes", ("IncludedCounterNames",)), ("TimeSeriesIncludes", ())):
             if kind in members:
-                text += encode({"Type": kind, **{name: members[name] for name in (kind, *more)}})
+                text += encode({"Type": kind, **{name: members[name] for name in (kind, *extra_names)}})
         return text
 
 
@@ -175,4 +183,4 @@ def in_ascii(text: bytes) -> bytes:
     """
     if text.isascii():
         return text
-    return _BEYOND_ASCII.sub(lambda found: json.dumps(found[0])[1:-1], text.decode(errors="surrogatepass")).encode()
+    return _BEYOND_ASCII.sub(lambda match: json.dumps(match[0])[1:-1], text.decode(errors="surrogatepass")).encode()

@@ -69,10 +69,11 @@ def copy_subscriptions(view: View, source_name: str, target_name: str) -> None:
 
 
 def _inherit_subscriptions(view: View, sources: Sequence[Shard], target: Shard) -> None:
+    """Give a target each subscription of its sources, with the `Seen` that holds for all of them."""
     for entry in subscriptions.entries_of(view, sources[0].name):
         name = entry["SubscriptionName"]
         entries = [view.get(subscriptions.TABLE, subscriptions.key_of(source.name, name)) for source in sources]
-        vectors = [own["Seen"] if own else "" for own in entries]
+        vectors = [stored["Seen"] if stored else "" for stored in entries]
         seen = common_vector(vectors, [source.lineage for source in sources])
         view.put(subscriptions.TABLE, subscriptions.key_of(target.name, name), {**entry, "Seen": seen, "Etags": {}})
 
@@ -84,15 +85,15 @@ def _combined(stored: Sequence[Progress], sources: Sequence[Shard], target: Shar
     nothing.
     """
     generation = max(progress.get("Generation", 0) for progress in stored)
-    valid = [progress if progress.get("Generation") == generation else {} for progress in stored]
-    present = [progress for progress in valid if progress]
-    vectors = [progress.get("Position", {}).get("Seen", "") for progress in valid]
+    current = [progress if progress.get("Generation") == generation else {} for progress in stored]
+    present = [progress for progress in current if progress]
+    vectors = [progress.get("Position", {}).get("Seen", "") for progress in current]
     position: dict[str, Any] = {"Seen": common_vector(vectors, [source.lineage for source in sources])}
     if "Target" in present[0]["Position"]:
         position["Target"] = present[0]["Position"]["Target"]
     # A source's count of loaded items goes to only one of its successors, so that the sum over all shards stays the
     # same.
-    counted = [progress for progress, source in zip(valid, sources, strict=True) if _has_first_bucket(target, source)]
+    counted = [progress for progress, source in zip(current, sources, strict=True) if _has_first_bucket(target, source)]
     return {
         "Generation": generation,
         "Retries": min(progress["Retries"] for progress in present),
@@ -139,5 +140,5 @@ def _set_back(own: Progress | None, successor: Shard, late: Progress, retired: S
         return own
     late_seen = late["Position"].get("Seen", "") if own["Generation"] == late["Generation"] else ""
     seen = common_vector([own["Position"].get("Seen", ""), late_seen], [successor.lineage, retired.lineage])
-    kept = {field: value for field, value in own["Position"].items() if field == "Target"}
-    return {**own, "Position": {**kept, "Seen": seen}}
+    target_field = {field: value for field, value in own["Position"].items() if field == "Target"}
+    return {**own, "Position": {**target_field, "Seen": seen}}

@@ -93,8 +93,8 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
     _check_same_buckets(sources, targets)
     _check_room(view, len(targets), len(shard_map.shards) - len(sources) + len(targets))
 
-    first: int = shard_map.settings["NextNumber"]
-    numbers = list(range(first, first + len(targets)))
+    first_number: int = shard_map.settings["NextNumber"]
+    numbers = list(range(first_number, first_number + len(targets)))
     resharding = {
         "Id": index,
         "Sources": [source.number for source in sources],
@@ -103,7 +103,7 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
         "StartedAt": fields["at"],
         "Reason": fields["reason"],
     }
-    changes = {"NextNumber": first + len(targets), "Resharding": resharding}
+    changes = {"NextNumber": first_number + len(targets), "Resharding": resharding}
     record = _change_settings(view, sources[0].name, changes, index)
     for number, target in zip(numbers, targets, strict=True):
         _add_group(view, record, number, target, State.FILLING, index)
@@ -224,9 +224,14 @@ def _convert(view: View, record: Record, corrections: Corrections, index: int) -
         raise NotSupportedInSharding(f"database '{record['DatabaseName']}' cannot be sharded: {'; '.join(reasons)}")
     if corrections:
         levels.note_level(view, Feature.UNTRACKED_LOAD_CORRECTIONS)  # An older node would refuse the conversion.
-    own = {"Number": ORIGINAL, "Buckets": [[0, sharding.BUCKET_COUNT]], "State": State.SERVING.value, "Since": index}
+    shard_field = {
+        "Number": ORIGINAL,
+        "Buckets": [[0, sharding.BUCKET_COUNT]],
+        "State": State.SERVING.value,
+        "Since": index,
+    }
     settings = _settings(view, record, 0)
-    view.put_record({**record, SHARD: own, SHARDED_DATABASE: settings}, index)
+    view.put_record({**record, SHARD: shard_field, SHARDED_DATABASE: settings}, index)
 
 
 def _add_group(view: View, like: Record, number: int, group: Mapping[str, Any], state: State, index: int) -> None:
@@ -234,16 +239,16 @@ def _add_group(view: View, like: Record, number: int, group: Mapping[str, Any], 
     name = sharding.group_name(like[SHARDED_DATABASE]["Name"], number)
     nodes: list[str] = group["Members"]
     databases.check_nodes(view, nodes)
-    model = Topology.of_record(like)
-    ids = (group["Id"], model.transactions_id)
+    like_topology = Topology.of_record(like)
+    ids = (group["Id"], like_topology.transactions_id)
     members = nodes[:1] if state is State.FILLING else nodes
-    topology = database_topology.new(members, ids, model.is_dynamic)
+    topology = database_topology.new(members, ids, like_topology.is_dynamic)
     for tag in nodes[len(members) :]:
         topology = database_topology.add(topology, tag)
-    own = {"Number": number, "Buckets": group["Buckets"], "State": state.value, "Since": index}
+    shard_field = {"Number": number, "Buckets": group["Buckets"], "State": state.value, "Since": index}
     if group.get("Lineage"):  # of a restored shard
-        own["Lineage"] = group["Lineage"]
-    record = {**sharding.shared_fields(like), "DatabaseName": name, "RollingIndexes": {}, SHARD: own}
+        shard_field["Lineage"] = group["Lineage"]
+    record = {**sharding.shared_fields(like), "DatabaseName": name, "RollingIndexes": {}, SHARD: shard_field}
     view.put_record(databases.with_stamped(record, topology, index), index)
     view.put("creating", name.lower(), {"nodes": nodes})
 
@@ -265,12 +270,14 @@ def _hand_down(view: View, shard_map: ShardMap, instance_ids: Mapping[str, list[
 
 
 def _extend_lineage(view: View, group: Shard, ids: Sequence[str], index: int) -> Shard:
+    """Add instance ids to a group's lineage, and return the changed shard."""
     record = view.record(group.name)
     view.put_record({**record, SHARD: {**record[SHARD], "Lineage": sorted({*group.lineage, *ids})}}, index)
     return Shard.of(view.record(group.name))
 
 
 def _check_room(view: View, added_count: int, shard_count: int) -> None:
+    """Raise LimitExceeded if a database would have too many shards, or the cluster too many records."""
     if shard_count > limits.DATABASE_SHARDS_MAX:
         raise LimitExceeded(
             f"a database can have at most {limits.DATABASE_SHARDS_MAX} shards (DATABASE_SHARDS_MAX), got {shard_count}"
@@ -280,10 +287,15 @@ def _check_room(view: View, added_count: int, shard_count: int) -> None:
 
 
 def _check_same_buckets(sources: Sequence[Shard], targets: Sequence[Mapping[str, Any]]) -> None:
-    wanted = sharding.union(source.buckets for source in sources)
-    given = [sharding.union([target["Buckets"]]) for target in targets]
-    if not given or sharding.union(given) != wanted or sum(map(sharding.count, given)) != sharding.count(wanted):
-        raise InvalidArgument(f"the new shards must share the buckets {sharding.describe(wanted)} among them")
+    """Raise InvalidArgument unless the targets cover exactly the sources' buckets, without overlap."""
+    old_buckets = sharding.union(source.buckets for source in sources)
+    new_buckets = [sharding.union([target["Buckets"]]) for target in targets]
+    if (
+        not new_buckets
+        or sharding.union(new_buckets) != old_buckets
+        or sum(map(sharding.count, new_buckets)) != sharding.count(old_buckets)
+    ):
+        raise InvalidArgument(f"the new shards must share the buckets {sharding.describe(old_buckets)} among them")
 
 
 def _map(view: View, database: str) -> ShardMap:
@@ -309,6 +321,7 @@ def busy_error(shard_map: ShardMap) -> OperationFailed:
 
 
 def _change_settings(view: View, name: str, changes: Mapping[str, Any], index: int) -> Record:
+    """Update `ShardedDatabase` through one group's record, and return that. All groups share the field."""
     record = view.record(name)
     view.put_record({**record, SHARDED_DATABASE: {**record[SHARDED_DATABASE], **changes}}, index)
     return view.record(name)

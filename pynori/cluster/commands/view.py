@@ -78,12 +78,15 @@ class View:
 
     def keys(self, table: str, prefix: str = "") -> list[str]:
         """All keys that begin with `prefix`, in no particular order."""
-        found = {key for key in self._known(table, prefix) if key.startswith(prefix)}
+        keys = {key for key in self._known(table, prefix) if key.startswith(prefix)}
         for changes in (self._pending, self.changes):
             for (changed_table, key), value in changes.items():
                 if changed_table == table and key.startswith(prefix):
-                    found.add(key) if value is not None else found.discard(key)
-        return list(found)
+                    if value is None:
+                        keys.discard(key)
+                    else:
+                        keys.add(key)
+        return list(keys)
 
     def values_from(self, table: str, prefix: str, start: str) -> list[bytes]:
         """The values of a large table whose keys begin with `prefix` and are not below `start`, in no set order."""
@@ -102,10 +105,11 @@ class View:
                 if changed_table == table and key.startswith(prefix):
                     changed[key] = value is not None
         stored = self._large.scan(table, prefix, limit=count + len(changed))
-        kept = [key for key, _ in stored if key not in changed]
-        return sorted(kept + [key for key, is_there in changed.items() if is_there])[:count]
+        unchanged = [key for key, _ in stored if key not in changed]
+        return sorted(unchanged + [key for key, is_there in changed.items() if is_there])[:count]
 
     def _known(self, table: str, prefix: str) -> Iterable[str]:
+        """Return the committed keys of a table. Those of a small table are not filtered by `prefix`."""
         small = self._tables.get(table)
         return (key for key, _ in self._large.scan(table, prefix)) if small is None else small
 

@@ -142,7 +142,7 @@ class StateReceiver:
         self._executor = executor
         self._deliver = deliver
         self._incoming: _Incoming | None = None
-        self._turn = asyncio.Lock()  # held while the staging area beside the state is filled or emptied
+        self._staging_lock = asyncio.Lock()  # held while the staging area beside the state is filled or emptied
         self._is_installing = False
         self._tasks = Tasks()
 
@@ -174,7 +174,7 @@ class StateReceiver:
 
     async def _run(self, incoming: _Incoming) -> None:
         try:
-            async with self._turn:
+            async with self._staging_lock:
                 await self._clear()
                 await self._take_in(incoming)
         except (PynoriError, EngineError, ValueError, msgspec.MsgspecError) as error:
@@ -209,7 +209,7 @@ class StateReceiver:
 
     async def _clear_alone(self) -> None:
         """Empty the staging area outside of a transfer, unless it holds a snapshot that is about to be installed."""
-        async with self._turn:
+        async with self._staging_lock:
             if not self._is_installing:
                 await self._clear()
 

@@ -406,13 +406,13 @@ class Dump:
     Calls block on the disk, and may come from several threads.
     """
 
-    __slots__ = ("_generation", "_items", "_tables", "_turn", "_txn", "index", "membership", "term")
+    __slots__ = ("_generation", "_items", "_tables", "_lock", "_txn", "index", "membership", "term")
 
     def __init__(self, txn: Any, tables: Sequence[str], generation: int) -> None:
         self._txn = txn
         self._tables = tables
         self._generation = generation
-        self._turn = threading.Lock()  # `close` may be called while another thread still reads a part.
+        self._lock = threading.Lock()  # `close` may be called while another thread still reads a part.
         self.index, self.term, self.membership = _position(txn)
         self._items: Iterator[tuple[str, bytes, bytes]] = self._read()
 
@@ -421,7 +421,7 @@ class Dump:
 
         A part has at most STATE_PART_SIZE_BYTES, plus one item.
         """
-        with self._turn:
+        with self._lock:
             items: list[tuple[str, bytes, bytes]] = []
             size_bytes = 0
             for item in self._items:
@@ -447,7 +447,7 @@ class Dump:
                 yield table, bytes(key), bytes(value)
 
     def close(self) -> None:
-        with self._turn:
+        with self._lock:
             self._items = iter(())
             self._txn.close()
 

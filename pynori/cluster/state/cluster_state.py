@@ -191,11 +191,11 @@ class ClusterState(Replica):
             await self.driver.leave()
             loop = asyncio.get_running_loop()
             await loop.run_in_executor(None, self.store.reopen)
-            before = self._continue_from(await loop.run_in_executor(None, self.store.load, SMALL_TABLES))
+            old_keys = self._continue_from(await loop.run_in_executor(None, self.store.load, SMALL_TABLES))
         finally:
             self._is_moving = False
         self.driver.transport.open_all()
-        self._published(before | {(name, key) for name, table in self.tables.items() for key in table})
+        self._published(old_keys | {(name, key) for name, table in self.tables.items() for key in table})
 
     # ------------------------------------------------------------ listeners
 
@@ -301,9 +301,9 @@ class ClusterState(Replica):
         """Return whether every node is known to have a level. Those that have not told theirs yet are asked."""
         if level <= self.used_level:
             return True
-        known = {self.driver.node_id, *self._levels}
-        untold = [node["url"] for node in topology.nodes(self.topology).values() if node["id"] not in known]
-        for identity in await asyncio.gather(*(identify(url, only_nodes(self.tls)) for url in untold)):
+        told_ids = {self.driver.node_id, *self._levels}
+        untold_urls = [node["url"] for node in topology.nodes(self.topology).values() if node["id"] not in told_ids]
+        for identity in await asyncio.gather(*(identify(url, only_nodes(self.tls)) for url in untold_urls)):
             if identity is not None and identity.is_told:
                 self._levels[identity.id] = identity.level
         return self.is_known_to_support(level)
@@ -339,6 +339,7 @@ class ClusterState(Replica):
         return channel
 
     def _note_level(self, node_id: int, level: int) -> None:
+        """Store a peer's level for later starts, and drop those of removed nodes."""
         reported_levels = self.recovery.peers.notes.levels | {node_id: level}
         kept = {peer: reported_levels[peer] for peer in reported_levels if not topology.is_removed(self.topology, peer)}
         self.recovery.peers.set_levels(kept)
@@ -364,16 +365,16 @@ class ClusterState(Replica):
 
         Raises: OperationFailed if this node cannot join (see `obstacle_to_joining`).
         """
-        old = self.driver
+        old_driver = self.driver
         if obstacle := self.obstacle_to_joining():
             raise OperationFailed(obstacle)
-        if self._is_moving or old.is_busy:
+        if self._is_moving or old_driver.is_busy:
             raise OperationFailed("this node is being reconfigured. Try again.")
-        waits = not old.membership.members()
-        is_same = waits and old.term == 0 and self._node["topology_id"] == topology_id
-        node_id = old.node_id if is_same else _new_id(self._rand)
+        is_waiting = not old_driver.membership.members()
+        is_repeated_invitation = is_waiting and old_driver.term == 0 and self._node["topology_id"] == topology_id
+        node_id = old_driver.node_id if is_repeated_invitation else _new_id(self._rand)
         node = {**self._node, "tag": tag, "topology_id": topology_id, "id": node_id}
-        await self._become(node, Membership(), 0)
+        await self._become(node, Membership(), index=0)
         self.was_removed = False
         return int(node["id"])
 
@@ -439,11 +440,12 @@ class ClusterState(Replica):
         if self._is_moving or self.is_passive:
             return
         log.warn("cluster", f"this node was removed from its cluster, where it was {self.node_tag}: it is passive now")
-        self.was_removed, self._removed_tag = True, self.node_tag
+        self.was_removed = True
+        self._removed_tag = self.node_tag
         self.not_handed_over = [name for name in self.records.names() if self._shares(name)]
         node_id = _new_id(self._rand)
         node = {**self._node, "tag": FIRST_TAG, "topology_id": guid(self._rand), "id": node_id}
-        await self._become(node, Membership(frozenset((node_id,))), 1, keeps_copy=True)
+        await self._become(node, Membership(frozenset((node_id,))), index=1, keeps_copy=True)
 
     def refuse_after_removal(self, unless_tag: str = "") -> None:
         """Raise OutcomeNotKnown if this node was removed, since its empty tables then say nothing about the cluster.
@@ -481,17 +483,18 @@ class ClusterState(Replica):
     def _continue_from(self, loaded: Loaded) -> Changed:
         """Replace the tables with the loaded ones, and start a new driver. Return the tables' previous keys."""
         assert loaded.node is not None
-        before = {(name, key) for name, table in self.tables.items() for key in table}
+        earlier_keys = {(name, key) for name, table in self.tables.items() for key in table}
         for name, table in self.tables.items():
             table.clear()
             table.update(loaded.tables[name])
         loaded.tables = self.tables
-        self._node, earlier = loaded.node, self.driver
+        self._node = loaded.node
+        earlier = self.driver
         self.driver = Driver(self.store, loaded, self._node["id"], self._rand, self._election_ms, self._operation_ms)
         if earlier.node_id == self.driver.node_id:
             self.driver.guard.take_over(earlier.guard)
         self._take_part()
-        return before
+        return earlier_keys
 
 
 def _load(store: Store, rand: Rand) -> Loaded:

@@ -1,4 +1,11 @@
-"""Compare-exchange values of databases; `cluster/model/compare_exchange.py` says what they are."""
+"""Reads, changes and watches the compare-exchange values of databases.
+
+Such a value is stored in the cluster's state, under a key of its database, with the raft index of its last change. A
+write names the index that it expects, and succeeds only if the value still has it. Reads use this node's copy of the
+state, and writes are Raft commands. A *group* is the `values_id` of a database, under which its values are stored.
+
+`cluster/model/compare_exchange.py` defines the stored forms.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +65,10 @@ class CompareExchange:
         if RESTORED_AT not in record:
             return 0
         data = self._replica.store.get(VALUES, value_place(record, GUARD_PREFIX + id))
-        return index if data and (index := read_stored(data).index) <= record[RESTORED_AT] else 0
+        if not data:
+            return 0
+        index = read_stored(data).index
+        return index if index <= record[RESTORED_AT] else 0
 
     def object_text(self, db: str, key: str) -> bytes | None:
         """Return the JSON of the object under a key, as scripts get it, or None if there is none.
@@ -141,9 +151,11 @@ class CompareExchange:
 
     async def expire(self) -> int:
         """Remove the expired values, a bounded number with each command, and return how many there were."""
-        until, removed = wire_ticks(self._clock.now()), 0
+        until = wire_ticks(self._clock.now())
+        removed = 0
         # Check locally first, because nearly always nothing is due, and no command is needed.
         while any(expiring(key)[0] <= until for key, _ in self._replica.store.scan(EXPIRY, "", limit=1)):
             fields = {"until": until, "count_max": limits.COMPARE_EXCHANGE_EXPIRE_STEP}
-            removed += (await self._replica.driver.propose("compare_exchange.expire", fields))[1]
+            _, count = await self._replica.driver.propose("compare_exchange.expire", fields)
+            removed += count
         return removed

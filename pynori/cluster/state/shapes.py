@@ -65,12 +65,12 @@ class Shapes:
         shown = topology.first(FIRST_TAG, replica.driver.node_id, url) if replica.is_passive else replica.topology
         overrides = urls or {replica.node_tag: url}
 
-        def having(*roles: str) -> dict[str, str]:
+        def urls_with_role(*roles: str) -> dict[str, str]:
             stored_urls = topology.urls(shown, *roles)
             return {tag: overrides.get(tag, stored_urls[tag]) for tag in stored_urls}
 
         # A node without a vote stands for no election, so its Raft core never forgets a leader that is gone.
-        has_lost_leader = replica.node_tag not in having(topology.MEMBER) and replica.driver.is_cut_off
+        has_lost_leader = replica.node_tag not in urls_with_role(topology.MEMBER) and replica.driver.is_cut_off
         return {
             "Leader": None if replica.is_passive or has_lost_leader else replica.leader_tag or None,
             "LeaderShipDuration": int(self._clock.monotonic_ms() - replica.leader_since_ms),
@@ -82,14 +82,14 @@ class Shapes:
             "Etag": shown["etag"],
             "Topology": {
                 "TopologyId": replica.topology_id,
-                "AllNodes": having(),
-                "Members": having(topology.MEMBER),
-                "Promotables": having(topology.PROMOTABLE),
-                "Watchers": having(topology.WATCHER),
+                "AllNodes": urls_with_role(),
+                "Members": urls_with_role(topology.MEMBER),
+                "Promotables": urls_with_role(topology.PROMOTABLE),
+                "Watchers": urls_with_role(topology.WATCHER),
                 "LastNodeId": shown["last"],
                 "Etag": shown["etag"],
             },
-            "Quorum": topology.quorum(len(having(topology.MEMBER))),
+            "Quorum": topology.quorum(len(urls_with_role(topology.MEMBER))),
             "Drained": topology.drained(shown),
             "Status": self._status(),
         }

@@ -84,7 +84,7 @@ class Channel(asyncio.Protocol):
             return
         if len(payload) > limits.CHANNEL_FRAME_SIZE_BYTES_MAX:
             raise AssertionError("a frame is larger than CHANNEL_FRAME_SIZE_BYTES_MAX")
-        head = _HEAD.pack(len(payload) + 2, kind, flags)
+        head = _HEAD.pack(len(payload) + 2, kind, flags)  # The size includes the bytes of kind and flags.
         self._sent_at = self._loop.time()
         if len(payload) < _JOINED_SIZE_MAX:
             transport.write(head + payload)
@@ -166,18 +166,19 @@ class Channel(asyncio.Protocol):
             self._flush()
 
     def _take_frames(self, data: bytes) -> None:
-        held = self._data
-        held += data
+        """Append data to the buffer, and pass each complete frame to `receive`. A bad frame closes the channel."""
+        buffer = self._data
+        buffer += data
         position = 0
-        end = len(held)
+        end = len(buffer)
         while end - position >= _HEAD_SIZE:
-            size, kind, flags = _HEAD.unpack_from(held, position)
+            size, kind, flags = _HEAD.unpack_from(buffer, position)
             if not 2 <= size <= limits.CHANNEL_FRAME_SIZE_BYTES_MAX + 2:
                 self.close(f"a frame of {size} bytes")
                 return
             if end - position < 4 + size:
                 break
-            payload = bytes(held[position + _HEAD_SIZE : position + 4 + size])
+            payload = bytes(buffer[position + _HEAD_SIZE : position + 4 + size])
             position += 4 + size
             if kind == KEEP_ALIVE:
                 continue
@@ -186,7 +187,7 @@ class Channel(asyncio.Protocol):
             except (PynoriError, ValueError, msgspec.MsgspecError) as error:
                 self.close(f"a frame of kind {kind} that cannot be processed: {error}")
                 return
-        del held[:position]
+        del buffer[:position]
 
     def eof_received(self) -> bool:
         self._reason = self._reason or "closed by the other side"
@@ -249,9 +250,9 @@ def _unpacked(payload: bytes) -> bytes:
 class _Opening(asyncio.Protocol):
     """Reads the response to the upgrade request, and then hands the connection to the channel."""
 
-    def __init__(self, request: bytes, made: Callable[[], Channel]) -> None:
+    def __init__(self, request: bytes, make_channel: Callable[[], Channel]) -> None:
         self._request = request
-        self._made = made
+        self._make_channel = make_channel
         self._parser = httptools.HttpResponseParser(self)
         self._transport: asyncio.Transport | None = None
         self._body = b""
@@ -282,7 +283,9 @@ class _Opening(asyncio.Protocol):
         self._refuse(str(message or f"status {self._parser.get_status_code()}"))
 
     def _switch(self, rest: bytes) -> None:
-        transport, channel = self._transport, self._made()
+        """Hand the connection to a new channel, with the bytes that have followed the response."""
+        transport = self._transport
+        channel = self._make_channel()
         assert transport is not None
         transport.set_protocol(channel)
         channel.connection_made(transport)
@@ -321,7 +324,7 @@ async def connect(
         f"GET {PATH} HTTP/1.1\r\nHost: {address.host_and_port}\r\nConnection: Upgrade\r\nUpgrade: {UPGRADE}\r\n"
         f"Pynori-Operation: {operation}\r\nPynori-Hello: {json.dumps(hello)}\r\n\r\n"
     ).encode("ascii")
-    late_at = asyncio.get_running_loop().time() + limits.CHANNEL_OPEN_MS / 1_000
+    deadline = asyncio.get_running_loop().time() + limits.CHANNEL_OPEN_MS / 1_000
     try:
         transport, opening = await dial(
             address, lambda: _Opening(request, lambda: Channel(receive, lost)), limits.CHANNEL_OPEN_MS, tls
@@ -329,7 +332,7 @@ async def connect(
     except (ConnectionError, ValueError) as error:
         raise ChannelClosed(str(error)) from None
     try:
-        async with asyncio.timeout_at(late_at):
+        async with asyncio.timeout_at(deadline):
             return await opening.opened
     except TimeoutError:
         transport.abort()

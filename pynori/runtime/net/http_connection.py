@@ -115,24 +115,28 @@ class Connection:
         if not _is_target(target) or not _is_value("".join(fields.values())):
             raise ConnectionError("the path or a header field has characters that HTTP does not allow")
         self.is_reusable = False
-        lines = "".join([f"{name}: {value}\r\n" for name, value in fields.items()])
+        field_lines = "".join([f"{name}: {value}\r\n" for name, value in fields.items()])
         if body is None and method in ("PATCH", "POST", "PUT"):
             body = b""
-        self._send(f"{method} {target} HTTP/1.1\r\n{self._own_fields}{lines}".encode("latin-1"), body)
-        answer, head_bytes = self._answer, 0
-        answer.status, answer.has_ended = 0, False
-        while not answer.status:
+        self._send(f"{method} {target} HTTP/1.1\r\n{self._own_fields}{field_lines}".encode("latin-1"), body)
+        response = self._answer
+        response.status = 0
+        response.has_ended = False
+        head_bytes = 0
+        while not response.status:
             if head_bytes > REQUEST_HEAD_SIZE_BYTES_MAX:
                 raise ConnectionError("the response headers are too long")
             size = self._receive()
             if not size:
-                raise (ConnectionError if head_bytes else ConnectionResetError)("the connection was closed")
+                error_class = ConnectionError if head_bytes else ConnectionResetError
+                raise error_class("the connection was closed")
             head_bytes += size
         if method == "HEAD":
             # The old parser would wait for a body, so replace it.
-            answer.parser, answer.has_ended = httptools.HttpResponseParser(answer), True
-            answer.fields.pop(_MARK_NAME, None)
-        return answer.status, answer.fields
+            response.parser = httptools.HttpResponseParser(response)
+            response.has_ended = True
+            response.fields.pop(_MARK_NAME, None)
+        return response.status, response.fields
 
     def upgrade(self, target: str, protocol: str) -> None:
         """Switch the socket to a protocol in which the client speaks first, or raise ConnectionError."""
@@ -174,20 +178,23 @@ class Connection:
             raise ConnectionError("the response is incomplete")
 
     def _framed_pieces(self) -> Iterator[bytes]:
-        answer = self._answer
-        while answer.pieces or not answer.has_ended:
-            if answer.pieces:
-                piece, answer.pieces = b"".join(answer.pieces), []
+        """Yield the body as HTTP delimits it, with any end mark. Close the connection unless it can be reused."""
+        response = self._answer
+        while response.pieces or not response.has_ended:
+            if response.pieces:
+                piece = b"".join(response.pieces)
+                response.pieces = []
                 yield piece
             elif not self._receive():
-                if "content-length" in answer.fields or "transfer-encoding" in answer.fields:
+                if "content-length" in response.fields or "transfer-encoding" in response.fields:
                     raise ConnectionError("the response is incomplete")
                 break
-        self.is_reusable = answer.has_ended and answer.keeps_alive
+        self.is_reusable = response.has_ended and response.keeps_alive
         if not self.is_reusable:
             self.close()
 
     def _send(self, head: bytes, body: bytes | Iterable[bytes] | None) -> None:
+        """Finish the head with the body's framing, and send both. An iterable is sent in chunks."""
         if body is None:
             self.socket.sendall(head + b"\r\n")
         elif not isinstance(body, bytes | bytearray | memoryview):

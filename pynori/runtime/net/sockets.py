@@ -54,17 +54,17 @@ def _is_one_of(sockets: set[str], descriptor: Path) -> bool:
 
 def _listening_sockets(port: int) -> set[str]:
     """Links such as `socket:[123]` of the sockets that listen on `port`."""
-    found = set()
+    links = set()
     for table in ("/proc/net/tcp", "/proc/net/tcp6"):
         try:
             lines = Path(table).read_text().splitlines()[1:]
         except OSError:
             continue
         for line in lines:
-            columns = line.split()
+            columns = line.split()  # 1: local address and port in hex, 3: state, 9: inode
             if columns[3] == _LISTENING and int(columns[1].rpartition(":")[2], 16) == port:
-                found.add(f"socket:[{columns[9]}]")
-    return found
+                links.add(f"socket:[{columns[9]}]")
+    return links
 
 
 AnyProtocol = TypeVar("AnyProtocol", bound=asyncio.Protocol)
@@ -146,7 +146,7 @@ async def _bind(address: Address) -> list[socket.socket]:
     loop = asyncio.get_running_loop()
     targets = await loop.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     listening: list[socket.socket] = []
-    missing = OSError("the host has no address")
+    last_error = OSError("the host has no address")
     with contextlib.ExitStack() as opened:
         for family, _, _, _, (host, port, *scope) in dict.fromkeys(targets):
             bound_port = listening[0].getsockname()[1] if listening else port
@@ -155,9 +155,9 @@ async def _bind(address: Address) -> list[socket.socket]:
             except OSError as error:
                 if error.errno not in (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL):
                     raise
-                missing = error  # `localhost` may name an address of IPv6 where that is turned off.
+                last_error = error  # `localhost` may name an address of IPv6 where that is turned off.
         if not listening:
-            raise missing
+            raise last_error
         opened.pop_all()
     return listening
 
@@ -268,6 +268,7 @@ def dial_blocking(address: Address, timeout_ms: int, tls: ClientTls | None = Non
 
 
 def _wrapped(connected: socket.socket, host: str, tls: ClientTls) -> ssl.SSLSocket:
+    """Add TLS to a blocking socket. Without `tls.context`, the peer must be a known node."""
     if tls.context is not None:
         return tls.context.wrap_socket(connected, server_hostname=host)
     assert tls.unchecked is not None and tls.is_node is not None
@@ -306,6 +307,7 @@ def post_to_service(
 
 
 def _not_reached(address: Address, error: OSError, timeout_ms: int) -> ConnectionError:
+    """Return an error that explains to a user why a connection or its handshake has failed."""
     if isinstance(error, ssl.SSLCertVerificationError):
         way_out = "; name its issuer's certificate as the authority" if error.verify_code in _ISSUER_UNKNOWN else ""
         return HandshakeFailed(f"the certificate of {address} is refused: {error.verify_message.rstrip('.')}{way_out}")
@@ -326,13 +328,13 @@ def peer_has_gone(transport: asyncio.BaseTransport, *, probe: bool) -> bool:
     arrive only after the call has returned. Probe a connection only once, since a second urgent byte would push the
     first into the stream.
     """
-    own = transport.get_extra_info("socket")
-    if own is None:
+    raw_socket = transport.get_extra_info("socket")
+    if raw_socket is None:
         return False
     try:
         if probe:
-            with own.dup() as sender:
+            with raw_socket.dup() as sender:
                 sender.send(b"\n", socket.MSG_OOB | socket.MSG_DONTWAIT)
-        return bool(own.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
+        return bool(raw_socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
     except OSError as error:
         return isinstance(error, ConnectionError)

@@ -98,7 +98,7 @@ def name_nodes(apply_names: Callable[[str], str]) -> None:
 
 
 def is_configured() -> bool:
-    return any(isinstance(each, _RecentLines) for each in _logger.handlers)
+    return any(isinstance(handler, _RecentLines) for handler in _logger.handlers)
 
 
 def set_level(level: str) -> None:
@@ -155,9 +155,9 @@ class JsonFormatter(logging.Formatter):
         self._node = node
 
     def format(self, record: logging.LogRecord) -> str:
-        moment = datetime.fromtimestamp(record.created, UTC)
+        timestamp = datetime.fromtimestamp(record.created, UTC)
         line: dict[str, Any] = {
-            "ts": moment.strftime("%Y-%m-%dT%H:%M:%S.") + f"{moment.microsecond // 1000:03d}Z",
+            "ts": timestamp.strftime("%Y-%m-%dT%H:%M:%S.") + f"{timestamp.microsecond // 1000:03d}Z",
             "level": _LEVEL_NAMES.get(record.levelno, "info"),
             "src": getattr(record, "source", record.name),
             "node": self._node,
@@ -186,15 +186,19 @@ class TextFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         level_name = _LEVEL_NAMES.get(record.levelno, "info")
-        moment = datetime.fromtimestamp(record.created).strftime("%H:%M:%S")
-        shown = "" if level_name == "info" else f"{level_name} "
+        timestamp = datetime.fromtimestamp(record.created).strftime("%H:%M:%S")
+        label = "" if level_name == "info" else f"{level_name} "
         if self._colored and level_name in _COLORS:
-            shown = f"{_COLORS[level_name]}{shown}\x1b[0m"
+            label = f"{_COLORS[level_name]}{label}\x1b[0m"
         fields = getattr(record, "fields", {})
-        rest = "".join(f" {k}={v}" for k, v in fields.items() if not isinstance(v, BaseException))
-        text = f"{moment} {shown}" + one_line(f"{getattr(record, 'source', record.name)}: {record.getMessage()}{rest}")
-        stacks = [v for v in fields.values() if isinstance(v, BaseException) and v.__traceback__ is not None]
-        if stacks and record.levelno >= logging.ERROR:
-            stack = "".join(traceback.format_exception(stacks[0])).rstrip()
+        extras = "".join(f" {name}={value}" for name, value in fields.items() if not isinstance(value, BaseException))
+        text = f"{timestamp} {label}" + one_line(
+            f"{getattr(record, 'source', record.name)}: {record.getMessage()}{extras}"
+        )
+        errors = [
+            value for value in fields.values() if isinstance(value, BaseException) and value.__traceback__ is not None
+        ]
+        if errors and record.levelno >= logging.ERROR:
+            stack = "".join(traceback.format_exception(errors[0])).rstrip()
             text += "".join(f"\n  {one_line(line)}" for line in stack.split("\n"))  # indented, unlike a log line
         return mask_tokens(text)

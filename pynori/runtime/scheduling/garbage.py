@@ -30,6 +30,7 @@ class FullCollections:
         self._clock = clock
         self._thresholds = gc.get_threshold()
         self._blocks = sys.getallocatedblocks()  # the fewest since the last collection
+        # The earliest time of the next full collection, and the time since which one has been due.
         self._next_ms = self._wanted_ms = clock.monotonic_ms()
 
     async def run(self) -> None:
@@ -55,13 +56,17 @@ class FullCollections:
 
         The pause before the next collection is a multiple of the time that this one took, up to GARBAGE_WAIT_MS.
         """
-        now_ms, blocks = self._clock.monotonic_ms(), sys.getallocatedblocks()
+        now_ms = self._clock.monotonic_ms()
+        blocks = sys.getallocatedblocks()
         self._blocks = min(self._blocks, blocks)
         if gc.get_count()[2] <= self._thresholds[2] or now_ms < self._next_ms:
             self._wanted_ms = now_ms
             return
-        if blocks > self._blocks + limits.GARBAGE_BUSY_BLOCKS and now_ms < self._wanted_ms + limits.GARBAGE_WAIT_MS:
+        is_busy = blocks > self._blocks + limits.GARBAGE_BUSY_BLOCKS
+        if is_busy and now_ms < self._wanted_ms + limits.GARBAGE_WAIT_MS:
             return
         gc.collect()
-        self._blocks, self._wanted_ms = sys.getallocatedblocks(), self._clock.monotonic_ms()
-        self._next_ms = now_ms + min((self._wanted_ms - now_ms) * limits.GARBAGE_REST_TIMES, limits.GARBAGE_WAIT_MS)
+        self._blocks = sys.getallocatedblocks()
+        self._wanted_ms = self._clock.monotonic_ms()
+        took_ms = self._wanted_ms - now_ms
+        self._next_ms = now_ms + min(took_ms * limits.GARBAGE_REST_TIMES, limits.GARBAGE_WAIT_MS)

@@ -66,25 +66,29 @@ def decoded(decode: Callable[[bytes], Item], text: bytes, raw_names: tuple[bytes
         return decode(text)
     from pynori_core.bulk import large_objects
 
-    view, pieces, done = memoryview(text), list[bytes | memoryview](), 0
-    kept: dict[bytes, msgspec.Raw] = {}
+    view = memoryview(text)
+    pieces: list[bytes | memoryview] = []
+    copied_until = 0
+    objects_by_mark: dict[bytes, msgspec.Raw] = {}
     for start, end in large_objects(text, raw_names, GIL_STEP_SIZE_BYTES // 2):
         mark = b'{"%b":0}' % SystemRand().random_bytes(16).hex().encode()
-        kept[mark] = msgspec.Raw(view[start:end])
-        pieces += view[done:start], mark
-        done = end
-    if not kept:
+        objects_by_mark[mark] = msgspec.Raw(view[start:end])
+        pieces += view[copied_until:start], mark
+        copied_until = end
+    if not objects_by_mark:
         return decode(text)
-    made = decode(b"".join([*pieces, view[done:]]))
-    _put_back(made, kept)
-    return decode(text) if kept else made  # A leftover mark was not in a Raw field, so start again.
+    result = decode(b"".join([*pieces, view[copied_until:]]))
+    _put_back(result, objects_by_mark)
+    if objects_by_mark:  # A leftover mark was not in a Raw field, so start again.
+        return decode(text)
+    return result
 
 
 def _put_back(value: object, kept: dict[bytes, msgspec.Raw]) -> None:
     """Replace the marks in a decoded value with the objects that they stand for, and remove those from `kept`."""
     if isinstance(value, list):
-        for each in value:
-            _put_back(each, kept)
+        for item in value:
+            _put_back(item, kept)
     elif isinstance(value, msgspec.Struct):
         for name in value.__struct_fields__:
             field = getattr(value, name)

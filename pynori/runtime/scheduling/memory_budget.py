@@ -43,7 +43,8 @@ class Budget:
 
     def count(self, owner: str, more_bytes: int) -> None:
         """Add bytes to those that an owner holds. A negative number releases them."""
-        before, half = self._held[owner], self.size_bytes // 2
+        before = self._held[owner]
+        half = self.size_bytes // 2
         self.held_bytes += more_bytes
         self._shared_bytes += min(before + more_bytes, half) - min(before, half)
         self._held[owner] += more_bytes
@@ -52,7 +53,7 @@ class Budget:
 
     def pass_on(self) -> None:
         """Grant the waiting claims that can now be granted, beginning with the owner that holds the least."""
-        for claim in sorted(self.waiting, key=lambda each: self._held[each.owner]):
+        for claim in sorted(self.waiting, key=lambda waiter: self._held[waiter.owner]):
             if claim.grant():
                 asyncio.get_running_loop().call_soon(self.waiting.pop(claim))
 
@@ -90,12 +91,12 @@ class Claim:
         budget is so far exceeded that the request may not even wait (see `Budget.can_wait`).
         """
         budget = self.budget
-        held_bytes, overdraft = budget.held_bytes, budget.overdraft
+        held_before, overdraft_before = budget.held_bytes, budget.overdraft
         self._wanted_bytes = size_bytes
         if self.grant():
             budget.waiting.pop(self, None)
-            if budget.held_bytes < held_bytes or budget.overdraft is not overdraft:
-                budget.pass_on()
+            if budget.held_bytes < held_before or budget.overdraft is not overdraft_before:
+                budget.pass_on()  # Bytes or the overdraft may have become free.
             return True
         if is_held:
             if not self._counted_bytes and not budget.can_wait(self.owner, size_bytes):

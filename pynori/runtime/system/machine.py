@@ -40,7 +40,7 @@ def measure_disk(folder: Path, seconds: float) -> tuple[float, list[float]]:
         for _ in range(_FILE_MEGABYTES):
             file.write(block)
         os.fsync(file.fileno())
-        rate = _FILE_MEGABYTES * limits.MIB / (time.monotonic() - began)
+        bytes_per_second = _FILE_MEGABYTES * limits.MIB / (time.monotonic() - began)
         times_ms: list[float] = []
         deadline = time.monotonic() + seconds
         while (began := time.monotonic()) < deadline or not times_ms:
@@ -48,20 +48,21 @@ def measure_disk(folder: Path, seconds: float) -> tuple[float, list[float]]:
             os.pwrite(file.fileno(), block[:_RECORD_SIZE_BYTES], offset)
             os.fdatasync(file.fileno())
             times_ms.append((time.monotonic() - began) * 1_000)
-    return rate, times_ms
+    return bytes_per_second, times_ms
 
 
 def file_system(folder: Path, mounts: Path = Path("/proc/self/mounts")) -> tuple[str, set[str]]:
     """The type and the options of the mount that holds a resolved path; "" when the system does not tell."""
-    found: tuple[str, set[str]] = ("", set())
+    mount: tuple[str, set[str]] = ("", set())
     deepest = 0
     with contextlib.suppress(OSError):
         for line in mounts.read_text(errors="surrogateescape").splitlines():
-            _, spelt, kind, options, *_ = line.split(" ")
-            point = Path(re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), spelt))
+            _, escaped, kind, options, *_ = line.split(" ")
+            point = Path(re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), escaped))
             if folder.is_relative_to(point) and len(point.parts) >= deepest:  # a later mount hides an earlier one
-                found, deepest = (kind, set(options.split(","))), len(point.parts)
-    return found
+                mount = (kind, set(options.split(",")))
+                deepest = len(point.parts)
+    return mount
 
 
 def address_space_max() -> int | None:

@@ -19,31 +19,31 @@ def memory_bytes_max(root: Path = Path("/")) -> int:
 
     `root` is the folder that contains `proc` and `sys`.
     """
-    found = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
+    limits_bytes = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
     for group in _groups(root, "memory"):
         texts = (_text(group / name).strip() for name in ("memory.max", "memory.high", "memory.limit_in_bytes"))
-        found += [int(text) for text in texts if text.isdecimal()]
-    return min(found)
+        limits_bytes += [int(text) for text in texts if text.isdecimal()]
+    return min(limits_bytes)
 
 
 def machine_memory(root: Path = Path("/")) -> tuple[int, int] | None:
     """Return the machine's available and total memory in bytes, or None if the system does not report them."""
     sizes = {line.partition(":")[0]: line.split()[1:2] for line in _text(root / "proc/meminfo").splitlines()}
-    found = [int(size) * 1_024 for name in ("MemAvailable", "MemTotal") for size in sizes.get(name, ())]
-    return (found[0], found[1]) if len(found) == 2 else None
+    sizes_bytes = [int(size) * 1_024 for name in ("MemAvailable", "MemTotal") for size in sizes.get(name, ())]
+    return (sizes_bytes[0], sizes_bytes[1]) if len(sizes_bytes) == 2 else None
 
 
 @functools.cache
 def processors(root: Path = Path("/")) -> int:
     """How many processors the process can keep busy: those it may run on, or fewer by a container's CPU quota."""
-    found = [len(os.sched_getaffinity(0))]
+    counts = [len(os.sched_getaffinity(0))]
     for group in _groups(root, "cpu"):
         quota = _text(group / "cpu.max") or f"{_text(group / 'cpu.cfs_quota_us')} {_text(group / 'cpu.cfs_period_us')}"
         with contextlib.suppress(ValueError, ZeroDivisionError):  # "max", or no such file
             time_us, period_us = map(int, quota.split())
             if time_us > 0:
-                found.append(math.ceil(time_us / period_us))
-    return min(found)
+                counts.append(math.ceil(time_us / period_us))
+    return min(counts)
 
 
 def _groups(root: Path, controller: str) -> Iterator[Path]:
@@ -51,13 +51,15 @@ def _groups(root: Path, controller: str) -> Iterator[Path]:
     for line in _text(root / "proc/self/cgroup").splitlines():
         _, controllers, path = line.split(":", 2)
         if not controllers or controller in controllers.split(","):
-            top, group = root / "sys/fs/cgroup" / (controllers and controller), Path(path.lstrip("/"))
-            yield from (top / each for each in (group, *group.parents))
+            # Version 2 of cgroups lists no controllers, and has no subfolder for each.
+            top = root / "sys/fs/cgroup" / (controller if controllers else "")
+            group = Path(path.lstrip("/"))
+            yield from (top / folder for folder in (group, *group.parents))
 
 
 def private_bytes(process: int | str = "self") -> int:
     """Return a process's resident memory that no file backs, and that cannot be reclaimed, or 0 if it is unknown."""
-    pages = _text(Path(f"/proc/{process}/statm")).split()
+    pages = _text(Path(f"/proc/{process}/statm")).split()  # 1: resident pages, 2: those of them that are shared
     return (int(pages[1]) - int(pages[2])) * os.sysconf("SC_PAGE_SIZE") if pages else 0
 
 

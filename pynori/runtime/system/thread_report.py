@@ -24,17 +24,17 @@ _STATES = {"R": "running", "S": "sleeping", "D": "waiting for the disk", "T": "s
 
 def threads_of(process_id: int) -> list[dict[str, Any]]:
     """Describe the threads of a process, those with the most CPU time first. The list is empty if it has ended."""
-    found = []
+    threads = []
     for folder in Path(f"/proc/{process_id}/task").glob("*"):
         with contextlib.suppress(OSError, ValueError, IndexError):  # it has ended meanwhile
             head, _, rest = (folder / "stat").read_text(errors="replace").rpartition(") ")
-            words = rest.split()
-            found.append({
-                "Id": int(folder.name), "Name": head.partition("(")[2], "State": _STATES.get(words[0], words[0]),
-                "CpuSeconds": (int(words[11]) + int(words[12])) / os.sysconf("SC_CLK_TCK"),
+            fields = rest.split()  # 0: state, 11: user time, 12: system time
+            threads.append({
+                "Id": int(folder.name), "Name": head.partition("(")[2], "State": _STATES.get(fields[0], fields[0]),
+                "CpuSeconds": (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK"),
                 "WaitsIn": _waits_in(folder), "Stack": [],
             })  # fmt: skip
-    return sorted(found, key=lambda each: -each["CpuSeconds"])
+    return sorted(threads, key=lambda thread: -thread["CpuSeconds"])
 
 
 def own_threads() -> list[dict[str, Any]]:
@@ -42,13 +42,15 @@ def own_threads() -> list[dict[str, Any]]:
 
     The engine's threads run no Python, so their stacks are empty.
     """
-    frames, named = sys._current_frames(), {each.native_id: each for each in threading.enumerate()}
-    found = threads_of(os.getpid())
-    for each in found:
-        if (thread := named.get(each["Id"])) is not None and (frame := frames.get(thread.ident or 0)) is not None:
+    frames = sys._current_frames()
+    python_threads = {thread.native_id: thread for thread in threading.enumerate()}
+    descriptions = threads_of(os.getpid())
+    for description in descriptions:
+        thread = python_threads.get(description["Id"])
+        if thread is not None and (frame := frames.get(thread.ident or 0)) is not None:
             calls = [f"{at.f_code.co_filename}:{line} {at.f_code.co_name}" for at, line in traceback.walk_stack(frame)]
-            each.update(Name=thread.name, Stack=calls[::-1])
-    return found
+            description.update(Name=thread.name, Stack=calls[::-1])
+    return descriptions
 
 
 def _waits_in(folder: Path) -> str | None:
@@ -74,24 +76,24 @@ def stacks_of(process_id: int) -> bytes:
     """
     if (path := descriptor_of(process_id, f"/memfd:{_STACKS} (deleted)")) is None:
         return b""
-    found = b""
+    stacks = b""
     with contextlib.suppress(OSError), path.open("rb") as file:
         file.seek(0, os.SEEK_END)
         os.kill(process_id, signal.SIGUSR2)
         for _ in range(_STACKS_POLLS_MAX):
             time.sleep(_STACKS_POLL_S)
             more = file.read()
-            if found and not more:
+            if stacks and not more:
                 break
-            found += more
-    return found
+            stacks += more
+    return stacks
 
 
 def descriptor_of(process_id: int, target: str) -> Path | None:
     """Return the path in /proc through which a process's open file `target` can be opened, or None."""
     with contextlib.suppress(OSError):
-        for each in Path(f"/proc/{process_id}/fd").iterdir():
+        for descriptor in Path(f"/proc/{process_id}/fd").iterdir():
             with contextlib.suppress(OSError):  # it was closed meanwhile
-                if os.readlink(each) == target:
-                    return each
+                if os.readlink(descriptor) == target:
+                    return descriptor
     return None

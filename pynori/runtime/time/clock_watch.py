@@ -41,10 +41,12 @@ class ClockWatch:
 
     def set_nodes(self, tags: Collection[str], voters: int) -> None:
         """Set the tags of the other nodes, and the number of voters of which a majority decides."""
-        self._tags, self._needed = tags, min(len(tags), voters // 2)
+        self._tags = tags
+        self._needed = min(len(tags), voters // 2)
         self._others = {tag: reading for tag, reading in self._others.items() if tag in tags}
 
     def reading(self) -> Reading:
+        """Return this node's time of day and steady time, for a message to the others."""
         self._look()
         elapsed_ms = self._elapsed_ms()
         return Reading(self._latest + elapsed_ms, self._steady + elapsed_ms)
@@ -57,8 +59,10 @@ class ClockWatch:
 
     def differences_ms(self) -> dict[str, float]:
         """By tag, how far the clock of each other node is ahead of this one."""
-        own = self._offset()
-        return {tag: reading.now_ms - own for tag, reading in sorted(self._others.items()) if reading is not None}
+        own_offset = self._offset()
+        return {
+            tag: reading.now_ms - own_offset for tag, reading in sorted(self._others.items()) if reading is not None
+        }
 
     def doubt(self) -> str:
         """Return why the clock cannot be trusted for deleting data now, or "" if it can."""
@@ -133,6 +137,7 @@ class ClockWatch:
             self._steady = offset
 
     def _offset(self) -> float:
+        """Return the time of day minus `_elapsed_ms`, which changes only if the clock is set or drifts."""
         return self._clock.now().timestamp() * 1_000 - self._elapsed_ms()
 
     def _elapsed_ms(self) -> float:
