@@ -75,7 +75,7 @@ class Node:
         self.disk = disk
         self.loop = loop
         self.rand = rand
-        self.wall_ms = wall_ms  # returns the time of day, or None while the clock is not trusted
+        self.wall_ms = wall_ms  # the time of day: 0 while the clock is not trusted, None until that is known
         self.options = options
         self.machine = machine
         self.election_s = options.election_ms / 1_000

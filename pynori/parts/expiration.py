@@ -50,13 +50,9 @@ class TimeRules(Part):
 
     def follow(self, record: Record) -> None:
         wanted = {rule: checked_configuration(rule, record[rule.record_field]) for rule in rules_of(record)}
-        self._tasks.assign(
-            self,
-            (
-                Sweep(self._database, self._tasks.host, *rule_and_configuration)
-                for rule_and_configuration in wanted.items()
-            ),
-        )
+        host = self._tasks.host
+        sweeps = (Sweep(self._database, host, rule, configuration) for rule, configuration in wanted.items())
+        self._tasks.assign(self, sweeps)
 
 
 class Sweep(Task):

@@ -76,9 +76,8 @@ class IncomingLink:
         self._is_lost = False
         self._receiver: Receiver | None = None
         self._contents = ContentReceiver(database.contents)
-        self._content_request: tuple[int, bytes] | None = (
-            None  # an Offer or Bytes, to which the sender awaits a response
-        )
+        # An Offer or Bytes message, as kind and payload, to which the sender awaits a response.
+        self._content_request: tuple[int, bytes] | None = None
         self._receipts = b""  # for the next batch
         self.channel = Channel(self._take, self._lost, self._opened)
         self._task: asyncio.Task[None] | None = None

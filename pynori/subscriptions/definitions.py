@@ -75,10 +75,7 @@ class Store(ABC):
 
     def known(self, name: str = "", id: int = 0) -> Entry:
         """Return an entry, by its id if one is given. Raises SubscriptionDoesNotExist."""
-        if id:
-            entry = next((entry for entry in self.all() if entry["SubscriptionId"] == id), None)
-        else:
-            entry = self.get(name)
+        entry = next((entry for entry in self.all() if entry["SubscriptionId"] == id), None) if id else self.get(name)
         if entry is None:
             raise missing_subscription("id", id) if id else missing_subscription("name", name)
         return entry

@@ -51,19 +51,19 @@ class View:
 
     def get(self, table: str, key: str) -> Any:
         """The value, or None."""
-        place = (table, key)
-        if place in self.changes:
-            return self.changes[place]
-        if place in self._pending:
-            return self._pending[place]
+        table_key = (table, key)
+        if table_key in self.changes:
+            return self.changes[table_key]
+        if table_key in self._pending:
+            return self._pending[table_key]
         small = self._tables.get(table)
         if small is not None:
             return small.get(key)
-        if place not in self._read:  # a command often checks a value, and reads it again when it replaces it
+        if table_key not in self._read:  # a command often checks a value, and reads it again when it replaces it
             if len(self._read) >= _READ_VALUES_KEPT:
                 self._read.clear()
-            self._read[place] = self._large.get(table, key)
-        return self._read[place]
+            self._read[table_key] = self._large.get(table, key)
+        return self._read[table_key]
 
     def put(self, table: str, key: str, value: Any) -> None:
         self.changes[(table, key)] = value

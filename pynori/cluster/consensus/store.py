@@ -287,13 +287,11 @@ class Store:
         """
         generation = 1 - self._generation
         with self._env.write() as txn:
-            new_hard_state = _hard_state(txn) if hard_state is None else hard_state
+            chosen = _hard_state(txn) if hard_state is None else hard_state
             self._clear_log(txn)
             self._put_start(txn, index, term, membership)
             state = txn.tree(_STATE_TREE)
-            state.put(
-                _HARD_STATE_KEY, _hard_state_bytes(replace(new_hard_state, commit=max(new_hard_state.commit, index)))
-            )
+            state.put(_HARD_STATE_KEY, _hard_state_bytes(replace(chosen, commit=max(chosen.commit, index))))
             marks = state.get(_RECENT_NEXT_KEY)
             state.put(_RECENT_KEY, b"[]" if marks is None else bytes(marks))
             state.delete(_RECENT_NEXT_KEY)
@@ -406,7 +404,7 @@ class Dump:
     Calls block on the disk, and may come from several threads.
     """
 
-    __slots__ = ("_generation", "_items", "_tables", "_lock", "_txn", "index", "membership", "term")
+    __slots__ = ("_generation", "_items", "_lock", "_tables", "_txn", "index", "membership", "term")
 
     def __init__(self, txn: Any, tables: Sequence[str], generation: int) -> None:
         self._txn = txn

@@ -100,10 +100,10 @@ class _Rumours:
         if not self._left:
             return []
         taken = sorted(self._left, key=lambda news: -self._left[news])[:count_max]
-        for piece in taken:
-            self._left[piece] -= 1
-            if not self._left[piece]:
-                del self._left[piece]
+        for each in taken:
+            self._left[each] -= 1
+            if not self._left[each]:
+                del self._left[each]
         return taken
 
 
@@ -393,9 +393,9 @@ class Swim:
             self.incarnation = news.incarnation + 1
             self.counts.refuted += 1
             self._adjust_score(1)
-        refutation = News(self.node_id, ALIVE, self.incarnation, 0)
-        if not self._rumours.holds(refutation):
-            self._spread(refutation)
+        word = News(self.node_id, ALIVE, self.incarnation, 0)
+        if not self._rumours.holds(word):
+            self._spread(word)
         if news.state is FAILED:
             self._send_table(SwimKind.TABLE, source)
 
@@ -456,8 +456,8 @@ class Swim:
             self.next_ms = min(self.next_ms, min(ends))
 
     def _shuffled(self, ids: Iterable[int]) -> list[int]:
-        order = list(ids)
-        for position in range(len(order) - 1, 0, -1):
+        found = list(ids)
+        for position in range(len(found) - 1, 0, -1):
             other = self._options.random_below(position + 1)
-            order[position], order[other] = order[other], order[position]
-        return order
+            found[position], found[other] = found[other], found[position]
+        return found

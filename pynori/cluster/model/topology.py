@@ -139,9 +139,8 @@ def changed(topology: Mapping[str, Any], change: MembershipChange, index: int) -
         last_tag = max(last_tag, context.tag, key=lambda tag: (len(tag), tag))
     removed_nodes = removed(topology)
     if removed_node is not None:
-        removed_nodes = [*removed_nodes, {"tag": context.tag, "id": removed_node["id"], "url": removed_node["url"]}][
-            -limits.CLUSTER_REMOVED_KEPT :
-        ]
+        entry = {"tag": context.tag, "id": removed_node["id"], "url": removed_node["url"]}
+        removed_nodes = [*removed_nodes, entry][-limits.CLUSTER_REMOVED_KEPT :]
     leaving = context.tag if context.leaves_groups and removed_node is not None else ""
     return {"nodes": new_nodes, "last": last_tag, "etag": index, "removed": removed_nodes}, leaving
 
