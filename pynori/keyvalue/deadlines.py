@@ -24,15 +24,18 @@ class Deadlines:
 
         A shard gets at most one such entry in SHARD_EXPIRY_MS, unless the last one has left expired keys behind.
         """
-        node, engine, now_ms, has_appended = self._node, self._engine, int(now * 1_000), False
-        for shard, due in node.machine.due.items() if not engine.is_stalled else ():
+        node, engine = self._node, self._engine
+        if engine.is_stalled:
+            return False
+        now_ms = int(now * 1_000)
+        has_appended = False
+        for shard, due in node.machine.due.items():
             group = node.groups[shard]
             if not group.is_leader or due > (stamp := now_ms + group.clock_offset) or group.transferee:
                 continue
-            term, index, last = self._entries.get(shard, (0, 0, 0))
-            if term != group.term or (
-                group.applied >= index and (due <= last or stamp - last > limits.SHARD_EXPIRY_MS)
-            ):
+            last_term, last_index, last_stamp = self._entries.get(shard, (0, 0, 0))
+            needs_another = due <= last_stamp or stamp - last_stamp > limits.SHARD_EXPIRY_MS
+            if last_term != group.term or (group.applied >= last_index and needs_another):
                 self._entries[shard] = (group.term, engine.propose(group, EMPTY, b""), stamp)
                 has_appended = True
         return has_appended

@@ -69,14 +69,15 @@ def _changes_of(disk: Disk, group: Group, index: int, entry: bytes) -> list[Chan
     operation = entry[ENTRY.size]
     if operation == commands.EXTENDED:
         return _stored_changes(disk, group, index) + _shown_puts(index, entry, outcome)
-    if outcome is not None:
+    if outcome is not None:  # Only an entry that has changed nothing stores an outcome here.
         return []
     if operation > DELETE:
         return None if operation == commands.FINISH_RESTORE else []
     _, has_condition, key_size, idempotency_size, _ = CHANGE_HEAD.unpack_from(entry, ENTRY.size)
     key = entry[_KEY_AT : _KEY_AT + key_size]
     if operation == PUT:
-        return [(b"", key, entry[_KEY_AT + key_size + idempotency_size + CONDITION.size * has_condition :], False)]
+        value_start = _KEY_AT + key_size + idempotency_size + CONDITION.size * has_condition
+        return [(b"", key, entry[value_start:], False)]
     return [(b"", key, None, False), *_stored_changes(disk, group, index)]
 
 

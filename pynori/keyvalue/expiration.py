@@ -47,14 +47,15 @@ def expire(draft: Draft) -> list[bytes]:
 
 def _due_names(draft: Draft, table: bytes, since: int) -> Iterator[tuple[bytes, int]]:
     """Take the names that are due out of a table's expiry index, and yield each with its shard time."""
-    index = EXPIRY_INDEXES[table]
-    with closing(draft.scan(index + since.to_bytes(8, "big"), prefix_end(index))) as cursor:
-        for position, (indexed, _, _) in enumerate(islice(cursor, limits.KV_EXPIRATIONS_MAX + 1)):
-            expires = int.from_bytes(indexed[1:9], "big")
+    index_prefix = EXPIRY_INDEXES[table]
+    with closing(draft.scan(index_prefix + since.to_bytes(8, "big"), prefix_end(index_prefix))) as cursor:
+        for position, (index_key, _, _) in enumerate(islice(cursor, limits.KV_EXPIRATIONS_MAX + 1)):
+            # An index key has a prefix byte, 8 bytes of shard time, and the name without its first byte.
+            expires = int.from_bytes(index_key[1:9], "big")
             if expires > draft.stamp or position == limits.KV_EXPIRATIONS_MAX:
                 draft.note_due(expires)
                 return
-            name = table + indexed[9:]
+            name = table + index_key[9:]
             draft.put(expiry_name(name, expires), None)
             yield name, expires
 
@@ -66,6 +67,7 @@ def _expires_at(draft: Draft, name: bytes, expires: int) -> bool:
 
 
 def _expire_record(draft: Draft, name: bytes, expires: int) -> None:
+    """End an expired lease, or delete an expired key of a namespace or another expired record."""
     namespace, kind, rest = split_name(name)
     if kind == LEASE and draft.get_live(name) is None:  # also one that has ended earlier, and still has keys
         leases.end(draft, namespace, int.from_bytes(rest, "big"), is_expired=True)

@@ -63,12 +63,14 @@ class Restore:
     ) -> None:  # fmt: skip
         self._engine, self._shard, self._read, self._done = engine, shard, read, done
         self._forgets = forgets
-        self._begun = 0  # the index of the restore's first entry, which identifies it in all later ones
+        self._first_index = 0  # the index of the restore's first entry, which identifies it in all later ones
 
     def start(self) -> None:
-        self._submit(commands.BEGIN_RESTORE, b"", self._loaded)
+        self._submit(commands.BEGIN_RESTORE, b"", self._request_next_part)
 
     def _submit(self, operation: int, part: bytes, then: Callable[[int], None]) -> None:
+        """Propose one step of the restore, and call `then` with its log index once it is applied."""
+
         def take(outcome: bytes | PynoriError) -> None:
             if isinstance(outcome, PynoriError):
                 self._fail(outcome)
@@ -77,13 +79,17 @@ class Restore:
             else:
                 then(result_of(outcome).index)
 
-        self._engine.submit(self._shard, GROW, RESTORE_HEAD.pack(operation, self._begun) + part, take, bytes, _WAIT_S)
+        self._engine.submit(
+            self._shard, GROW, RESTORE_HEAD.pack(operation, self._first_index) + part, take, bytes, _WAIT_S
+        )
 
-    def _loaded(self, index: int) -> None:
-        self._begun = self._begun or index
-        self._read(self._give)
+    def _request_next_part(self, index: int) -> None:
+        """Ask for the next part, after the entry with this index has been applied."""
+        self._first_index = self._first_index or index
+        self._read(self._load_part)
 
-    def _give(self, part: bytes | None) -> None:
+    def _load_part(self, part: bytes | None) -> None:
+        """Validate and load the next part, or switch to the loaded keys if `part` is None."""
         if part is None:
             option = commands.FORGET if self._forgets else b""
             self._submit(commands.FINISH_RESTORE, option, lambda index: self._finish())
@@ -93,13 +99,13 @@ class Restore:
         except InvalidArgument as error:
             self._fail(error)
             return
-        self._submit(commands.LOAD, part, self._loaded)
+        self._submit(commands.LOAD, part, self._request_next_part)
 
     def _finish(self) -> None:
         self._done(None)
 
     def _fail(self, error: PynoriError) -> None:
-        if self._begun:
-            command = RESTORE_HEAD.pack(commands.CANCEL_RESTORE, self._begun)
+        if self._first_index:
+            command = RESTORE_HEAD.pack(commands.CANCEL_RESTORE, self._first_index)
             self._engine.submit(self._shard, SHRINK, command, lambda outcome: None, bytes, _WAIT_S)
         self._done(error)

@@ -121,5 +121,6 @@ def _apply(stores: _Stores, changes: list[_Change]) -> None:
         if value is not None:
             items[key] = value
         else:
-            for each in [key] if end is None else _between(items, key, end):
-                items.pop(each, None)
+            deleted_keys = [key] if end is None else _between(items, key, end)
+            for deleted in deleted_keys:
+                items.pop(deleted, None)

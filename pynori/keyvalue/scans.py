@@ -44,6 +44,8 @@ class Request(NamedTuple):
 
 
 class Scan:
+    """The reading of one page. `done` gets the page or an error, once."""
+
     def __init__(
         self,
         engine: Engine,
@@ -88,7 +90,7 @@ class Scan:
         self._waiting = len(shards)
         self._positions: dict[int, int] = {}
         self._items: list[_Item] = []
-        self._end: bytes | None = None
+        self._end: bytes | None = None  # the last key that may be on the page; None: no more keys follow
         if not shards:
             self._merge()
             return
@@ -98,7 +100,7 @@ class Scan:
 
     def _query(self, after: bytes | None, shard_count: int) -> ScanQuery:
         """Build the query for each shard. It asks for an even share of the page, plus a margin for random variation."""
-        share = -(-self._limit // shard_count)
+        share = -(-self._limit // shard_count)  # rounded up
         count = min(self._limit, share + 3 * isqrt(share) + 2)
         size_bytes = min(limits.KV_PAGE_SIZE_BYTES, 4 * limits.KV_PAGE_SIZE_BYTES // shard_count)
         value_size_bytes = limits.KV_VALUE_SIZE_BYTES_MAX if shard_count == 1 else size_bytes // 4
@@ -112,13 +114,14 @@ class Scan:
             self._done(error)
 
     def _take(self, shard: int, part: Part | PynoriError) -> None:
+        """Collect one shard's result, and build the page after the last one."""
         if isinstance(part, PynoriError):
             self._fail(part)
             return
-        self._positions[shard], items, last = part
+        self._positions[shard], items, last_key = part
         self._items += items
-        if last is not None and (self._end is None or last < self._end):
-            self._end = last
+        if last_key is not None and (self._end is None or last_key < self._end):
+            self._end = last_key
         self._waiting -= 1
         if not self._waiting:
             self._merge()
@@ -127,21 +130,23 @@ class Scan:
         """Build the page from the results of all shards, and fetch the values that they have left out."""
         self._resume = self._resume or self._tokens.encode_for(self._request.shards, self._positions)
         self._page: dict[bytes, Result] = {}
-        large, size_bytes = [], 0
-        for key, outcome, missing in sorted(self._items):
+        large_keys = []  # the keys on the page whose values must still be fetched
+        size_bytes = 0
+        for key, outcome, omitted_bytes in sorted(self._items):
             if self._end is not None and key > self._end:
                 break
-            size_bytes += len(key) + len(outcome) + (0 if self._keys_only else missing)
+            size_bytes += len(key) + len(outcome) + (0 if self._keys_only else omitted_bytes)
             if self._page and (len(self._page) == self._limit or size_bytes > limits.KV_PAGE_SIZE_BYTES):
                 self._end = next(reversed(self._page))
                 break
             self._page[key] = result_of(outcome)
-            large += [key] if missing and not self._keys_only else []
-        self._waiting = len(large)
-        for key in large:
+            if omitted_bytes and not self._keys_only:
+                large_keys.append(key)
+        self._waiting = len(large_keys)
+        for key in large_keys:
             shard = shard_of(key, self._count)
             self._engine.submit(shard, self._kind, _GET + key, partial(self._fetched, key), result_of, self._timeout_s)
-        if not large:
+        if not large_keys:
             self._finish()
 
     def _fetched(self, key: bytes, result: Result | PynoriError) -> None:

@@ -77,7 +77,8 @@ class UsedShards:
                 waiters[:] = [waiter for waiter in waiters if waiter.deadline > now]
                 self._tell(late, self._failure or RequestTimeout("the cluster's leader did not respond in time"))
         if self._running is None:
-            self._failure = self._failure if self._waiting else None
+            if not self._waiting:
+                self._failure = None
             self._begin()
 
     def close(self, error: PynoriError) -> None:
@@ -87,12 +88,15 @@ class UsedShards:
         self._running = []
 
     def _begin(self) -> None:
+        """Start one wait for all reads that have arrived, unless one is running."""
         if self._waiting and self._running is None:
             self._running, self._waiting = self._waiting, []
             self.catch_up(self._caught_up)
 
     def _caught_up(self, failure: PynoriError | None) -> None:
-        waiters, self._running = self._running or [], None
+        """Let the reads of the finished wait go on. After a failure, they wait for the next tick's attempt."""
+        waiters = self._running or []
+        self._running = None
         self._failure = failure
         if failure is not None:
             self._waiting += waiters

@@ -41,9 +41,9 @@ class ClusterIdentity:
             return bool(view.cluster_id) and _metadata_of(view) != self.metadata
         if self.may_call(sender):
             return False
-        known = {(node.id, node.addr) for node in self.view.nodes}
-        common = known.intersection((node.id, node.addr) for node in view.nodes)
-        return len(common) < 2  # two single servers may have the same name and address
+        known_nodes = {(node.id, node.addr) for node in self.view.nodes}
+        common_nodes = known_nodes.intersection((node.id, node.addr) for node in view.nodes)
+        return len(common_nodes) < 2  # two single servers may have the same name and address
 
     def adopt(self, view: ClusterView, addresses: Iterable[Address]) -> None:
         """Remember a view that is not foreign, and the addresses of its sender and its nodes."""

@@ -35,20 +35,22 @@ def new_router(
     """Create a router for the given seed addresses. Raises: InvalidArgument, CannotStart."""
     if unknown := keywords.keys() - TlsKeywords.__annotations__.keys():
         raise TypeError(f"connect() got an unexpected keyword argument '{min(unknown)}'")
-    timeout_s, most_s = as_seconds(timeout, "timeout"), limits.RPC_CLIENT_TIMEOUT_MS_MAX / 1_000
-    if timeout_s > most_s:
-        raise InvalidArgument(f"timeout must be at most {most_s:g} seconds, got {timeout_s:g}")
+    timeout_s = as_seconds(timeout, "timeout")
+    timeout_s_max = limits.RPC_CLIENT_TIMEOUT_MS_MAX / 1_000
+    if timeout_s > timeout_s_max:
+        raise InvalidArgument(f"timeout must be at most {timeout_s_max:g} seconds, got {timeout_s:g}")
     seeds = _parsed(addresses, "https" if any(keywords.values()) else "http")
     return Router(seeds, _tls(keywords) if seeds[0].is_secure else None, timeout_s, identity)
 
 
 def _parsed(addresses: str | Sequence[str], scheme: str) -> list[Address]:
-    texts = [each.strip() for each in (addresses.split(",") if isinstance(addresses, str) else addresses)]
+    """Parse a list of addresses, or a string of them with commas. `scheme` is for those that name none."""
+    texts = [address.strip() for address in (addresses.split(",") if isinstance(addresses, str) else addresses)]
     try:
         seeds = [Address.parse(with_scheme(text, scheme), port=DEFAULT_PORT, exact=True) for text in texts if text]
     except ValueError as error:
         raise InvalidArgument(str(error)) from None
-    if len({each.scheme for each in seeds}) != 1:
+    if len({seed.scheme for seed in seeds}) != 1:
         raise InvalidArgument(f"there must be at least one address, and all or none with https, got {addresses!r:.200}")
     return seeds
 

@@ -16,9 +16,9 @@ from pynori.runtime.time.backoff import Backoff
 
 _BY_CODE: dict[str, type[errors.PynoriError]] = {
     **{
-        each.code: each
-        for each in vars(errors).values()
-        if isinstance(each, type) and issubclass(each, errors.PynoriError)
+        error_class.code: error_class
+        for error_class in vars(errors).values()
+        if isinstance(error_class, type) and issubclass(error_class, errors.PynoriError)
     },
     **dict.fromkeys((NOT_SENT, LOST, WRONG_PEER, OTHER_CLUSTER), errors.NodesNotReachable),
 }
@@ -43,7 +43,9 @@ _FIRST_PAUSE_MS = 10
 
 
 def as_error(error: RpcError) -> errors.PynoriError:
-    return (_BY_CODE.get(error.code) or _BY_STATUS.get(error.status, errors.OperationFailed))(error.message)
+    """Convert a gRPC error to Pynori's: by its code if that is known, and otherwise by its status."""
+    error_class = _BY_CODE.get(error.code) or _BY_STATUS.get(error.status, errors.OperationFailed)
+    return error_class(error.message)
 
 
 def is_passing(error: RpcError) -> bool:
@@ -102,9 +104,10 @@ class Attempts:
         await asyncio.sleep(pause_s)
 
     def _timed_out(self) -> errors.PynoriError:
-        causes = "; ".join(dict.fromkeys(each.message for each in self._failures.values()))
+        """Return the error of an operation whose time is up. It lists the last failure of each node."""
+        causes = "; ".join(dict.fromkeys(failure.message for failure in self._failures.values()))
         if self._may_be_applied:
             return errors.OutcomeNotKnown(f"the write was not confirmed within {self._total_s:g} s: {causes}")
-        responses = [each for each in self._failures.values() if each.code not in (NOT_SENT, LOST)]
-        kind = type(as_error(responses[-1])) if responses else errors.NodesNotReachable
-        return kind(f"no node has served the call within {self._total_s:g} s: {causes}")
+        responses = [failure for failure in self._failures.values() if failure.code not in (NOT_SENT, LOST)]
+        error_class = type(as_error(responses[-1])) if responses else errors.NodesNotReachable
+        return error_class(f"no node has served the call within {self._total_s:g} s: {causes}")

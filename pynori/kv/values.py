@@ -94,7 +94,9 @@ def version_message(version: Version | None, name: str) -> messages.Version | No
     """Convert a caller's Version to its gRPC message. Raises: InvalidArgument."""
     if version is None:
         return None
-    if not isinstance(version, Version) or not all(0 <= each < _UINT64_END for each in (version.term, version.index)):
+    if not isinstance(version, Version) or not all(
+        0 <= number < _UINT64_END for number in (version.term, version.index)
+    ):
         raise InvalidArgument(f"{name} must be a Version, such as that of an entry, got {version!r:.60}")
     return messages.Version(version.term, version.index)
 

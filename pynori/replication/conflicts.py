@@ -54,9 +54,9 @@ class ConflictRules:
     def of_record(cls, record: Mapping[str, Any]) -> ConflictRules:
         config = record.get("ConflictSolverConfig") or {}
         scripts = {
-            lower(collection): str(given["Script"])
-            for collection, given in (config.get("ResolveByCollection") or {}).items()
-            if given and given.get("Script")
+            lower(collection): str(resolution["Script"])
+            for collection, resolution in (config.get("ResolveByCollection") or {}).items()
+            if resolution and resolution.get("Script")
         }
         return cls(scripts, bool(config.get("ResolveToLatest")), str(config.get("AuthoritativeNode") or ""))
 
@@ -101,8 +101,8 @@ def script_input(version: Version) -> bytes:
         return version.json
     document = msgspec.json.decode(version.json, type=dict[str, msgspec.Raw])
     metadata = msgspec.json.decode(document["@metadata"], type=dict[str, msgspec.Raw])
-    written = {"@change-vector": version.content_vector, "@last-modified": version.content_modified}
-    return msgspec.json.encode({**document, "@metadata": {**metadata, **written}})
+    content_metadata = {"@change-vector": version.content_vector, "@last-modified": version.content_modified}
+    return msgspec.json.encode({**document, "@metadata": {**metadata, **content_metadata}})
 
 
 def winner(rules: ConflictRules, versions: Sequence[V]) -> V | None:

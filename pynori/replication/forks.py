@@ -68,7 +68,9 @@ async def publish_again(database: Database, id: str, after: int, up_to: float = 
 
     Returns their number. The search begins after `from_etag`, which is an etag of this database.
     """
-    etag, last_etag, count = from_etag, database.last_etag, 0
+    etag = from_etag
+    last_etag = database.last_etag
+    count = 0
     while etag < last_etag:
         with closing(DocumentSnapshot(database.store)) as snapshot:
             heads = snapshot.heads_since(etag, limits.REPLICATION_BATCH_ITEMS_MAX, True)

@@ -34,6 +34,7 @@ class _Received:
 
     def includes(self, head: StreamItem, vector: str) -> bool:
         """Return whether the other instance has certainly received a row, which is judged by `vector`."""
+        # A row has arrived if the peer's change vector counts it, or if this instance's stream has come that far.
         is_counted = not (head.kind == "REVISION" and head.item_flags & _MADE_LATER)
         for tag, etag, id in parse_vector(vector):
             if tag == "RAFT" and format_database_id(id) == self.group:
@@ -55,15 +56,18 @@ async def apply_missed_deletions(
     counts = counts_of(standing.vector)
     received = _Received(standing, counts, reached(ids, lambda id: counts.get(id, 0)), group)
     sides: dict[str, Side] = {_HERE: here, _THERE: there}
-    if len(set((await ask_all(sides, lambda side: side.total())).values())) == 1:
+    totals = await ask_all(sides, lambda side: side.total())
+    if totals[_HERE] == totals[_THERE]:
         return 0
     count = 0
     async for page in differing_rows(sides):
-        etags, doubtful = await here.read(_sort_out, page, received)
-        followers = await there.rows([item_key(head) for head in doubtful])
-        etags += [head.etag for head, rows in zip(doubtful, followers, strict=True) if not _is_followed(head, rows)]
-        await here.repair([Repair(etag, f"{tag}:1-{standing.id}") for etag in sorted(etags)])
-        count += len(etags)
+        deleted_etags, doubtful = await here.read(_sort_out, page, received)
+        peer_rows = await there.rows([item_key(head) for head in doubtful])
+        deleted_etags += [
+            head.etag for head, rows in zip(doubtful, peer_rows, strict=True) if not _is_followed(head, rows)
+        ]
+        await here.repair([Repair(etag, f"{tag}:1-{standing.id}") for etag in sorted(deleted_etags)])
+        count += len(deleted_etags)
     return count
 
 

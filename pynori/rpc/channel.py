@@ -108,6 +108,7 @@ class Channel:
         return self._dialing
 
     async def _connected(self, timeout_s: float | None) -> _Connection:
+        """Connect, or join the attempt that is under way. Raise RpcError if it fails or takes too long."""
         dialing = self.prepare()
         await asyncio.wait([dialing], timeout=timeout_s)
         if not dialing.done() or dialing.cancelled():
@@ -234,7 +235,8 @@ class ClientStream(Generic[Request, Response]):
 
     def _check_end(self) -> None:
         """Raise the RpcError that explains how the call has ended, unless it has ended well."""
-        call, fields = self._call, self._call.fields or {}
+        call = self._call
+        fields = call.fields or {}
         connection: _Connection = call.session
         if call.status == Status.OK and call.expected < 0:
             return
@@ -289,7 +291,8 @@ class _Connection(_Base):
         self.is_paused = True
 
     def resume_writing(self) -> None:
-        self.is_paused, self.has_heard = False, True
+        self.is_paused = False
+        self.has_heard = True
         self.loop.call_soon(self.flush)
 
     def failed(self, cause: str) -> None:
@@ -316,5 +319,6 @@ class _Connection(_Base):
 
 
 def _timeout_field(timeout_s: float) -> bytes:
+    """Format the header `grpc-timeout`, which has at most 8 digits: in milliseconds, or else in seconds."""
     timeout_ms = max(ceil(timeout_s * 1_000), 1)
     return b"%dm" % timeout_ms if timeout_ms <= _LONGEST_TIMEOUT else b"%dS" % min(timeout_s, _LONGEST_TIMEOUT)

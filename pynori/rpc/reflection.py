@@ -105,7 +105,7 @@ class _Reflection:
         """The encoded descriptors, by the name of the file and by each name in it."""
         files = {}
         for package, name in FILES.items():
-            if methods := [each for each in self._methods if each.service.rpartition(".")[0] == package]:
+            if methods := [method for method in self._methods if method.service.rpartition(".")[0] == package]:
                 file = describe(name, package, methods)
                 files.update(dict.fromkeys((name, *symbols(file)), schema_of(type(file)).encode(file)))
         return files
@@ -115,7 +115,7 @@ class _Reflection:
         name = request.file_by_filename or request.file_containing_symbol or request.all_extension_numbers_of_type or ""
         if request.list_services is not None:
             services = sorted({method.service for method in self._methods})
-            response.list_services_response = ListServiceResponse([ServiceResponse(each) for each in services])
+            response.list_services_response = ListServiceResponse([ServiceResponse(service) for service in services])
         elif name not in self._files:
             response.error_response = ErrorResponse(Status.NOT_FOUND, f"there is no file or symbol '{name[:200]}'")
         elif request.all_extension_numbers_of_type:

@@ -28,6 +28,7 @@ Handler = Callable[["Stream", Any], Coroutine[Any, Any, Message | None]]
 
 
 def streaming(method: Method[Any, Any], handler: Handler, permission: int = 0) -> Route:
+    """Return a route whose handler is a coroutine."""
     return Route(method, lambda call, request: Stream(call, method, handler, request), permission)
 
 
@@ -39,7 +40,8 @@ class Stream:
         self.method = method
         self.changed = asyncio.Event()  # set by each event of the call; a handler may set it for its own
         self.before_end: Callable[[], object] = lambda: None  # may send a last message when `end` is called
-        call.state, call.is_followed = self, True
+        call.state = self
+        call.is_followed = True
         loop = asyncio.get_running_loop()
         self._task = loop.create_task(handler(self, request))
         self._task.add_done_callback(self._ended)
@@ -94,6 +96,7 @@ class Stream:
         self.end(RpcError(Status.DEADLINE_EXCEEDED, "the deadline of the call has passed"))
 
     def _ended(self, task: asyncio.Task[Message | None]) -> None:
+        """End the call with the result or the error of its coroutine."""
         if self._timer is not None:
             self._timer.cancel()
         error = RpcError(Status.CANCELLED, "the call was cancelled") if task.cancelled() else task.exception()

@@ -74,6 +74,7 @@ def _host_name(host: str) -> x509.GeneralName:
 def _signed(
     builder: x509.CertificateBuilder, name: str, key: Key | None, issuer: Credential | None, is_authority: bool
 ) -> Credential:
+    """Complete a certificate with its subject, key and extensions, and sign it: by `issuer`, or else by itself."""
     key = key or ec.generate_private_key(ec.SECP256R1())
     signer = issuer.key if issuer else key
     short_name = name.encode()[:_NAME_SIZE_BYTES].decode(errors="ignore")
@@ -83,7 +84,7 @@ def _signed(
         crl_sign=is_authority, content_commitment=False, data_encipherment=False, key_agreement=False,
         encipher_only=False, decipher_only=False,
     )  # fmt: skip
-    made = (
+    certificate = (
         builder.subject_name(subject)
         .issuer_name(issuer.certificate.x509.subject if issuer else subject)
         .public_key(key.public_key())
@@ -95,4 +96,4 @@ def _signed(
         .sign(signer, hashes.SHA256() if isinstance(signer, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey) else None)
     )
     chain = (issuer.certificate, *issuer.chain) if issuer else ()
-    return Credential(Certificate(made.public_bytes(Encoding.DER)), key, chain)
+    return Credential(Certificate(certificate.public_bytes(Encoding.DER)), key, chain)

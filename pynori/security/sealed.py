@@ -87,23 +87,26 @@ class _SealedReader(io.RawIOBase):
         self._offset = 0  # in the file
         self._plain = io.BytesIO()
         self._ended = False
-        start, header, first = (self._take(size) for size in (len(_START), _HEADER_SIZE_BYTES, _ADDED_SIZE_BYTES))
+        start, header, first_message = (
+            self._take(size) for size in (len(_START), _HEADER_SIZE_BYTES, _ADDED_SIZE_BYTES)
+        )
         if not is_sealed(start):
             raise Corrupt(f"{name} is not a file that Pynori has encrypted")
-        if len(first) < _ADDED_SIZE_BYTES:
+        if len(first_message) < _ADDED_SIZE_BYTES:
             raise Corrupt(f"{name} is truncated at byte {self._offset}")
         if start != _START:
             raise Corrupt(f"{name} is encrypted in format {start[-1]}; this version of Pynori reads format {VERSION}")
         self._state = sodium().crypto_secretstream_xchacha20poly1305_state()
         sodium().crypto_secretstream_xchacha20poly1305_init_pull(self._state, header, key.derive(_PURPOSE))
-        if self._pull(first) is None:
+        if self._pull(first_message) is None:
             raise WrongKey(f"{name} is encrypted with another key")
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any) -> int:
-        if (count := self._plain.readinto(buffer)) or self._ended or not memoryview(buffer).nbytes:
+        count = self._plain.readinto(buffer)
+        if count or self._ended or not memoryview(buffer).nbytes:
             return count
         offset = self._offset
         plain = self._pull(self._take(CHUNK_SIZE_BYTES + _ADDED_SIZE_BYTES))
@@ -113,6 +116,7 @@ class _SealedReader(io.RawIOBase):
         return self._plain.readinto(buffer)
 
     def _pull(self, message: bytes) -> bytes | None:
+        """Decrypt the next message, and note whether it is the last. Return None if it is not authentic."""
         from nacl.exceptions import CryptoError
 
         try:
@@ -124,8 +128,8 @@ class _SealedReader(io.RawIOBase):
 
     def _take(self, size_bytes: int) -> bytes:
         """Read `size_bytes` bytes, or fewer at the end of the file."""
-        taken = b""
-        while len(taken) < size_bytes and (piece := self._file.read(size_bytes - len(taken))):
-            taken += piece
-        self._offset += len(taken)
-        return taken
+        data = b""
+        while len(data) < size_bytes and (piece := self._file.read(size_bytes - len(data))):
+            data += piece
+        self._offset += len(data)
+        return data

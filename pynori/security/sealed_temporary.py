@@ -33,7 +33,9 @@ class _SealedBlocks(io.RawIOBase):
         self._file = file
         self._key = Key.generate().secret
         self._size_bytes = self._offset = 0
-        self._block, self._number, self._changed = bytearray(BLOCK_SIZE_BYTES), 0, False
+        self._block = bytearray(BLOCK_SIZE_BYTES)
+        self._number = 0  # of the block in memory
+        self._changed = False  # that block has to be written to the file
         self._stored_count = 0  # of blocks
 
     def readable(self) -> bool:
@@ -46,7 +48,7 @@ class _SealedBlocks(io.RawIOBase):
         return True
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
-        offset += (0, self._offset, self._size_bytes)[whence]
+        offset += (0, self._offset, self._size_bytes)[whence]  # for SEEK_SET, SEEK_CUR and SEEK_END
         if offset < 0:
             raise OSError(errno.EINVAL, "the position is before the start of the file")
         self._offset = offset
@@ -59,7 +61,8 @@ class _SealedBlocks(io.RawIOBase):
     def readinto(self, buffer: Any) -> int:
         if self._offset >= self._size_bytes:
             return 0
-        view, start = memoryview(buffer), self._turn_to_offset()
+        view = memoryview(buffer)
+        start = self._load_block()
         count = min(len(view), BLOCK_SIZE_BYTES - start, self._size_bytes - self._offset)
         view[:count] = self._block[start : start + count]
         self._offset += count
@@ -68,9 +71,10 @@ class _SealedBlocks(io.RawIOBase):
     def write(self, data: Any) -> int:
         if self._offset > self._size_bytes:
             raise io.UnsupportedOperation("an encrypted temporary file cannot have holes")
-        start = self._turn_to_offset()
+        start = self._load_block()
         piece = memoryview(data)[: BLOCK_SIZE_BYTES - start]
-        self._block[start : start + len(piece)], self._changed = piece, True
+        self._block[start : start + len(piece)] = piece
+        self._changed = True
         self._offset += len(piece)
         self._size_bytes = max(self._size_bytes, self._offset)
         return len(piece)
@@ -79,7 +83,7 @@ class _SealedBlocks(io.RawIOBase):
         super().close()
         self._file.close()
 
-    def _turn_to_offset(self) -> int:
+    def _load_block(self) -> int:
         """Make the block at the current offset the one in memory, and return the offset within that block."""
         number, start = divmod(self._offset, BLOCK_SIZE_BYTES)
         if number == self._number:
@@ -88,7 +92,8 @@ class _SealedBlocks(io.RawIOBase):
         if self._changed:
             self._file.seek(self._number * stored_bytes)
             self._file.write(seal(self._key, bytes(self._block), b"%d" % self._number))
-            self._stored_count, self._changed = max(self._stored_count, self._number + 1), False
+            self._stored_count = max(self._stored_count, self._number + 1)
+            self._changed = False
         if number < self._stored_count:
             self._file.seek(number * stored_bytes)
             plain = unseal(self._key, self._file.read(stored_bytes), b"%d" % number)

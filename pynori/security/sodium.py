@@ -63,13 +63,14 @@ def _gives_the_vector(library: ctypes.CDLL) -> bool:
     """Return whether the library reproduces the published test vector, working in place as the engine does."""
     encrypt, decrypt = library[_EXPORTS[0]], library[_EXPORTS[1]]
     data, tag = ctypes.create_string_buffer(_VECTOR_PLAIN), ctypes.create_string_buffer(len(_VECTOR_TAG))
-    size, bound = ctypes.c_ulonglong(len(_VECTOR_PLAIN)), (_VECTOR_BOUND, ctypes.c_ulonglong(len(_VECTOR_BOUND)))
-    encrypt(data, tag, None, data, size, *bound, None, *_VECTOR_NONCE_AND_KEY)
+    size = ctypes.c_ulonglong(len(_VECTOR_PLAIN))
+    additional_data = (_VECTOR_BOUND, ctypes.c_ulonglong(len(_VECTOR_BOUND)))
+    encrypt(data, tag, None, data, size, *additional_data, None, *_VECTOR_NONCE_AND_KEY)
     if not data.raw.startswith(_VECTOR_START) or tag.raw != _VECTOR_TAG:
         return False
-    unsealing = (data, None, data, size, tag, *bound, *_VECTOR_NONCE_AND_KEY)
+    decrypt_arguments = (data, None, data, size, tag, *additional_data, *_VECTOR_NONCE_AND_KEY)
     # The second call gets the plain bytes, which are not authentic.
-    return bool(decrypt(*unsealing) == 0 and data.value == _VECTOR_PLAIN and decrypt(*unsealing) != 0)
+    return bool(decrypt(*decrypt_arguments) == 0 and data.value == _VECTOR_PLAIN and decrypt(*decrypt_arguments) != 0)
 
 
 def seal(key: bytes, plain: bytes, place: bytes, nonce: bytes = b"") -> bytes:

@@ -54,6 +54,7 @@ def delete(view: View, fields: Fields, index: int) -> ExchangeOutcome:
 
 
 def _refused(current: StoredValue | None) -> ExchangeOutcome:
+    """Return the outcome of a write that has expected another index: a failure, with the present value."""
     return ExchangeOutcome(current.index, current.value, False) if current else ExchangeOutcome(0, None, False)
 
 
@@ -114,5 +115,6 @@ def forget_expiry(view: View, place: str) -> None:
 
 
 def _count(view: View, place: str, change: int) -> None:
+    """Add `change` to the number of values of the database to which a place belongs."""
     group = group_of(place)
     view.put("compare_exchange_counts", group, (view.get("compare_exchange_counts", group) or 0) + change)

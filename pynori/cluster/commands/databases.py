@@ -79,8 +79,8 @@ def check_nodes(view: View, tags: Iterable[str]) -> None:
 
 def _strangers(view: View, tags: Iterable[str]) -> list[str]:
     """Return those of the tags that belong to no node. A node may have left since the command was proposed."""
-    known = view.get(*topology.KEY)
-    return [] if known is None else [tag for tag in tags if tag not in topology.nodes(known)]
+    cluster_topology = view.get(*topology.KEY)
+    return [] if cluster_topology is None else [tag for tag in tags if tag not in topology.nodes(cluster_topology)]
 
 
 def with_stamped(record: Mapping[str, Any], changed: Topology, index: int) -> Record:
@@ -134,11 +134,11 @@ def put_topology(view: View, record: Record, changed: Topology, index: int) -> N
     that are kept until all instances have applied them.
     """
     before, after = instances(record), changed.instances
-    fresh = [tag for tag in after if tag not in before]
-    check_nodes(view, fresh)
+    added = [tag for tag in after if tag not in before]
+    check_nodes(view, added)
     instance_files.forget_unmade(view, record, [tag for tag in before if tag not in after])
-    if fresh:
-        instance_files.note_unmade(view, record, fresh)
+    if added:
+        instance_files.note_unmade(view, record, added)
     released = indexes.release_nodes(record, changed.members, index)
     view.put_record(with_stamped(released, changed, index), index)
     transactions.forget_applied(view, view.record(record["DatabaseName"]))
@@ -168,11 +168,11 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     record = view.get("records", fields["name"].lower())
     if record is None:
         return False
-    there = instances(record)
-    nodes = there if fields["nodes"] is None else [tag for tag in there if tag in fields["nodes"]]
+    all_nodes = instances(record)
+    nodes = all_nodes if fields["nodes"] is None else [tag for tag in all_nodes if tag in fields["nodes"]]
     if not nodes:
         return False
-    if len(nodes) == len(there):
+    if len(nodes) == len(all_nodes):
         _forget_database(view, record, fields.get("keeps_permissions", False))
     else:
         changed = Topology.of_record(record)
@@ -234,13 +234,13 @@ def _start_purge(view: View, record: Mapping[str, Any]) -> None:
 def purge(view: View, fields: Fields, index: int) -> bool:
     """Remove some of the values and transactions of a deleted group. Return whether that was all. fields: group."""
     group: str = fields["group"]
-    left = limits.COMPARE_EXCHANGE_PURGE_STEP
+    deletions_left = limits.COMPARE_EXCHANGE_PURGE_STEP
     for table in (VALUES, TRANSACTIONS):
-        for key in view.first_keys(table, f"{group}/", left):
+        for key in view.first_keys(table, f"{group}/", deletions_left):
             if table == VALUES:
                 forget_expiry(view, key)
             view.delete(table, key)
-            left -= 1
-    if left:
+            deletions_left -= 1
+    if deletions_left:
         view.delete("purging", group)
-    return left > 0
+    return deletions_left > 0

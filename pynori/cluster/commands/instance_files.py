@@ -69,9 +69,9 @@ def note_unmade(view: View, record: Mapping[str, Any], nodes: list[str]) -> None
 def forget_unmade(view: View, record: Mapping[str, Any], nodes: list[str]) -> None:
     """Remove nodes from those that have to create files for a database."""
     key = record["DatabaseName"].lower()
-    left = [tag for tag in unmade(view.get("creating", key), record) if tag not in nodes]
-    if left:
-        view.put("creating", key, {"nodes": left})
+    remaining = [tag for tag in unmade(view.get("creating", key), record) if tag not in nodes]
+    if remaining:
+        view.put("creating", key, {"nodes": remaining})
     else:
         view.delete("creating", key)
 
@@ -86,9 +86,13 @@ def note_unremoved(
     key = record["DatabaseName"].lower()
     note = view.get("deleting", key) or {"name": record["DatabaseName"]}
     deletions = dict.fromkeys(nodes, index)
-    kept = {tag: vector for tag, vector in note.get("covered", {}).items() if tag not in deletions}
-    noted = {"name": note["name"], "nodes": {**unremoved(note), **deletions}, "covered": {**kept, **covered}}
-    view.put("deleting", key, noted)
+    other_vectors = {tag: vector for tag, vector in note.get("covered", {}).items() if tag not in deletions}
+    new_note = {
+        "name": note["name"],
+        "nodes": {**unremoved(note), **deletions},
+        "covered": {**other_vectors, **covered},
+    }
+    view.put("deleting", key, new_note)
 
 
 def forget_node(view: View, tag: str) -> None:
@@ -99,8 +103,8 @@ def forget_node(view: View, tag: str) -> None:
 
 def _forget_unremoved(view: View, key: str, tag: str) -> None:
     note = view.get("deleting", key)
-    left = {node: deletion for node, deletion in unremoved(note).items() if node != tag}
-    if left:
-        view.put("deleting", key, {**note, "nodes": left})
+    remaining = {node: deletion for node, deletion in unremoved(note).items() if node != tag}
+    if remaining:
+        view.put("deleting", key, {**note, "nodes": remaining})
     else:
         view.delete("deleting", key)

@@ -40,9 +40,10 @@ class RaftLog:
         return self._before[0] + len(self._entries)
 
     def term(self, index: int) -> int | None:
-        position = index - self._before[0]
+        before_index, before_term = self._before
+        position = index - before_index
         if position <= 0:
-            return self._before[1] if position == 0 else None
+            return before_term if position == 0 else None
         return self._entries[position - 1].term if position <= len(self._entries) else None
 
     def entries(self, low: int, high: int, size_bytes_max: int) -> list[Entry]:
@@ -52,6 +53,7 @@ class RaftLog:
         return limit_size(self._entries[low - first : high - first], size_bytes_max)
 
     def snapshot(self) -> RaftSnapshot | None:
+        """Return the held snapshot if the log continues from it. Otherwise ask for a new one, and return None."""
         held = self._snapshot
         if held is None or held.index < self._before[0]:
             self._wanted()
@@ -92,5 +94,6 @@ class RaftLog:
         return index, term
 
     def compact(self, before: tuple[int, int]) -> None:
+        """Drop the entries up to `before`, an index and its term."""
         del self._entries[: before[0] - self._before[0]]
         self._before = before

@@ -53,7 +53,8 @@ class ReadBarriers:
         """Complete the reads of a question with the leader's index. A response to an earlier question is ignored."""
         if context != self._context:
             return
-        answered, self._asked = self._asked, []
+        answered = self._asked
+        self._asked = []
         for future in answered:
             if not future.done():
                 future.set_result(index)

@@ -57,7 +57,7 @@ def encode_message(message: Message) -> bytes:
     snapshot = message.snapshot
     return _encode((
         message.kind, message.target, message.source, message.term, message.log_term, message.index,
-        [(each.term, each.index, each.data, each.kind) for each in message.entries], message.commit, message.vote,
+        [(entry.term, entry.index, entry.data, entry.kind) for entry in message.entries], message.commit, message.vote,
         None if snapshot is None else (snapshot.index, snapshot.term, _parts(snapshot.membership), snapshot.data),
         message.reject, message.reject_hint, message.context,
     ))  # fmt: skip
@@ -65,15 +65,15 @@ def encode_message(message: Message) -> bytes:
 
 def decode_message(data: bytes) -> Message:
     """Decode a message of another node, or raise ValueError if it is malformed."""
-    found = _decode_message(data)
-    snapshot = found.snapshot
+    wire = _decode_message(data)
+    snapshot = wire.snapshot
     return Message(
-        found.kind, found.target, found.source, found.term, found.log_term, found.index,
-        [Entry(each.term, each.index, each.data, each.kind) for each in found.entries], found.commit, found.vote,
+        wire.kind, wire.target, wire.source, wire.term, wire.log_term, wire.index,
+        [Entry(entry.term, entry.index, entry.data, entry.kind) for entry in wire.entries], wire.commit, wire.vote,
         None if snapshot is None else RaftSnapshot(
             snapshot.index, snapshot.term, _membership(snapshot.membership), snapshot.data
         ),
-        found.reject, found.reject_hint, found.context,
+        wire.reject, wire.reject_hint, wire.context,
     )  # fmt: skip
 
 
@@ -83,8 +83,8 @@ def encode_entry(entry: Entry) -> bytes:
 
 
 def decode_entry(data: bytes) -> Entry:
-    found = _decode_entry(data)
-    return Entry(found.term, found.index, found.data, found.kind)
+    wire = _decode_entry(data)
+    return Entry(wire.term, wire.index, wire.data, wire.kind)
 
 
 def encode_membership(membership: Membership) -> bytes:

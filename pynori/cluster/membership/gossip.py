@@ -71,11 +71,12 @@ def decode(payload: bytes, target: int) -> SwimMessage:
     frame = _decoder.decode(payload)
     if len(frame.news) > limits.CLUSTER_NODES_MAX:
         raise ValueError(f"a gossip message has too many updates: {len(frame.news)}")
-    news = tuple(News(each.subject, each.state, each.incarnation, each.accuser) for each in frame.news)
+    news = tuple(News(piece.subject, piece.state, piece.incarnation, piece.accuser) for piece in frame.news)
     return SwimMessage(frame.kind, target, frame.source, frame.number, frame.subject, news)
 
 
 def _clock_of(payload: bytes) -> Reading | None:
+    """Return the sender's clock reading in a frame, or None if it has no valid one."""
     match _decoder.decode(payload).clock:
         case [float(now_ms), float(steady_ms)] if math.isfinite(now_ms + steady_ms):
             return Reading(now_ms, steady_ms)
@@ -152,7 +153,7 @@ class Gossip:
             return None
         from_ms = self._clock.monotonic_ms() - self._fresh_ms()
         reached_by = (self._tags.get(witness) for witness in self._witnesses(member, from_ms))
-        missed_by = (self._tags.get(each) for each in member.accusers)
+        missed_by = (self._tags.get(accuser) for accuser in member.accusers)
         return Sight(
             member.state, member.since_ms, member.incarnation, member.answered_ms,
             member.answered_ms is not None and member.answered_ms >= from_ms,
@@ -184,8 +185,8 @@ class Gossip:
 
     def sights(self) -> dict[str, Sight]:
         """What is known of each other node, by tag."""
-        found = {tag: self.sight(node_id) for node_id, tag in self._tags.items()}
-        return {tag: sight for tag, sight in sorted(found.items()) if sight is not None}
+        by_tag = {tag: self.sight(node_id) for node_id, tag in self._tags.items()}
+        return {tag: sight for tag, sight in sorted(by_tag.items()) if sight is not None}
 
     @property
     def counts(self) -> Counts:
@@ -210,7 +211,7 @@ class Gossip:
             self.clock_watch.hear(self._tags.get(message.source, ""), _clock_of(payload))
         self._serve()
 
-    def _ring(self) -> None:
+    def _on_timer(self) -> None:
         self._timer = None
         self._swim.tick(self._clock.monotonic_ms())
         self._serve()
@@ -233,17 +234,17 @@ class Gossip:
         if due_ms < math.inf:
             self._due_ms = due_ms
             delay_s = max(0.0, due_ms - self._clock.monotonic_ms()) / 1_000
-            self._timer = asyncio.get_running_loop().call_later(delay_s, self._ring)
+            self._timer = asyncio.get_running_loop().call_later(delay_s, self._on_timer)
 
     def _changed(self, member: Member, before: Liveness) -> None:
         """Log a change of a member's state, and connect to the member at once if it is alive."""
         tag = self._tags.get(member.id, "")
-        others = ", ".join(sorted(self._tags.get(each, "this node") for each in member.accusers))
+        accusers = ", ".join(sorted(self._tags.get(accuser, "this node") for accuser in member.accusers))
         if member.state is Liveness.FAILED:
-            log.warn("gossip", f"node {tag} has failed: {others} could not reach it, and it has not refuted that")
+            log.warn("gossip", f"node {tag} has failed: {accusers} could not reach it, and it has not refuted that")
         elif before is Liveness.FAILED:
             log.info("gossip", f"node {tag} is back")
         else:
-            log.debug("gossip", f"node {tag} is {member.state.name.lower()} according to {others or 'itself'}")
+            log.debug("gossip", f"node {tag} is {member.state.name.lower()} according to {accusers or 'itself'}")
         if member.state is Liveness.ALIVE and self._transport is not None:
             self._transport.hurry(member.id)

@@ -145,9 +145,9 @@ class Topology:
         """
         if tag in self.members or tag not in self.instances or not self.members or self.is_retired(tag):
             return None
-        asked = self.asked_mentors.get(tag)
-        if asked in self.members:
-            return asked
+        asked_mentor = self.asked_mentors.get(tag)
+        if asked_mentor in self.members:
+            return asked_mentor
         return max(self.members, key=lambda member: (zlib.crc32(f"{member}/{tag}".encode()), member))
 
     def destinations(self, tag: str) -> list[str]:
@@ -158,8 +158,8 @@ class Topology:
         """
         if tag not in self.members:
             return list(self.members) if self.is_retired(tag) or self.is_drained(tag) else []
-        fed = [other for other in (*self.promotables, *self.rehabs) if self.mentor(other) == tag]
-        return [*(member for member in self.members if member != tag), *fed]
+        mentored = [other for other in (*self.promotables, *self.rehabs) if self.mentor(other) == tag]
+        return [*(member for member in self.members if member != tag), *mentored]
 
     def task_runner(self, member: str, number: int) -> str:
         """Return the Member that runs a task of `member`: itself, unless it is silent. `number` spreads such tasks."""
@@ -309,12 +309,12 @@ def remove(topology: Topology, tag: str, shrinks: bool = True) -> Topology:
     if tag not in topology.instances:
         raise InvalidArgument(f"node '{tag}' has no instance of the database")
     changed = _without(topology, tag)
-    left = changed.instances
+    remaining = changed.instances
     if shrinks:
-        changed = with_factor(changed, max(1, min(topology.replication_factor - 1, len(left))))
-    if left and not changed.members:
+        changed = with_factor(changed, max(1, min(topology.replication_factor - 1, len(remaining))))
+    if remaining and not changed.members:
         # Some instance has to serve clients, and a former Member has the most data.
-        changed = _as_member(changed, (changed.rehabs or left)[0])
+        changed = _as_member(changed, (changed.rehabs or remaining)[0])
     return changed
 
 
@@ -435,6 +435,7 @@ def _tags(asked: Mapping[str, Any], field: str) -> list[str]:
 
 
 def _without(topology: Topology, tag: str) -> Topology:
+    """Return the topology without an instance, and without its mentor, reason and status."""
     return _with(
         topology,
         Members=[other for other in topology.members if other != tag],
@@ -498,22 +499,22 @@ def place(
             raise InvalidArgument(f"node '{tag}' is not in the cluster, so it cannot hold the database")
     if len(set(named)) != len(named):
         raise InvalidArgument(f"each node must be named once, got {', '.join(named)}")
-    wanted = max(factor, len(named), 1)
-    if wanted > len(candidates):
+    node_count = max(factor, len(named), 1)
+    if node_count > len(candidates):
         raise InvalidArgument(
-            f"the replication factor must be at most the number of nodes, {len(candidates)}, got {wanted}"
+            f"the replication factor must be at most the number of nodes, {len(candidates)}, got {node_count}"
         )
-    if wanted == len(named) or len(candidates) == 1:
+    if node_count == len(named) or len(candidates) == 1:
         return list(named or candidates)
-    load = dict.fromkeys(candidates, 0)
-    firsts = dict.fromkeys(candidates, 0)
+    instance_counts = dict.fromkeys(candidates, 0)
+    preferred_counts = dict.fromkeys(candidates, 0)
     for topology in others:
         for tag in topology.instances:
-            load[tag] = load.get(tag, 0) + 1
+            instance_counts[tag] = instance_counts.get(tag, 0) + 1
         for tag in topology.members[:1]:
-            firsts[tag] = firsts.get(tag, 0) + 1
+            preferred_counts[tag] = preferred_counts.get(tag, 0) + 1
     free = [tag for tag in candidates if tag not in named]
-    free.sort(key=lambda tag: (tag in away, load[tag]))
-    chosen = free[: wanted - len(named)]
-    chosen.sort(key=lambda tag: (firsts[tag], candidates.index(tag)))
+    free.sort(key=lambda tag: (tag in away, instance_counts[tag]))
+    chosen = free[: node_count - len(named)]
+    chosen.sort(key=lambda tag: (preferred_counts[tag], candidates.index(tag)))
     return [*named, *chosen]

@@ -67,12 +67,12 @@ class Shard:
 
     @classmethod
     def of(cls, record: Mapping[str, Any]) -> Shard:
-        own = record[SHARD]
+        shard_field = record[SHARD]
         topology = Topology.of_record(record)
-        buckets = tuple((start, end) for start, end in own["Buckets"])
-        lineage = tuple(own.get("Lineage", ()))
-        state = State(own["State"])
-        return cls(record["DatabaseName"], own["Number"], topology.group_id, buckets, state, topology, lineage)
+        buckets = tuple((start, end) for start, end in shard_field["Buckets"])
+        lineage = tuple(shard_field.get("Lineage", ()))
+        state = State(shard_field["State"])
+        return cls(record["DatabaseName"], shard_field["Number"], topology.group_id, buckets, state, topology, lineage)
 
     @property
     def members(self) -> Sequence[str]:
@@ -112,6 +112,7 @@ class _Ranges:
 
     def __init__(self, groups: Iterable[Shard]) -> None:
         ranges = ((start, end, group) for group in groups for start, end in group.buckets)
+        # Each range is (start, end, group), and its end is exclusive.
         self._ranges = sorted(ranges, key=lambda range: range[0])
 
     def groups_with(self, buckets: Buckets) -> list[Shard]:
@@ -218,8 +219,8 @@ class ShardMap:
         for shard in self.shards:
             if shard.number == number:
                 return shard
-        known = ", ".join(str(shard.number) for shard in self.shards)
-        raise InvalidArgument(f"database '{self.name}' has no shard {number}. Its shards are {known}.")
+        numbers = ", ".join(str(shard.number) for shard in self.shards)
+        raise InvalidArgument(f"database '{self.name}' has no shard {number}. Its shards are {numbers}.")
 
     @property
     def replication_factor(self) -> int:
@@ -311,6 +312,7 @@ def contains(buckets: Buckets, bucket: int) -> bool:
 
 
 def union(sets: Iterable[Iterable[Sequence[int]]]) -> Buckets:
+    """Merge several sets of buckets into sorted ranges that neither overlap nor touch."""
     joined: list[tuple[int, int]] = []
     for start, end in sorted((start, end) for buckets in sets for start, end in buckets if start < end):
         if joined and start <= joined[-1][1]:
@@ -325,6 +327,8 @@ def intersection(left: Buckets, right: Buckets) -> Buckets:
 
 
 def difference(buckets: Buckets, removed: Buckets) -> Buckets:
+    """Return the buckets that are not in `removed`."""
+    # Taken in pairs, these bounds are the gaps between the removed ranges.
     ends = [0, *(bound for range in removed for bound in range), BUCKET_COUNT]
     return intersection(buckets, tuple(zip(ends[::2], ends[1::2], strict=True)))
 

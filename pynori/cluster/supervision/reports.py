@@ -90,16 +90,16 @@ class NodeHealth:
             self.instances = {name: instance for name, instance in self.instances.items() if name in report.instances}
         for name in report.gone:
             self.instances.pop(name, None)
-        for name, fresh in report.instances.items():
-            known = self.instances.get(name)
-            if known is None or known.report.group != fresh.group:
-                self.instances[name] = Instance(fresh, now_ms, [(self.number, fresh.change_vector)])
+        for name, reported in report.instances.items():
+            previous = self.instances.get(name)
+            if previous is None or previous.report.group != reported.group:
+                self.instances[name] = Instance(reported, now_ms, [(self.number, reported.change_vector)])
                 continue
-            since_ms = known.since_ms if known.report.state == fresh.state else now_ms
+            since_ms = previous.since_ms if previous.report.state == reported.state else now_ms
             # An instance that was not open has told no vector, which must not pass for an empty database.
-            earlier = known.vectors if known.report.state in (OPEN, FULL) else []
-            history = [*earlier, (self.number, fresh.change_vector)][-_VECTORS_KEPT:]
-            self.instances[name] = Instance(fresh, since_ms, history)
+            earlier = previous.vectors if previous.report.state in (OPEN, FULL) else []
+            history = [*earlier, (self.number, reported.change_vector)][-_VECTORS_KEPT:]
+            self.instances[name] = Instance(reported, since_ms, history)
 
 
 class Sender:

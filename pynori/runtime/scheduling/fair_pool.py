@@ -40,7 +40,8 @@ class FairPool(ThreadPoolExecutor):
 
     def submit(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
         future: Future[T] = Future()
-        owner, run = _owner.get(), partial(run_once, future, [partial(call, *arguments, **keywords)])
+        owner = _owner.get()
+        run = partial(run_once, future, [partial(call, *arguments, **keywords)])
         with self._lock:
             if self._counts[owner] < self._share:
                 super().submit(self._work, owner, run)
@@ -71,4 +72,5 @@ class FairPool(ThreadPoolExecutor):
             if not self._counts[owner]:
                 del self._counts[owner]
                 self._waiting.pop(owner, None)
-            return waiting.popleft() if (waiting := self._waiting.get(owner)) else None
+            waiting = self._waiting.get(owner)
+            return waiting.popleft() if waiting else None

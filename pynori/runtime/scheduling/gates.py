@@ -51,7 +51,7 @@ class Gate:
         """Count a request, or raise Overloaded if too many are running."""
         if not self.requests_max:
             return
-        if client not in self.busy and not self._has_place():
+        if client not in self.busy and not self._has_free_slot():
             raise self._refusal(REQUESTS, f"({self.requests_max}) requests in progress. Retry the request later")
         self.busy.add(client)
 
@@ -65,16 +65,16 @@ class Gate:
         self._drop_closed()
         self._drop_idle()
 
-    def _has_place(self) -> bool:
+    def _has_free_slot(self) -> bool:
         if len(self.busy) >= self.requests_max:
             self._drop_idle()
         return len(self.busy) < self.requests_max
 
     def _drop_closed(self) -> None:
-        self.connections = {each for each in self.connections if not each.is_closing()}
+        self.connections = {transport for transport in self.connections if not transport.is_closing()}
 
     def _drop_idle(self) -> None:
-        self.busy = {each for each in self.busy if each.is_at_work}
+        self.busy = {client for client in self.busy if client.is_at_work}
 
     def _refusal(self, limit: str, text: str) -> Overloaded:
         self.refusals[limit] += 1

@@ -25,7 +25,7 @@ class QueryMemory:
     @property
     def held_bytes(self) -> int:
         with self.lock:
-            return sum(each.held_bytes for each in self.accounts.copy())
+            return sum(account.held_bytes for account in self.accounts.copy())
 
     def open(self) -> Account | None:
         """Return an account for a new query, which must close it. Return None if the database has no limit."""
@@ -56,10 +56,10 @@ class Account:
                 return
             self._memory.refusals += 1
         limit = f"Limits.MaxQueryMemoryInMb ({self.size_bytes_max // MIB})"
-        way_on = "or ask an operator to raise the limit."
+        advice = "or ask an operator to raise the limit."
         if self.held_bytes + size_bytes > self.size_bytes_max:
-            raise LimitExceeded(f"the query needs more memory than {limit}. Narrow it, use a smaller page, {way_on}")
-        raise Overloaded(f"the running queries of this database hold {limit}. Retry the query later, {way_on}")
+            raise LimitExceeded(f"the query needs more memory than {limit}. Narrow it, use a smaller page, {advice}")
+        raise Overloaded(f"the running queries of this database hold {limit}. Retry the query later, {advice}")
 
     def close(self) -> None:
         with self._memory.lock:
@@ -72,7 +72,8 @@ class Loan:
     __slots__ = ("_account", "_size_bytes")
 
     def __init__(self, account: Account, size_bytes: int) -> None:
-        self._account, self._size_bytes = account, 0
+        self._account = account
+        self._size_bytes = 0  # so that `__del__` gives nothing back if `hold` raises
         account.hold(size_bytes)
         with account._memory.lock:
             account.lent_bytes += size_bytes

@@ -48,8 +48,8 @@ class Turns:
         self.note(owner)
         if not self.is_shared or (priority := background_of(owner).priority) == HIGH:
             return lambda: None
-        free = self._free.setdefault(owner, asyncio.Semaphore(1 if priority == LOW else self._count))
-        await free.acquire()
+        semaphore = self._free.setdefault(owner, asyncio.Semaphore(1 if priority == LOW else self._count))
+        await semaphore.acquire()
         has_ended = False
 
         def end() -> None:
@@ -57,7 +57,7 @@ class Turns:
             if not has_ended:
                 has_ended = True
                 timer.cancel()
-                free.release()
+                semaphore.release()
 
         timer = asyncio.get_running_loop().call_later(QUERY_TURN_MS / 1_000, end)
         return end
