@@ -110,6 +110,7 @@ class Applied(Computed):
         return result
 
     def _source(self, record: Any, root: Origin) -> Source:
+        """Return the source of each item if this joins two lists. Any other result is a new value."""
         values = [computed(operand, record) for operand in self._operands]
         is_joined = self._sign in ("+", "appending") and all(isinstance(value, _JOINABLE) for value in values)
         if not is_joined:
@@ -142,7 +143,9 @@ def are_plain(fields: Mapping[Any, Any]) -> bool:
 
 
 def _added(first: Any, second: Any) -> Any:
-    return second if first is None else first if second is None else first + second
+    if first is None:
+        return second
+    return first if second is None else first + second
 
 
 def _subtracted(first: Any, second: Any) -> Any:

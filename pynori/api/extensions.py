@@ -122,7 +122,7 @@ class Attachments(_OfDocument):
         self._documents.database.note_read(stored)
         metadata = decode(bytes(members_of(stored.json)[METADATA]))
         listed = metadata.get("@attachments") or ()
-        return [Attachment(each["Name"], each["ContentType"] or "", each["Size"], each["Hash"]) for each in listed]
+        return [Attachment(entry["Name"], entry["ContentType"] or "", entry["Size"], entry["Hash"]) for entry in listed]
 
     def put(self, name: str, content: bytes | BinaryIO, content_type: str = "") -> None:
         """Create or replace an attachment. A binary file object is streamed from its current position."""
@@ -138,10 +138,10 @@ class Attachments(_OfDocument):
         Raises:
             AttachmentDoesNotExist: The document has no attachment with this name.
         """
-        found = next((each for each in self.all() if folded(each.name) == folded(name)), None)
-        if found is None:
+        attachment = next((candidate for candidate in self.all() if folded(candidate.name) == folded(name)), None)
+        if attachment is None:
             raise AttachmentDoesNotExist(f"document '{self._key}' has no attachment '{name}'")
-        return io.BufferedReader(_Download(self._documents, self._id, found), limits.ATTACHMENT_READ_SIZE_BYTES)
+        return io.BufferedReader(_Download(self._documents, self._id, attachment), limits.ATTACHMENT_READ_SIZE_BYTES)
 
     def delete(self, name: str) -> None:
         """Delete an attachment if it exists."""
@@ -194,8 +194,10 @@ class _Download(io.RawIOBase):
         return b"".join(iter(lambda: self.read(limits.ATTACHMENT_READ_SIZE_BYTES), b""))
 
     def readinto(self, buffer: Any) -> int:
-        name, size = self._attachment.name, min(len(buffer), limits.ATTACHMENT_READ_SIZE_BYTES)
-        if (end := min(self._offset + size, self._attachment.size)) <= self._offset:
+        name = self._attachment.name
+        size = min(len(buffer), limits.ATTACHMENT_READ_SIZE_BYTES)
+        end = min(self._offset + size, self._attachment.size)
+        if end <= self._offset:
             return 0
         hash, data = self._database.backend.operations.read_attachment(self._id, name, self._offset, end)
         if hash != self._attachment.hash:
@@ -250,16 +252,19 @@ class TimeSeries(_OfDocument):
         """
         import numpy
 
-        given = _times_ms(times)
+        times_ms = _times_ms(times)
         try:
             rows = numpy.asarray(values, "<f8")
         except (TypeError, ValueError) as error:
             raise InvalidArgument(f"values must be numbers: {error}") from error
-        rows = rows.reshape(1, -1) if given.ndim == 0 else rows[:, None] if rows.ndim == 1 else rows
-        given = given.reshape(-1)
-        if rows.ndim != 2 or len(rows) != len(given) or not 0 < rows.shape[1] <= limits.SERIES_VALUES_MAX:
+        if times_ms.ndim == 0:  # A single timestamp takes all the values.
+            rows = rows.reshape(1, -1)
+        elif rows.ndim == 1:  # Each timestamp has one value.
+            rows = rows[:, None]
+        times_ms = times_ms.reshape(-1)
+        if rows.ndim != 2 or len(rows) != len(times_ms) or not 0 < rows.shape[1] <= limits.SERIES_VALUES_MAX:
             raise InvalidArgument(
-                f"values must have {len(given)} rows of 1 to {limits.SERIES_VALUES_MAX} numbers, got {rows.shape}"
+                f"values must have {len(times_ms)} rows of 1 to {limits.SERIES_VALUES_MAX} numbers, got {rows.shape}"
             )
         if numpy.isnan(rows).any():
             raise InvalidArgument("values must not contain NaN. Leave out those entries.")
@@ -267,29 +272,37 @@ class TimeSeries(_OfDocument):
             raise InvalidArgument(f"tag must have at most {limits.SERIES_TAG_SIZE_BYTES_MAX} bytes, got {tag!r:.60}")
         if self._name[:4].lower() == "inc:":
             raise InvalidArgument(f"an incremental time series takes no appends, got '{self._name}'")
-        id, order = self._id, numpy.argsort(given, kind="stable")
+        id = self._id
+        order = numpy.argsort(times_ms, kind="stable")
         for start in range(0, len(order), limits.SERIES_ARRAY_ENTRIES):
             part = order[start : start + limits.SERIES_ARRAY_ENTRIES]
-            self._writes.append_series(id, self._name, given[part].tobytes(), rows[part].tobytes(), tag)
+            self._writes.append_series(id, self._name, times_ms[part].tobytes(), rows[part].tobytes(), tag)
 
     def get(self, start: Any = None, end: Any = None) -> Entries:
         """Return the entries from `start` to `end` as NumPy arrays. `None` is an open end."""
         import numpy
 
-        id, (low, high) = self._id, _range_ms(start, end)
+        id = self._id
+        low, high = _range_ms(start, end)
         pages = []
         tags: list[str | None] = []
-        while low <= high and (page := self._operations.read_series(id, self._name, low, high))[0]:
-            pages.append(page)
-            for tag, count in page[2]:
+        while low <= high:
+            # The timestamps, and each column of values, come as packed numbers of 8 bytes.
+            times, columns, tag_runs = self._operations.read_series(id, self._name, low, high)
+            if not times:
+                break
+            pages.append((times, columns))
+            for tag, count in tag_runs:
                 tags += [tag] * count
-            low = int.from_bytes(page[0][-8:], "little") + 1
-        values, row = numpy.full((len(tags), max((len(each[1]) for each in pages), default=1)), numpy.nan), 0
-        for times, columns, _ in pages:
-            for at, column in enumerate(columns):
-                values[row : row + len(times) // 8, at] = numpy.frombuffer(column, "<f8")
+            low = int.from_bytes(times[-8:], "little") + 1
+        width = max((len(columns) for _, columns in pages), default=1)
+        values = numpy.full((len(tags), width), numpy.nan)
+        row = 0
+        for times, columns in pages:
+            for column_index, column in enumerate(columns):
+                values[row : row + len(times) // 8, column_index] = numpy.frombuffer(column, "<f8")
             row += len(times) // 8
-        since_1970 = numpy.frombuffer(b"".join(each[0] for each in pages), "<i8") + TIME_MIN_MS
+        since_1970 = numpy.frombuffer(b"".join(times for times, _ in pages), "<i8") + TIME_MIN_MS
         return Entries(since_1970.view("M8[ms]"), values, tags)
 
     def delete(self, start: Any = None, end: Any = None) -> None:
@@ -306,8 +319,8 @@ def _times_ms(times: Any) -> Any:
     """Convert one timestamp or many to a NumPy array of milliseconds since the year 1. Raises InvalidArgument."""
     import numpy
 
-    def in_utc(each: Any) -> Any:
-        return each.astimezone(UTC).replace(tzinfo=None) if isinstance(each, datetime) and each.tzinfo else each
+    def in_utc(time: Any) -> Any:
+        return time.astimezone(UTC).replace(tzinfo=None) if isinstance(time, datetime) and time.tzinfo else time
 
     is_zoned = getattr(getattr(times, "dtype", None), "tz", None) is not None  # of pandas
     array = numpy.asarray(times, "M8[ms]" if is_zoned else None)
@@ -315,10 +328,12 @@ def _times_ms(times: Any) -> Any:
         if array.dtype.kind not in "MOU" and array.size:
             raise ValueError(f"got {array.dtype}")
         if array.dtype.kind == "O":
-            array = numpy.array([in_utc(each) for each in array.flat], "M8[ms]").reshape(array.shape)
-        made = array.astype("M8[ms]").astype("<i8")
+            array = numpy.array([in_utc(time) for time in array.flat], "M8[ms]").reshape(array.shape)
+        since_1970 = array.astype("M8[ms]").astype("<i8")
     except (TypeError, ValueError) as error:
         raise InvalidArgument(f"times must be datetimes: {error}") from error
-    if made.ndim > 1 or (made.size and not TIME_MIN_MS <= made.min() <= made.max() <= TIME_MAX_MS):
+    if since_1970.ndim > 1 or (
+        since_1970.size and not TIME_MIN_MS <= since_1970.min() <= since_1970.max() <= TIME_MAX_MS
+    ):
         raise InvalidArgument("times must be a flat list of datetimes in the years 1 to 9999, without NaT")
-    return made - TIME_MIN_MS
+    return since_1970 - TIME_MIN_MS

@@ -36,11 +36,14 @@ def migrate(documents: Documents[Any], function: Function, name: str) -> int:
     If it has finished with a function that has another fingerprint, warn. An unfinished one goes on with the new
     function, which may be a corrected version.
     """
-    record_id, fingerprint = f"{MIGRATIONS}/{documents.name}/{name}", fingerprint_of(function)
+    record_id = f"{MIGRATIONS}/{documents.name}/{name}"
+    fingerprint = fingerprint_of(function)
     database = documents.database
-    ids: list[str] | None = None
+    ids: list[str] | None = None  # Those still to do, in descending order, so that the next ones are at the end.
     everything = Matching(Documents(database, documents.name, DICTS), AllOf([]), database.options, is_for_write=True)
-    changed, conflicts, step_count = 0, 0, limits.MIGRATION_STEP_DOCUMENTS
+    changed_count = 0
+    conflicts = 0
+    documents_per_step = limits.MIGRATION_STEP_DOCUMENTS
     while True:
         record = database.backend.read_latest(record_id)
         state: dict[str, Any] = {"Last": "", "Changed": 0} if record is None else decode(record.json)
@@ -51,30 +54,32 @@ def migrate(documents: Documents[Any], function: Function, name: str) -> int:
                     "To run it, pass a new name=."
                 )
                 warnings.warn(message, stacklevel=3)
-            return changed
+            return changed_count
         if ids is None:
             ids = sorted(map(folded, everything.ids_in(ALWAYS)), reverse=True)
         while ids and ids[-1] <= state["Last"]:
             ids.pop()
-        step = ids[-step_count:]
-        commands = _migrated(documents, function, (row.stored for row in everything.loaded(reversed(step))))
-        note = {
-            "Last": step[0] if step else "",
+        step_ids = ids[-documents_per_step:]
+        commands = _migrated(documents, function, (row.stored for row in everything.loaded(reversed(step_ids))))
+        new_state = {
+            "Last": step_ids[0] if step_ids else "",
             "Changed": state["Changed"] + len(commands),
-            "Finished": wire_time(SystemClock().now()) if len(step) == len(ids) else None,
+            "Finished": wire_time(SystemClock().now()) if len(step_ids) == len(ids) else None,
             # Running the function may change its captured values, so record its fingerprint both before and now.
             "Function": [fingerprint, fingerprint_of(function)],
         }
-        progress = Command(record_id, body_of(note, MIGRATIONS), "" if record is None else record.change_vector)
+        progress = Command(record_id, body_of(new_state, MIGRATIONS), "" if record is None else record.change_vector)
         try:
             database.write(Transaction([*commands, progress]))
-            changed, conflicts = changed + len(commands), 0
+            changed_count += len(commands)
+            conflicts = 0
         except LimitExceeded:
             if len(commands) <= 1:
                 raise
-            step_count = len(step) // 2
+            documents_per_step = len(step_ids) // 2
         except ConcurrencyError:
-            if (conflicts := conflicts + 1) == limits.UPDATE_TRIES_MAX:
+            conflicts += 1
+            if conflicts == limits.UPDATE_TRIES_MAX:
                 raise
 
 
@@ -113,9 +118,10 @@ def _check(documents: Documents[Any], versions: list[tuple[Stored, ReceivedDocum
     }
     required = {field.name for shape in documents.model.shapes for field in shape.fields if field.default is None}
     for before, after in versions:
-        if after.id in misfits and (
-            (added & required) - members_of(after.json).keys() or _misfit(documents, before) is None
-        ):
+        if after.id not in misfits:
+            continue
+        forgotten_fields = (added & required) - members_of(after.json).keys()
+        if forgotten_fields or _misfit(documents, before) is None:
             misfits[after.id].add_note(
                 f"The migration of document '{after.id}' is not valid afterwards. Call migrate() again to resume. To "
                 f"allow any result, call it on db.collection({documents.name!r})."
@@ -124,6 +130,7 @@ def _check(documents: Documents[Any], versions: list[tuple[Stored, ReceivedDocum
 
 
 def _misfit(documents: Documents[Any], stored: Stored) -> DocumentDoesNotFit | None:
+    """Return the error with which the class refuses a document, or None if it fits."""
     try:
         documents.model.read(stored)
     except DocumentDoesNotFit as error:

@@ -85,13 +85,13 @@ class _Rows(Generic[T]):
 
     @cached_property
     def objects(self) -> list[T]:
-        return [self.object_of(each) for each in self._texts]
+        return [self.object_of(text) for text in self._texts]
 
     def object_of(self, text: msgspec.Raw) -> T:
-        known = metadata_of(text)
-        read = self.read if known.id and not known.is_projection else self.read_part
-        made: T = read(ReceivedDocument.of(text, known))
-        return made
+        metadata = metadata_of(text)
+        read = self.read if metadata.id and not metadata.is_projection else self.read_part
+        value: T = read(ReceivedDocument.of(text, metadata))
+        return value
 
 
 class _IndexName(str):
@@ -148,7 +148,8 @@ class Results(Generic[T]):
         return self._count()
 
     def count_later(self, count: Callable[[], int], count_ahead: Callable[[], object]) -> None:
-        self._count, self.count_ahead = count, count_ahead
+        self._count = count
+        self.count_ahead = count_ahead
 
     def __getstate__(self) -> dict[str, Any]:
         """A copy has its total, and needs no database."""
@@ -196,13 +197,13 @@ class Results(Generic[T]):
     @property
     def ids(self) -> list[str]:
         """The document id of each result. It is `""` for a result that is not a document, such as a group."""
-        return [metadata_of(each).id or "" for each in self._answer.results]
+        return [metadata_of(text).id or "" for text in self._answer.results]
 
     @cached_property
     def included(self) -> dict[str, Document]:
         """The documents loaded by the query's `include` clause, by id. They are copies, which no session tracks."""
-        found = {id: received(text) for id, text in self._answer.includes.items()}
-        return {id: Document.of(each) for id, each in found.items() if each is not None}
+        stored_by_id = {id: received(text) for id, text in self._answer.includes.items()}
+        return {id: Document.of(stored) for id, stored in stored_by_id.items() if stored is not None}
 
     def related(self, kind: type[Other], id: Key | None) -> Other | None:
         """Return a document that `Selection.include` has loaded, as an object of a class; `None` if it does not exist.
@@ -212,7 +213,9 @@ class Results(Generic[T]):
         if id is None or id == "":
             return None
         ids = [str(id)] if "/" in str(id) else [str(id), f"{prefix_of(kind)}{id}"]
-        texts = [self._included_texts.get(folded(full_id)) for full_id in (ids if isinstance(id, str) else ids[::-1])]
+        if not isinstance(id, str):  # For a number or a UUID, the id with the prefix comes first.
+            ids.reverse()
+        texts = [self._included_texts.get(folded(full_id)) for full_id in ids]
         for stored in (received(text) for text in texts if text is not None):
             if stored is not None:
                 related: Other | None = self.read_related(kind, stored)
@@ -230,9 +233,9 @@ class Results(Generic[T]):
 
     def of(self, model: type[Other]) -> Results[Other]:
         """Return the same results as instances of a class."""
-        known = model_of(model)
-        results = Results(self._answer, known.convert, known.kind)
-        results._rows.read_part = known.convert
+        target_model = model_of(model)
+        results = Results(self._answer, target_model.convert, target_model.kind)
+        results._rows.read_part = target_model.convert
         results.read_related = self.read_related
         results._count = partial(getattr, self, "total")
         return results
@@ -289,7 +292,7 @@ class Results(Generic[T]):
         return self.to_arrow()  # DuckDB asks several times
 
     def __repr__(self) -> str:
-        shown = [self._shown(each) for each in self._answer.results[: limits.TABLE_ROWS_SHOWN]]
+        shown = [self._shown(text) for text in self._answer.results[: limits.TABLE_ROWS_SHOWN]]
         if len(self) > len(shown):
             shown.append(f"... {len(self) - len(shown):,} more")
         return f"[{', '.join(shown)}]"

@@ -41,12 +41,12 @@ class SnapshotSource(Protocol):
 class Scan(Closing, Iterator[Found], Generic[Found]):
     """A streaming iterator over a snapshot. It is not thread-safe."""
 
-    __slots__ = ("_kept", "_made_of", "_scan")
+    __slots__ = ("_database", "_made_of", "_scan")
 
     def __init__(self, scan: ScanSource, made_of: Callable[[Any], Found]) -> None:
         self._scan = scan
         self._made_of = made_of  # turns what the engine yields into what the caller gets
-        self._kept: object = None
+        self._database: object = None
 
     def __next__(self) -> Found:
         try:
@@ -58,7 +58,7 @@ class Scan(Closing, Iterator[Found], Generic[Found]):
         """Make the scan hold a reference to its database, which then stays open even if the program drops it. Return
         self.
         """
-        self._kept = database
+        self._database = database
         return self
 
     def of(self, made_of: Callable[[Stored], Other]) -> Scan[Other]:
@@ -68,7 +68,7 @@ class Scan(Closing, Iterator[Found], Generic[Found]):
     def close(self) -> None:
         """Stop the iteration early and release its snapshot."""
         self._scan.close()
-        self._kept = None
+        self._database = None
 
 
 def begin_scan(
@@ -121,30 +121,30 @@ def sizes(collections: Iterable[tuple[str, int, int, int]]) -> dict[str, int]:
 class Snapshot(Closing):
     """A consistent read-only view, as returned by `Database.snapshot`. It is thread-safe and a context manager."""
 
-    __slots__ = ("__weakref__", "_kept", "_snapshot")
+    __slots__ = ("__weakref__", "_database", "_snapshot")
 
     def __init__(self, snapshot: SnapshotSource, database: object = None) -> None:
-        self._kept = database  # This reference keeps the database open, even if the program drops it.
+        self._database = database  # This reference keeps the database open, even if the program drops it.
         self._snapshot = snapshot
 
     def close(self) -> None:
         """Release the snapshot and the old pages that it keeps in memory. Its scans raise an error afterwards."""
         self._snapshot.close()
-        self._kept = None
+        self._database = None
 
     def get(self, id: str) -> Document | None:
         """Return the document with this id, or `None`."""
         try:
-            found = self._snapshot.get(id, conflict_raises=True)
+            stored = self._snapshot.get(id, conflict_raises=True)
         except engine_errors() as error:
             raise from_engine(error) from error
-        return None if found is None else Document.of(found)
+        return None if stored is None else Document.of(stored)
 
     @with_our_errors
     def get_json(self, id: str) -> bytes | None:
         """Return the document as JSON, including its `@metadata`, or `None`."""
-        found = self._snapshot.get(id, conflict_raises=True)
-        return None if found is None else found.json
+        stored = self._snapshot.get(id, conflict_raises=True)
+        return None if stored is None else stored.json
 
     @with_our_errors
     def __contains__(self, id: str) -> bool:
@@ -173,9 +173,9 @@ class Snapshot(Closing):
         return begin_scan(
             self._snapshot, prefix=prefix, collection=collection, start_after=start_after, skip=skip, limit=limit,
             newest_first=newest_first, ends_snapshot=False,
-        ).keeping(self._kept)  # fmt: skip
+        ).keeping(self._database)  # fmt: skip
 
     @with_our_errors
     def changes(self, since: int = 0, *, limit: int | None = None) -> Scan[Item]:
         """Iterate over the writes in the snapshot. The arguments are those of `Database.changes`."""
-        return begin_changes(self._snapshot, since, limit=limit, ends_snapshot=False).keeping(self._kept)
+        return begin_changes(self._snapshot, since, limit=limit, ends_snapshot=False).keeping(self._database)

@@ -57,6 +57,7 @@ class Attempt:
         return self._earlier_own_conflicts + bool(self._running.overwritten_id)
 
     def _gives_up(self, conflict: ConcurrencyError) -> bool:
+        """Return whether a conflict is final. If own conflicts are the reason, add a note that says so to it."""
         if self.own_conflicts >= OWN_CONFLICTS_MAX:
             conflict.add_note(
                 f"The function has read document '{self._running.overwritten_id}' and then written it past its "
@@ -117,7 +118,9 @@ class Attempt:
 
 
 def attempts(database: Connected, hooks: Hooks) -> Iterator[Attempt]:
+    """Yield a new attempt for each try of a transaction. The caller stops when one has committed."""
     own_conflicts = 0
     for number in range(limits.UPDATE_TRIES_MAX):
-        yield (attempt := Attempt(database, hooks, number, own_conflicts))
+        attempt = Attempt(database, hooks, number, own_conflicts)
+        yield attempt
         own_conflicts = attempt.own_conflicts

@@ -88,9 +88,10 @@ def table_oid(message: bytes) -> int:
 def relation(message: bytes) -> Relation:
     """Parse a RELATION message, which describes a table's columns before rows of that table are sent."""
     offset = message.index(0, message.index(0, KIND + 5) + 1) + 2  # after schema, name and identity
-    (count,), offset = _COUNT(message, offset), offset + 2
+    (count,) = _COUNT(message, offset)
+    offset += 2
     described = Relation(table_oid(message), [], set())
-    for _ in range(count):
+    for _ in range(count):  # A column is a byte of flags, a name that ends with NUL, a type oid and a type modifier.
         end = message.index(0, offset + 1)
         name = message[offset + 1 : end].decode()
         described.columns.append((name, _NUMBER(message, end + 1)[0]))
@@ -113,7 +114,7 @@ def row(message: bytes, columns: Sequence[str]) -> Row:
     if message[KIND] == DELETE:
         return Row(first, None)
     new, _ = _values(message, offset + 1, columns)
-    if len(new) < len(columns):
+    if len(new) < len(columns):  # Take the unchanged TOASTed columns from the old row, where that has them.
         new = {name: value for name, value in first.items() if value is not None} | new
     return Row(first, new)
 
@@ -121,7 +122,7 @@ def row(message: bytes, columns: Sequence[str]) -> Row:
 def _values(message: bytes, offset: int, columns: Sequence[str]) -> tuple[Values, int]:
     """Parse one tuple, and return its values and the offset after it. Unchanged TOASTed columns are left out."""
     values: Values = {}
-    offset += 2
+    offset += 2  # the number of columns
     for name in columns:
         mark = message[offset]
         if mark == _TEXT:

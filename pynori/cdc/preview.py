@@ -40,15 +40,17 @@ class Selection(msgspec.Struct, rename="pascal"):
 def preview(session: Session, holdings: Holdings, sink: Sink, selection: Selection) -> dict[str, Any]:
     """Read the selected rows, and return the documents that they would become. Blocks. Raises: PynoriError."""
     source = selection.source_table_schema or "public", selection.source_table_name or ""
-    definition = next((each for each in sink.tables if each.source == source), None)
+    definition = next((declared for declared in sink.tables if declared.source == source), None)
     if definition is None:
         raise InvalidArgument(f"Configuration has no table matching '{'.'.join(source)}'.")
     (table,) = bind(session, [definition])
-    count, key_columns, condition = selection.max_rows or 1, definition.primary_key_columns, "true"
+    count = selection.max_rows or 1
+    key_columns = definition.primary_key_columns
+    condition = "true"
     if not 1 <= count <= ROWS_MAX:
         raise InvalidArgument(f"'MaxRows' must be between 1 and {ROWS_MAX}, got {count}")
     if selection.row_selector == "ByPrimaryKey":
-        key = [session.literal(str(each)) for each in selection.primary_key_values or ()]
+        key = [session.literal(str(part)) for part in selection.primary_key_values or ()]
         if len(key) != len(key_columns):
             raise InvalidArgument(f"'PrimaryKeyValues' must have {len(key_columns)} values, got {len(key)}")
         condition = f"({sql_names(key_columns)}) = ({', '.join(key)})"
@@ -91,9 +93,13 @@ def check_source(session: Session, sink: Sink, names: Names) -> dict[str, Any]:
 
 
 def _result(holdings: Holdings, table: MappedTable, values: Values, is_delete: bool) -> dict[str, Any]:
-    on_delete, space, row = table.definition.on_delete, Workspace(holdings, is_test=True), table.row_json(values)
+    """Map one row and run its script, and return the item of `Results` that shows the outcome."""
+    on_delete = table.definition.on_delete
+    space = Workspace(holdings, is_test=True)
+    row = table.row_json(values)
     script = on_delete.patch if is_delete else table.definition.patch
-    draft, failure = Draft("", None, ""), None
+    draft = Draft(id="", body=None, change_vector="")
+    failure = None
     try:
         draft.id = document_id(table.collection, (table.keys(values) or [()])[0])
         draft.body = table.fields(values) | {"@metadata": {"@collection": table.collection}}

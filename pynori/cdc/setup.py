@@ -113,15 +113,19 @@ class _Planner:
     """Compares the source's publication and replica identities with what the mapped tables need."""
 
     def __init__(self, session: Session, roots: Sequence[MappedTable], publication: str) -> None:
-        self._version, self._roots, self._name = session.version, roots, publication
+        self._version = session.version
+        self._roots = roots
+        self._name = publication
         self._sql_name = quote_name("postgresql", publication)
-        self._users: dict[Member, list[MappedTable]] = {}
+        self._tables_by_member: dict[
+            Member, list[MappedTable]
+        ] = {}  # The mapped tables that have rows in each physical table.
         for table in (table for root in roots for table in root.walk()):
             for member in table.source.members:
-                self._users.setdefault(member, []).append(table)
+                self._tables_by_member.setdefault(member, []).append(table)
         self._publication = read_publication(session, publication)
         self._row_filters = read_row_filters(session, publication)
-        self._listings = read_listings(session, (member.oid for member in self._users))
+        self._listings = read_listings(session, (member.oid for member in self._tables_by_member))
         # A publication of the task's own is told to send generated columns where that is possible.
         is_own = self._publication is None or self._publication.is_marked
         self._may_send_generated = is_own and self._version >= GENERATED_COLUMNS_VERSION
@@ -135,7 +139,7 @@ class _Planner:
         if self._publication is not None and not self._publication.is_complete:
             raise OperationFailed(f"the publication {self._sql_name} must publish insert, update, delete and truncate")
         additions = self._additions()
-        identities = [step for member in self._users if (step := self._identity_step(member))]
+        identities = [step for member in self._tables_by_member if (step := self._identity_step(member))]
         steps = [*identities, *additions]
         has_generated = any(member.stored_columns for step in steps for member in step.members)
         if self._publication is None:
@@ -149,23 +153,23 @@ class _Planner:
     def _additions(self) -> list[Step]:
         """Return the steps that add the missing tables to the publication. Raises: OperationFailed."""
         steps = []
-        for member, tables in self._users.items():
-            naming = [table for table in tables if member in table.source.published_members]
-            if not naming:
+        for member, tables in self._tables_by_member.items():
+            tables_by_its_name = [table for table in tables if member in table.source.published_members]
+            if not tables_by_its_name:
                 continue
             if self._row_filters.get((member.schema, member.name)):  # the load would have rows whose changes never come
                 raise OperationFailed(
                     f"the publication {self._sql_name} must not have a row filter for '{member.title}'"
                 )
-            if (member.schema, member.name) in self._row_filters:
+            if (member.schema, member.name) in self._row_filters:  # It is published already, without a filter.
                 continue
-            if self._name in self._listings[member.oid] or len(naming) < len(tables):
+            if self._name in self._listings[member.oid] or len(tables_by_its_name) < len(tables):
                 raise OperationFailed(
                     f"the publication {self._sql_name} does not send the changes of '{member.title}' under that name. "
                     "A partitioned table needs publish_via_partition_root, and its partitions another publication."
                 )
             statement = f"ALTER PUBLICATION {self._sql_name} ADD TABLE ONLY {member.sql_name}"
-            members = naming[0].source.members if member.is_partitioned else [member]
+            members = tables_by_its_name[0].source.members if member.is_partitioned else [member]
             alteration = Alteration(member.oid, member.title, is_added=True)
             steps.append(Step(statement, {table.root for table in tables}, members, alteration))
         return steps
@@ -175,7 +179,7 @@ class _Planner:
 
         FULL is preferred to an index, because it cannot be dropped, and no other subscriber can miss a column in it.
         """
-        tables = self._users[member]
+        tables = self._tables_by_member[member]
         needed = list(dict.fromkeys(column for table in tables for column in table.place_columns))
         current = member.identity
         if current.covers(needed):
@@ -185,7 +189,13 @@ class _Planner:
         for identity in (FULL, *indexes):
             if not self._refusals(member, identity):
                 others = tuple(self._listings[member.oid])
-                alteration = Alteration(member.oid, member.title, False, current.clause, identity.clause, others)
+                alteration = Alteration(
+                    member.oid,
+                    member.title,
+                    identity_before=current.clause,
+                    identity_after=identity.clause,
+                    publications=others,
+                )
                 roots = {table.root for table in tables if not current.covers(table.place_columns)}
                 return Step(identity_statement(member, identity), roots, [member], alteration)
         reason = next(iter(self._refusals(member, FULL).values()))
@@ -215,6 +225,6 @@ class _Planner:
         """Return the result of `refusals` as it would be once the task's publication includes the table."""
         listings = dict(self._listings[member.oid])
         sends_generated = self._may_send_generated or bool(self._publication and self._publication.sends_generated)
-        own = listings.get(self._name, Listing(self._name))
-        listings[self._name] = msgspec.structs.replace(own, sends_generated=sends_generated)
+        task_listing = listings.get(self._name, Listing(self._name))
+        listings[self._name] = msgspec.structs.replace(task_listing, sends_generated=sends_generated)
         return refusals(member, identity, listings.values(), self._version)

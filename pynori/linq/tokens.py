@@ -112,7 +112,7 @@ class _Scanner:
         """Pass over one token or space, and return its text. depth: of interpolated strings around it."""
         match = _TOKEN.match(self.text, self.offset)
         if match is None:
-            raise ValueError(_strange(self.text, self.offset))
+            raise ValueError(_why_no_token(self.text, self.offset))
         if match.lastgroup == "interpolated":
             self.interpolated(match, depth + 1)
         else:
@@ -127,9 +127,11 @@ class _Scanner:
             raise ValueError(f"strings are nested deeper than {LINQ_DEPTH_MAX} levels")
         for kind, text in ((NAME, "string"), (SYMBOL, "."), (NAME, "Format"), (SYMBOL, "("), (TEXT, "")):
             self.add(kind, text)
-        slot, is_verbatim = len(self.tokens) - 1, "@" in start.group()
+        slot = len(self.tokens) - 1  # The token for the format string, which is filled in at the end.
+        is_verbatim = "@" in start.group()
         self.offset = start.end()
-        pattern, count = "", 0
+        pattern = ""
+        value_count = 0
         while True:
             literal = (_VERBATIM_LITERAL if is_verbatim else _LITERAL).match(self.text, self.offset)
             assert literal is not None, "it may be empty"
@@ -137,8 +139,8 @@ class _Scanner:
             self.offset = literal.end()
             if not self.text.startswith("{", self.offset):
                 break
-            pattern += f"{{{count}{self.interpolated_value(depth)}"
-            count += 1
+            pattern += f"{{{value_count}{self.interpolated_value(depth)}"
+            value_count += 1
         if not self.text.startswith('"', self.offset):
             raise ValueError("the interpolated string is not terminated, or has a single '}'")
         kind, text = ("verbatim", f'@"{pattern}"') if is_verbatim else ("string", f'"{pattern}"')
@@ -160,7 +162,8 @@ class _Scanner:
         return end.group()
 
 
-def _strange(text: str, offset: int) -> str:
+def _why_no_token(text: str, offset: int) -> str:
+    """Return the error message for a place where no token begins."""
     if offset == len(text) or text[offset] in "\"'":
         return "a string or character literal is not terminated"
     return f"unexpected character '{text[offset]}'"
@@ -192,10 +195,10 @@ def _unescape(match: re.Match[str]) -> str:
         if number > 0x10FFFF:
             raise ValueError("the escape sequence is not a valid character code")
         return chr(number)
-    found = _ESCAPES.get(match.group(4))
-    if found is None:
+    character = _ESCAPES.get(match.group(4))
+    if character is None:
         raise ValueError(f"\\{match.group(4)} is not a valid escape sequence")
-    return found
+    return character
 
 
 def _number(piece: str) -> int | float | Decimal:

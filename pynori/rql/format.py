@@ -38,7 +38,7 @@ from pynori.rql.tokens import BARE_NAME, quoted
 
 def format_query(query: Query) -> str:
     """The canonical text of a query, one clause a line."""
-    lines = [_declaration(each) for each in query.declarations]
+    lines = [_declaration(declaration) for declaration in query.declarations]
     lines.append("from " + _source(query.source))
     if query.group_by:
         keys = (format_expression(key.expression) + _as(key.alias) for key in query.group_by)
@@ -80,9 +80,9 @@ def format_expression(node: Expression) -> str:
         options = ", ".join(map(format_expression, node.options))
         return f"{format_expression(node.value)} {'all in' if node.every else 'in'} ({options})"
     if isinstance(node, And):
-        return " and ".join(_operand(each, (And, Or)) for each in node.operands)
+        return " and ".join(_operand(operand, (And, Or)) for operand in node.operands)
     if isinstance(node, Or):
-        return " or ".join(_operand(each, (Or,)) for each in node.operands)
+        return " or ".join(_operand(operand, (Or,)) for operand in node.operands)
     if isinstance(node, Not):
         text = _operand(node.operand, (And, Or))
         # A field that is called like an operator would be read as one behind `not`.
@@ -95,6 +95,7 @@ def format_expression(node: Expression) -> str:
 
 
 def _operand(node: Expression, in_brackets: tuple[type, ...]) -> str:
+    """Format an operand, in parentheses if it is of one of the types `in_brackets`."""
     text = format_expression(node)
     return f"({text})" if isinstance(node, in_brackets) else text
 
@@ -152,7 +153,7 @@ def _select(select: Select) -> str:
 
 
 def _fields(fields: tuple[SelectField, ...]) -> str:
-    return ", ".join(format_expression(each.expression) + _as(each.alias) for each in fields)
+    return ", ".join(format_expression(field.expression) + _as(field.alias) for field in fields)
 
 
 def _limits(query: Query) -> list[str]:

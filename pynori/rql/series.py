@@ -44,31 +44,32 @@ def duration(text: str, position: int = 0) -> Duration | None:
 class TimeSeriesParser:
     """Reads one time-series query from the tokens of `parser`."""
 
-    __slots__ = ("found", "parser")
+    __slots__ = ("arguments", "parser")
 
     def __init__(self, parser: ConditionParser) -> None:
         self.parser = parser
         # The arguments for TimeSeriesQuery so far. The keys "between" and "group" only mark those clauses as seen.
-        self.found: dict[str, Any] = {}
+        self.arguments: dict[str, Any] = {}
 
     def body(self) -> TimeSeriesQuery:
         """`from series [between] [first, last] [load] [where] [group by] [select] [scale] [offset]` in any order."""
         parser = self.parser
         start = parser.position()
         parser.expect_word("from")
-        self.found["source"] = self._source()
+        self.arguments["source"] = self._source()
         if parser.take_word("as"):
-            self.found["alias"] = parser.name("an alias")
+            self.arguments["alias"] = parser.name("an alias")
         while not (parser.at(")") or parser.at("}")):
             keyword = parser.word()
+            # Each clause is parsed by the method of its name, such as `_between`.
             rule = getattr(self, f"_{keyword}", None) if keyword in _CLAUSES else None
-            if rule is None or keyword in self.found:
+            if rule is None or keyword in self.arguments:
                 raise parser.failed("between, first, last, load, where, group by, select, scale, offset or the end")
             parser.index += 1
             rule()
-        self.found.pop("between", None)
-        self.found.pop("group", None)
-        return TimeSeriesQuery(**self.found, position=start)
+        self.arguments.pop("between", None)
+        self.arguments.pop("group", None)
+        return TimeSeriesQuery(**self.arguments, position=start)
 
     def _source(self) -> Path | Parameter:
         parser = self.parser
@@ -80,10 +81,10 @@ class TimeSeriesParser:
 
     def _between(self) -> None:
         parser = self.parser
-        self.found["low"] = parser.operand()
+        self.arguments["low"] = parser.operand()
         parser.expect_word("and")
-        self.found["high"] = parser.operand()
-        self.found["between"] = True
+        self.arguments["high"] = parser.operand()
+        self.arguments["between"] = True
 
     def _first(self) -> None:
         self._edge("first")
@@ -92,16 +93,16 @@ class TimeSeriesParser:
         self._edge("last")
 
     def _edge(self, edge: str) -> None:
-        if "edge" in self.found:
+        if "edge" in self.arguments:
             raise self.parser.failed("one of first and last")
-        self.found["edge"] = edge
-        self.found["span"] = self.duration()
+        self.arguments["edge"] = edge
+        self.arguments["span"] = self.duration()
 
     def _load(self) -> None:
-        self.found["load"] = self.parser.load()
+        self.arguments["load"] = self.parser.load()
 
     def _where(self) -> None:
-        self.found["where"] = self.parser.boolean(self.parser.condition())
+        self.arguments["where"] = self.parser.boolean(self.parser.condition())
 
     def _group(self) -> None:
         """Parse the rest of a `group` clause: `by 1h, tag` or `by '7 days' with interpolation(linear)`."""
@@ -110,8 +111,8 @@ class TimeSeriesParser:
         keys: list[Expression] = [self._group_key(first=True)]
         while parser.take(","):
             keys.append(self._group_key(first=False))
-        self.found["group_by"] = tuple(keys)
-        self.found["group"] = True
+        self.arguments["group_by"] = tuple(keys)
+        self.arguments["group"] = True
         if parser.take_word("with"):
             parser.expect_word("interpolation")
             parser.expect("(")
@@ -120,7 +121,7 @@ class TimeSeriesParser:
                 raise parser.failed("'linear', 'nearest', 'last', 'next' or 'none'")
             parser.index += 1
             parser.expect(")")
-            self.found["interpolation"] = None if mode == "none" else mode
+            self.arguments["interpolation"] = None if mode == "none" else mode
 
     def _group_key(self, first: bool) -> Expression:
         parser = self.parser
@@ -135,13 +136,13 @@ class TimeSeriesParser:
         return parser.path()
 
     def _select(self) -> None:
-        self.found["select"] = self.parser.select_fields()
+        self.arguments["select"] = self.parser.select_fields()
 
     def _scale(self) -> None:
-        self.found["scale"] = self._value("a number")
+        self.arguments["scale"] = self._value("a number")
 
     def _offset(self) -> None:
-        self.found["offset"] = self._value("an offset like '02:00'")
+        self.arguments["offset"] = self._value("an offset like '02:00'")
 
     def _value(self, expected: str) -> Expression:
         parser = self.parser

@@ -88,8 +88,8 @@ def driver_error(kind: Kind) -> type[Exception]:
     if kind == "mysql":
         import pymysql
 
-        found: type[Exception] = pymysql.MySQLError
-        return found
+        error_class: type[Exception] = pymysql.MySQLError
+        return error_class
     import sqlite3
 
     return sqlite3.Error
@@ -122,7 +122,8 @@ def quote_name(kind: Kind, *parts: str) -> str:
 def _connect_mysql(address: SqlAddress) -> Any:
     import pymysql
 
-    options, is_socket = address.options, address.host.startswith("/")
+    options = address.options
+    is_socket = address.host.startswith("/")
     timeout_seconds = int(options.get("command_timeout", MYSQL_TIMEOUT_SECONDS)) or None
     return pymysql.connect(
         host="localhost" if is_socket else address.host or "localhost",

@@ -76,8 +76,12 @@ class _Deriver:
             if not field.is_stored or field.name == METADATA:
                 continue
             versions = [(member, member.by_name.get(field.name)) for member in shape.family()]
-            properties[field.name] = _any_of(self._of_field(member, own) for member, own in versions if own)
-            if field.attribute != id_attribute and all(own and _is_required(member, own) for member, own in versions):
+            properties[field.name] = _any_of(
+                self._of_field(member, member_field) for member, member_field in versions if member_field
+            )
+            if field.attribute != id_attribute and all(
+                member_field and _is_required(member, member_field) for member, member_field in versions
+            ):
                 required.append(field.name)
         return {"type": "object", "properties": properties, **({"required": required} if required else {})}
 
@@ -91,6 +95,7 @@ class _Deriver:
         return _or_null(schema) if defaults_to_none else schema
 
     def _of_type(self, kind: Any, owner: Shape, outer_notes: Iterable[Any] = ()) -> JsonSchema:
+        """Return the schema of an annotation in the class `owner`, with the constraints of its notes and outer ones."""
         notes = list(_flatten([*outer_notes, *_annotations(kind)]))
         kind = shapes.bare(kind)
         if any("Serializer" in type(note).__name__ for note in notes):
@@ -130,6 +135,7 @@ class _Deriver:
         return {"type": "array", "items": self._of_type(shapes.item_of(kind), owner)}
 
     def _reference(self, shape: Shape) -> JsonSchema:
+        """Return a `$ref` to a nested class, and add its schema to `$defs` if it is not there yet."""
         if shape.of not in self._names:
             name = re.sub(r"\W", "_", shape.of.__name__, flags=re.ASCII)
             if name in self.definitions:
@@ -151,6 +157,7 @@ def _is_required(shape: Shape, field: FieldShape) -> bool:
 
 
 def _any_of(schemas: Iterable[JsonSchema]) -> JsonSchema:
+    """Return a schema that accepts what any of these does. If one accepts everything, so does the result."""
     distinct: list[JsonSchema] = []
     for schema in schemas:
         if schema not in distinct:

@@ -54,7 +54,7 @@ _OPERATORS = frozenset(
 )
 
 
-class _Placed(NamedTuple):
+class _AssignedValue(NamedTuple):
     """A new value that has been set in an object.
 
     `names` is its path in the document. `is_given` says that the caller gave it as a constant, rather than as an
@@ -86,7 +86,7 @@ class Assignments:
         after = model.dump(record)
         merged = baseline.merged(after)
 
-        def checked(values: list[_Placed]) -> Members:
+        def checked(values: list[_AssignedValue]) -> Members:
             members = _with_values(merged, after, values)
             if any(isinstance(new.source, Origin) and new.names[1:] for new in values):
                 # If this raises, only the copy loses its stored text below, and not the whole field around it.
@@ -98,7 +98,8 @@ class Assignments:
         except DocumentDoesNotFit:
             # The target field may have another type, and may not read the copied text as the same value. So start
             # without any copied text, and add back each copy that works.
-            copies, placed = placed, [new._replace(source=None) for new in placed]
+            copies = placed
+            placed = [new._replace(source=None) for new in copies]
             members = checked(placed)
             for index, new in enumerate(copies):
                 with suppress(DocumentDoesNotFit):
@@ -110,7 +111,8 @@ class Assignments:
             members = _with_values(members, model.reread(members, id), [new for new in placed if new.is_given])
         return members
 
-    def _assign(self, record: Any, root: Origin) -> list[_Placed]:
+    def _assign(self, record: Any, root: Origin) -> list[_AssignedValue]:
+        """Compute all new values first, and then set them in `record`. Return what was set where."""
         values = [
             (_unshared(computed(value, record), _item_ids(path, record)), source_of(value, record, root))
             for _, path, value in self._values
@@ -119,10 +121,11 @@ class Assignments:
         for (name, path, given), (value, source) in zip(self._values, values, strict=True):
             # An existing key, even with a dot as in a table's column.
             if isinstance(record, dict) and isinstance(name, str) and name in record:
-                record[name], names = value, [name]
+                record[name] = value
+                names = [name]
             else:
                 names = _assign(record, path.steps, value, path)
-            placed.append(_Placed(names, value, source, not isinstance(given, Computed)))
+            placed.append(_AssignedValue(names, value, source, is_given=not isinstance(given, Computed)))
         return placed
 
 
@@ -147,12 +150,14 @@ def _refuse_two_places(record: Any, key: str) -> None:
         )
 
 
-def _with_values(members: Members, after: Members, placed: list[_Placed]) -> Members:
+def _with_values(members: Members, after: Members, placed: list[_AssignedValue]) -> Members:
     """Return the properties with each assigned field replaced as a whole. `after` is the dump of the changed object."""
     for new in placed:
         text = _text_at(after, new.names)
         if text is not None:
-            members = _with_text(members, new.names, _carried(new.source, text, isinstance(new.value, set | frozenset)))
+            members = _with_text(
+                members, new.names, _with_stored_parts(new.source, text, isinstance(new.value, set | frozenset))
+            )
     return members
 
 
@@ -165,6 +170,7 @@ def _text_at(members: Members, names: Sequence[str]) -> msgspec.Raw | None:
 
 
 def _with_text(members: Members, names: Sequence[str], text: msgspec.Raw) -> Members:
+    """Return the properties with the JSON at the path `names` replaced by `text`."""
     if names[1:]:
         holder = members.get(names[0])
         if holder is None or not is_object(holder):  # the class supplies or converts it, and it is unchanged
@@ -173,7 +179,7 @@ def _with_text(members: Members, names: Sequence[str], text: msgspec.Raw) -> Mem
     return members | {names[0]: text}
 
 
-def _carried(source: Source, text: msgspec.Raw, is_set: bool = False) -> msgspec.Raw:
+def _with_stored_parts(source: Source, text: msgspec.Raw, is_set: bool = False) -> msgspec.Raw:
     """Return the JSON `text` of a new value, merged with the stored JSON of whatever was copied into it."""
     if isinstance(source, Origin):
         is_carried = is_object(source.stored) or is_list(source.stored) or source.is_read_as_stored
@@ -183,9 +189,12 @@ def _carried(source: Source, text: msgspec.Raw, is_set: bool = False) -> msgspec
     items = texts_of_items(text)
     if is_set:
         origins = sorted((item for item in source if isinstance(item, Origin)), key=attrgetter("position"))
-        kept = {bytes(origin.before): origin.stored for origin in origins}
-        wanted = {bytes(item): item for item in items}
-        return msgspec.Raw(to_json([item for key, item in (kept | wanted | kept).items() if key in wanted]))
+        stored_texts = {bytes(origin.before): origin.stored for origin in origins}
+        new_texts = {bytes(item): item for item in items}
+        # The items that stay come first, in their stored order and with their stored text. New ones follow.
+        return msgspec.Raw(
+            to_json([item for key, item in (stored_texts | new_texts | stored_texts).items() if key in new_texts])
+        )
     if len(source) != len(items):
         return text
     # A serializer may have put the texts of the items into another order than their sources have.
@@ -193,7 +202,7 @@ def _carried(source: Source, text: msgspec.Raw, is_set: bool = False) -> msgspec
         None if isinstance(origin, Origin) and not corresponds(origin.before, item) else origin
         for origin, item in zip(source, items, strict=True)
     )
-    return msgspec.Raw(to_json(list(map(_carried, sources, items))))
+    return msgspec.Raw(to_json(list(map(_with_stored_parts, sources, items))))
 
 
 def _item_ids(path: FieldPath, record: Any) -> set[int]:
@@ -227,7 +236,8 @@ def _target(root: FieldPath, name: object) -> FieldPath:
     elif name in _OPERATORS:
         raise InvalidArgument(f"update() expects fields, got the operator '{name}'. Write update(stock=P.stock + 1).")
     else:
-        path, parts = root, name.split(".")
+        path = root
+        parts = name.split(".")
         is_path = all(part and part == part.strip() for part in parts)  # unlike "No. of items"
         for part in parts if is_path else [name]:
             path = path.child(part)
@@ -274,6 +284,6 @@ def _as_declared(shape: Shape, field: FieldShape, value: Any) -> Any:
         return value
     with suppress(*codec.MISFITS):  # Whether the value fits is left to the class.
         read = field_loader(field)(codec.field_text(shape, field, value))
-        if loss_of(value, read, field.kind, True) is None:
+        if loss_of(value, read, field.kind, converts=True) is None:
             return read
     return value

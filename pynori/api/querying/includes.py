@@ -44,8 +44,8 @@ def included_for(
     documents = matching.documents
     wanted = {folded(id): id for row in rows for include in includes for id in include.ids_in(row.record)}
     texts = {folded(id): text for id, text in matching.included.items()}
-    if others := [id for key, id in wanted.items() if key not in texts]:
-        answer = read_answer(documents.database.backend.ask([Load(tuple(others))])[0])
+    if ids_to_load := [id for key, id in wanted.items() if key not in texts]:
+        answer = read_answer(documents.database.backend.ask([Load(tuple(ids_to_load))])[0])
         texts |= {folded(stored.id): text for text in answer.results if (stored := received(text)) is not None}
     return {id: texts.get(key, _MISSING) for key, id in wanted.items()}
 

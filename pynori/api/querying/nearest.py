@@ -35,13 +35,13 @@ def vector_path(root: FieldPath) -> FieldPath:
 
 def nearest_rows(matching: Matching[T], path: FieldPath, to: Any, k: int) -> list[Row[T]]:
     """Return the `k` matches that are nearest to `to`, best first."""
-    text, question = _search_of(matching, path, to)
+    text, search_value = _search_of(matching, path, to)
     has_words = bool(matching.condition._rql_parts())
     # A full-text search inside a negation adds no score, so negate it twice.
     within = negated(negated(matching.upper)) if has_words else matching.upper
     count = k
     while True:
-        rows = matching.rows_in(all_of(within, Clause(text, (question, count))), take=count)
+        rows = matching.rows_in(all_of(within, Clause(text, (search_value, count))), take=count)
         matches = matching.matches_among(rows)
         if len(matches) >= k or matching.answer.total_results < count or count == EVERYTHING:
             return matches[:k]
@@ -54,19 +54,21 @@ def _search_of(matching: Matching[Any], path: FieldPath, to: Any) -> tuple[str, 
     The text has two placeholders: one for that value, and one for the number of results.
     """
     embed = matching.documents.database.options.embed
-    kind, field, form = shapes.sole(path.kind), path.text, "{}"
+    kind = shapes.sole(path.kind)
+    field = path.text
+    argument = "{}"
     if shapes.is_a(kind, str) or (kind is Any and isinstance(to, str) and _holds_words(matching, path)):
         field = f"embedding.text({field})"
-        form = "{}" if isinstance(to, str) else "embedding.Raw({})"
+        argument = "{}" if isinstance(to, str) else "embedding.Raw({})"
     elif isinstance(to, str) and embed is None:
-        form = "embedding.text({})"
+        argument = "embedding.text({})"
     elif isinstance(to, str) and embed is not None:
         to = list(next(iter(embed([to]))))
     try:
-        question = to if isinstance(to, str) else vector_text(to, getattr(kind, "dimensions", None))
+        search_value = to if isinstance(to, str) else vector_text(to, getattr(kind, "dimensions", None))
     except ValueError as error:
         raise InvalidArgument(str(error)) from error
-    return f"vector.search({field}, {form}, null, {{}})", question
+    return f"vector.search({field}, {argument}, null, {{}})", search_value
 
 
 def _holds_words(matching: Matching[Any], path: FieldPath) -> bool:

@@ -74,6 +74,7 @@ class Update:
         return stored.json if body == self._documents.changed(stored, None, {}) else body
 
     def _learn(self, members: Members) -> None:
+        """Remember the JSON of the new values from the first updated document, if it has all of them."""
         if all(name in members for name in self._names):
             self._texts = {name: members[name] for name in self._names}
 
@@ -108,7 +109,8 @@ def write_matches(
         for change in _write(matching, new_body, ids, limit - len(written)):
             written.add(change.id)
             yield change
-        if len(written) == limit or (len(written) - count_before == len(ids) and len(rows) < limit + SPARE_CANDIDATES):
+        has_written_every_match = len(written) - count_before == len(ids) and len(rows) < limit + SPARE_CANDIDATES
+        if len(written) == limit or has_written_every_match:
             return
         _pause(attempt)
     raise ConcurrencyError(f"other writes took the matching documents in each of {limits.UPDATE_TRIES_MAX} attempts")
@@ -119,44 +121,48 @@ def _write(matching: Matching[Any], new_body: NewBody, ids: Iterable[str], most:
 
     The transactions get smaller after a conflict, and larger otherwise.
     """
-    waiting, count, conflicts = deque(ids), LOAD_DOCUMENTS_MIN, 0
+    waiting = deque(ids)
+    chunk_count = LOAD_DOCUMENTS_MIN
+    conflicts = 0
     while waiting and most > 0:
-        part = [waiting.popleft() for _ in range(min(count, len(waiting)))]
-        rows = matching.load(part)
+        chunk = [waiting.popleft() for _ in range(min(chunk_count, len(waiting)))]
+        rows = matching.load(chunk)
         try:
             changes = _commit(matching, new_body, rows[:most])
         except ConcurrencyError:
-            if (conflicts := conflicts + 1) == limits.UPDATE_TRIES_MAX:
+            conflicts += 1
+            if conflicts == limits.UPDATE_TRIES_MAX:
                 raise
             waiting.extendleft(row.stored.id for row in reversed(rows))
-            count = count if most == 1 else max(1, len(rows) // 2)
+            chunk_count = chunk_count if most == 1 else max(1, len(rows) // 2)
             _pause(conflicts)
         else:
             yield from changes
-            most, conflicts = most - len(changes), 0
+            most -= len(changes)
+            conflicts = 0
             waiting.extendleft(row.stored.id for row in reversed(rows[len(changes) :]))
-            count = len(changes) if len(changes) < len(rows) else next_count(count, rows)
+            chunk_count = len(changes) if len(changes) < len(rows) else next_count(chunk_count, rows)
 
 
 def _commit(matching: Matching[Any], new_body: NewBody, rows: Sequence[Row[Any]]) -> list[Change]:
     """Write as many of the first rows as fit into one transaction. A document that would not change is only checked."""
     documents = matching.documents
     commands: list[Command] = []
-    kept: list[Stored] = []
+    unchanged: list[Stored] = []
     size_bytes = 0
     for row in rows:
         body = new_body(row)
         size_bytes += len(body or b"") + len(row.stored.id)
-        if size_bytes > documents.database.backend.batch_size_bytes and (commands or kept):
+        if size_bytes > documents.database.backend.batch_size_bytes and (commands or unchanged):
             break
         if body is row.stored.json:
-            kept.append(row.stored)
+            unchanged.append(row.stored)
         else:
             commands.append(Command(row.stored.id, body, row.stored.change_vector))
     if not rows:
         return []
-    results = documents.database.write(Transaction(commands, {stored.id: stored.change_vector for stored in kept}))
-    changes = [Change(stored.id, stored, stored.json) for stored in kept]
+    results = documents.database.write(Transaction(commands, {stored.id: stored.change_vector for stored in unchanged}))
+    changes = [Change(stored.id, stored, stored.json) for stored in unchanged]
     changes += [Change(command.id, result, command.body) for command, result in zip(commands, results, strict=True)]
     return changes
 

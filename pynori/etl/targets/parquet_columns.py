@@ -40,22 +40,27 @@ def with_row(tables: dict[str, Types], table: str, row: Row, widens: bool) -> di
     """
     types = tables.get(table, {})
     for name, value in row.items():
-        known = types.get(name)
-        if value is None or known == STRING or (needed := _type_of(value)) == known:
+        column_type = types.get(name)
+        if value is None or column_type == STRING or (value_type := _type_of(value)) == column_type:
             continue
-        if known is None:
-            chosen = DECIMAL if needed == INTEGER and not widens else needed
-        elif known not in _NUMBERS or needed not in _NUMBERS:
-            raise Refused(f"the column '{name[:60]}' of '{table}' has the type {known}, got {needed}", TRANSFORMATION)
+        if column_type is None:
+            # A type that can never change must allow for later fractions.
+            new_type = DECIMAL if value_type == INTEGER and not widens else value_type
+        elif column_type not in _NUMBERS or value_type not in _NUMBERS:
+            raise Refused(
+                f"the column '{name[:60]}' of '{table}' has the type {column_type}, got {value_type}", TRANSFORMATION
+            )
         elif widens:
-            chosen = max(known, needed, key=_NUMBERS.index)
-        elif _holds(known, value):
+            new_type = max(column_type, value_type, key=_NUMBERS.index)
+        elif _holds(column_type, value):
             continue
         else:
-            reason = f"the column '{name[:60]}' of '{table}' has the type {known}, which cannot hold {str(value)[:40]}"
+            reason = (
+                f"the column '{name[:60]}' of '{table}' has the type {column_type}, which cannot hold {str(value)[:40]}"
+            )
             raise Refused(reason, TRANSFORMATION)
-        if chosen != known:
-            types = types | {name: chosen}
+        if new_type != column_type:
+            types = types | {name: new_type}
             tables = tables | {table: types}
             if sum(map(len, tables.values())) > limits.ETL_COLUMNS_MAX or len(name) > _NAME_SIZE_MAX:
                 raise Refused(
@@ -82,12 +87,12 @@ def file_of(types: Types, rows: list[Row]) -> memoryview:
         DECIMAL: lambda value: _DECIMALS.quantize(Decimal(value), _DECIMAL_STEP),
         DOUBLE: lambda value: float(Decimal(value)),
     }
-    forms = _arrow_types()
+    arrow_types = _arrow_types()
     columns = {}
     for name, type in types.items():
         convert = converters[type]
         values = [None if (value := row.get(name)) is None else convert(value) for row in rows]
-        columns[name] = pyarrow.array(values, forms[type])
+        columns[name] = pyarrow.array(values, arrow_types[type])
     return _encoded(columns)
 
 
@@ -95,7 +100,7 @@ def types_in(file: BinaryIO) -> Types:
     """Return the types of a file that a task has written."""
     import pyarrow.parquet
 
-    names = {form: type for type, form in _arrow_types().items()}
+    names = {arrow_type: type for type, arrow_type in _arrow_types().items()}
     return {field.name: names[field.type] for field in pyarrow.parquet.read_schema(file) if field.type in names}
 
 
@@ -108,8 +113,8 @@ def extended(file: BinaryIO, types: Types) -> memoryview | None:
     if types.keys() <= set(reader.schema_arrow.names):
         return None
     table = reader.read(use_threads=False)
-    forms = _arrow_types()
-    empty = {name: pyarrow.nulls(table.num_rows, forms[type]) for name, type in types.items()}
+    arrow_types = _arrow_types()
+    empty = {name: pyarrow.nulls(table.num_rows, arrow_types[type]) for name, type in types.items()}
     return _encoded(empty | dict(zip(table.column_names, table.columns, strict=True)))
 
 
@@ -136,6 +141,7 @@ def _arrow_types() -> dict[str, Any]:
 
 
 def _type_of(value: Any) -> str:
+    """Return the narrowest type of column for a value that is not None."""
     if isinstance(value, bool):
         return BOOLEAN
     if isinstance(value, int) and -(2**63) <= value < 2**63:
@@ -146,6 +152,7 @@ def _type_of(value: Any) -> str:
 
 
 def _holds(type: str, number: int | Decimal) -> bool:
+    """Return whether a numeric column can take a number. A DOUBLE takes any, and the others only exact ones."""
     if type == INTEGER:
         return -(2**63) <= number < 2**63 and number == int(number)
     if type == DOUBLE:

@@ -37,15 +37,15 @@ class RabbitMq(Broker):
         self._window_count = 1
         self._has_been_full = False
         self._refusal = ""  # why the last attempt has ended early
-        self._returned: dict[int, str] = {}
+        self._returned: dict[int, str] = {}  # Why messages could not be routed, by `Message.place`.
         # Finds the documents of a returned message, by its exchange, routing key and headers.
         self._places: dict[tuple[Any, ...], list[int]] = {}
         self._connection = Connection(_url_of(settings), self._address, folders, self._note_return)
 
     @classmethod
     def address(cls, settings: Definition) -> str:
-        found = URL.fullmatch(_url_of(settings))
-        return f"{found[1]}://{found[2]}" if found else "RabbitMQ"
+        match = URL.fullmatch(_url_of(settings))
+        return f"{match[1]}://{match[2]}" if match else "RabbitMQ"
 
     @classmethod
     def is_encrypted(cls, settings: Definition) -> bool:
@@ -76,12 +76,14 @@ class RabbitMq(Broker):
             except ChannelClosed as closure:
                 if (size := _TOO_LARGE.search(str(closure))) is None:
                     raise
+                # The broker has told its size limit. Fail the documents that exceed it, and send the rest again.
                 self._size_bytes_max = int(size[1])
-                left = [*self._unconfirmed(window), *waiting]
-                if not (unfit := self._find_unfit(left)):
+                unsent = [*self._unconfirmed(window), *waiting]
+                unfit = self._find_unfit(unsent)
+                if not unfit:
                     raise
                 refused |= unfit
-                waiting = deque(message for message in left if message.place not in refused)
+                waiting = deque(message for message in unsent if message.place not in refused)
                 continue
             if unconfirmed := self._unconfirmed(window):
                 self._note_full(unconfirmed[0])

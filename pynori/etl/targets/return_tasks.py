@@ -22,10 +22,14 @@ def find_harmful_return_task(tasks: Iterable[Definition], setting: Setting) -> s
 
     `tasks` are those of the target, as `/tasks` lists them.
     """
-    own = setting.transform
+    this_script = setting.transform
     for task in tasks:
-        for other in _enabled_scripts(task) if _writes_to(task, setting) else ():
-            if _copy_same_collection(own, other) and (_deletes_filtered(own) or _deletes_filtered(other)):
+        if not _writes_to(task, setting):
+            continue
+        for return_script in _enabled_scripts(task):
+            if _copy_same_collection(this_script, return_script) and (
+                _deletes_filtered(this_script) or _deletes_filtered(return_script)
+            ):
                 return str(task.get("TaskName"))
     return None
 

@@ -515,9 +515,8 @@ class SqlTarget(HalvingTarget):
                 for table in remaining
                 if all(names[table] not in children[other] for other in {*remaining} - {table})
             )
-            ordered.append(
-                next(without_parent, remaining[0])
-            )  # If the tables refer to each other in a circle, none is free.
+            # If the tables refer to each other in a circle, none is free.
+            ordered.append(next(without_parent, remaining[0]))
         return ordered
 
     def _tables_of_task(self) -> dict[str, TargetTable]:
