@@ -23,6 +23,17 @@ BROWSERS = ["chromium-headless-shell", "chromium"]  # the first one takes less C
 MARKUP = '<b>Tom & "Jerry\'s"</b> ?#%+\\'
 LARGE = 2**63 - 1
 RUN_AXE = "async options => ({violations: (await axe.run(options)).violations})"
+# Axe parses the few colors of the Studio again for each element, which takes a third of its time.
+CACHE_AXE_COLORS = """() => {
+    const {Color} = axe.commons.color;
+    const parse = Color.prototype.parseString;
+    const parsed = new Map();
+    Color.prototype.parseString = function (text) {
+        if (!parsed.has(text)) parsed.set(text, parse.call(new Color(), text));
+        const {r, g, b, alpha} = parsed.get(text);
+        return Object.assign(this, {r, g, b, alpha});
+    };
+}"""
 SCREENSHOTS = os.environ.get("PYNORI_SCREENSHOTS")
 
 
@@ -157,6 +168,7 @@ def check_accessibility(page: Page, name: str = "", schemes: tuple[str, ...] = (
             page.screenshot(path=Path(SCREENSHOTS, f"{name}-{width}.png"))
     if not page.evaluate("'axe' in window"):
         page.evaluate(AXE_SCRIPT)
+        page.evaluate(CACHE_AXE_COLORS)
     for scheme in schemes:
         page.emulate_media(color_scheme=scheme)
         options = {"resultTypes": ["violations"], "preload": False}
