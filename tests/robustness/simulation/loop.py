@@ -54,11 +54,11 @@ class Time:
 
     def _run_ready(self) -> None:
         turns = 0
-        while ready := [loop for loop in self.loops if loop.is_ready]:
+        while ready := [loop for loop in self.loops if loop.is_ready()]:
             if len(ready) > 1:
                 self.chance.shuffle(ready)
             for loop in ready:
-                if loop.is_ready:
+                if loop.is_ready():
                     loop.turn()
             turns += len(ready)
             if turns > TURNS_MAX:
@@ -66,7 +66,10 @@ class Time:
 
     def _next(self) -> float:
         at = self._events[0][0] if self._events else float("inf")
-        return min([at, *(loop.next_timer() for loop in self.loops)])
+        for loop in self.loops:
+            if (timer_at := loop.next_timer()) < at:
+                at = timer_at
+        return at
 
 
 class _NothingToWaitFor:
@@ -112,14 +115,13 @@ class NodeLoop(asyncio.BaseEventLoop):
         if self._paused or self.is_dead:
             return float("inf")
         timers: list[asyncio.TimerHandle] = self._scheduled
-        while timers and timers[0].cancelled():
+        while timers and timers[0]._cancelled:
             self._timer_cancelled_count -= 1
             heapq.heappop(timers)._scheduled = False
         if not timers:
             return float("inf")
-        return self._world_base + (timers[0].when() - self._clock_base) / self.rate + ROUNDING_S
+        return self._world_base + (timers[0]._when - self._clock_base) / self.rate + ROUNDING_S
 
-    @property
     def is_ready(self) -> bool:
         if self._paused or self.is_dead:
             return False
@@ -127,8 +129,12 @@ class NodeLoop(asyncio.BaseEventLoop):
 
     def turn(self) -> None:
         """Run what is ready, once."""
-        with self.running():
+        outer = events._get_running_loop()  # `running` would take longer than many a turn
+        events._set_running_loop(self)
+        try:
             self._run_once()
+        finally:
+            events._set_running_loop(outer)
         self._observe(self)
 
     @contextmanager
