@@ -52,6 +52,7 @@ compile_args = [
     "-std=c11",
     "-fno-strict-aliasing",
     "-Wno-unused-function",
+    "-Wno-misleading-indentation",  # it says nothing about generated code, and takes an eighth of the compiler's time
     "-pipe",
     "-fstack-protector-strong",
     "-Wformat",
