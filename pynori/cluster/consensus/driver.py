@@ -434,6 +434,8 @@ class Driver:
         if (guarded := self._guarded(message)) is None:
             return
         message = guarded
+        if message.kind == MessageKind.PROPOSE and not self._node.is_leader:
+            return  # Its proposer repeats it. Passed on from here, a first attempt could be applied after that.
         if message.kind in (MessageKind.VOTE, MessageKind.PRE_VOTE) and self._follows_quietly():
             self._count_ticks()  # whether it may vote depends on them
         try:
