@@ -30,6 +30,7 @@ class Kind(IntEnum):
 class Flag(IntFlag):
     """Those bits of `StreamItem.item_flags` and `Batch.flags` that Python looks at."""
 
+    FROM_CLUSTER = 1  # The version takes precedence over concurrent ones.
     RESOLVED = 2
     HAS_REVISIONS = 8
     HAS_ATTACHMENTS = 16

@@ -5,6 +5,7 @@ import json
 from pathlib import Path
 
 import pytest
+from msgspec.structs import astuple
 
 import pynori
 from pynori import errors
@@ -231,7 +232,7 @@ def test_a_hold_whose_proposer_is_silent_ends_only_when_its_transaction_cannot_c
         opened = a.server.databases.find("db")
         trial = database(a).batch()
         trial.put("users/1", b"{}", "")
-        since = await opened.holds.take("forgotten", 0, trial)
+        since, _ = astuple(await opened.holds.take("forgotten", 0, trial, {"users/1": False}))
         await database(a).put("users/1", b'{"by": "ordinary"}')
         basis = Basis("db", opened.group_id, "A", since, ["users/1"])
         documents = [{"id": "users/1", "document": json.dumps({"by": "late"}), "guard": None}]
@@ -250,7 +251,7 @@ def test_an_ordinary_write_is_refused_whole_while_a_hold_cannot_end(tmp_path, mo
         trial = database(a).batch()
         trial.check("users/1", "")
         await b.stop()
-        await a.server.databases.find("db").holds.take("in doubt", 0, trial)
+        await a.server.databases.find("db").holds.take("in doubt", 0, trial, {})
         with pytest.raises(errors.Unavailable, match=r"cluster-wide transaction.*Nothing was written"):
             await database(a).put("users/1", b"{}")
         await database(a).put("users/2", b"{}")
@@ -313,6 +314,7 @@ def test_the_golden_commands_are_applied(tmp_path):
         golden = json.loads(GOLDEN.read_text().replace("GROUP", opened.group_id))
         await opened.transactions.catch_up((await propose(TRANSACT, golden[TRANSACT], 4))[0])
         assert content(node.server, "users/1")["n"] == 1 and node.state.used_level == 5
+        assert database(node).head("users/1").change_vector.startswith("B:7-BBBBBBBBBBBBBBBBBBBBBA, C:9-")
         with pytest.raises(errors.RaftConcurrency):
             await propose(TRANSACT, golden[TRANSACT], 4)
         await propose("once", golden["once"])
@@ -330,7 +332,7 @@ def test_an_instance_takes_no_write_after_a_restart_before_its_earlier_holds_hav
         opened = a.server.databases.find("db")
         trial = database(a).batch()
         trial.put("users/1", b"{}", "")
-        since = await opened.holds.take("interrupted", 0, trial)
+        since, _ = astuple(await opened.holds.take("interrupted", 0, trial, {"users/1": False}))
         await a.stop()
         await a.start()
         await a.server.databases.catch_up("db")

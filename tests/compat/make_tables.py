@@ -29,6 +29,7 @@ from pynori_core.documents import (
 )
 from pynori_core.writer import DocumentWriter
 
+from pynori.documents.kinds import Flag
 from pynori.documents.revisions import RevisionRule, RevisionRules
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from tests.core.carrying import batch_with, one_of_each, rows_of, values_of
@@ -60,6 +61,7 @@ class Side:
     def agreed(self, id: str, number: int, **fields: Any) -> None:
         """Store a document as the cluster-wide transaction with this number would."""
         batch = Batch()
+        batch.flags = Flag.FROM_CLUSTER
         body = json.dumps({**fields, "@metadata": {"@collection": "Agreed"}}).encode()
         batch.put(id, body, source_change_vector=f"RAFT:{number}-{GROUP}", exact=True, ticks=639_000_000_000_000_000)
         self.writer.execute(batch)

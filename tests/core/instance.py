@@ -18,7 +18,7 @@ from pynori_core.storage import Env, SimDisk
 from pynori_core.tools import check_documents
 from pynori_core.writer import DocumentWriter
 
-from pynori.documents.kinds import ExtensionCommand
+from pynori.documents.kinds import ExtensionCommand, Flag
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from tests.core.carrying import batch_with
 
@@ -49,6 +49,7 @@ class Instance:
     def cluster_put(self, id: str, index: int, **properties: object) -> None:
         """As a cluster-wide transaction writes on every instance."""
         batch = Batch()
+        batch.flags = Flag.FROM_CLUSTER
         vector = f"RAFT:{index}-{'R' * 21}A"
         batch.put(id, json.dumps(properties).encode(), source_change_vector=vector, exact=True)
         self.writer.execute(batch)

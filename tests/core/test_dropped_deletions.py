@@ -5,6 +5,7 @@ from collections.abc import Iterator
 import pytest
 from pynori_core.documents import Batch, compare_vectors
 
+from pynori.documents.kinds import Flag
 from tests.core.instance import Instance, meet
 
 
@@ -80,6 +81,26 @@ def test_of_two_resolutions_made_at_once_the_deletion_wins(instances: list[Insta
     drop_deletions(b)
     b.pull(a)
     assert a.get("x") is None and b.get("x") is None
+
+
+def test_a_cluster_wide_deletion_does_not_delete_a_document_that_is_created_after_its_purge(
+    instances: list[Instance],
+) -> None:
+    a, b = instances
+    a.put("x", n=1)
+    b.pull(a)
+    for instance in instances:
+        batch = Batch()
+        batch.flags = Flag.FROM_CLUSTER
+        batch.delete("x", source_change_vector=f"RAFT:1-{'R' * 21}A", exact=True)
+        instance.writer.execute(batch)
+    b.put("y", n=1)
+    meet(a, b)
+    drop_deletions(b)
+    b.put("x", n=2)
+    meet(a, b)
+    for instance in instances:
+        assert any(b'"n":2' in (version.json or b"") for version in instance.versions("x"))
 
 
 def test_a_cluster_wide_transaction_has_seen_the_version_whose_place_it_takes(instances: list[Instance]) -> None:

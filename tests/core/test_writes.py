@@ -12,6 +12,7 @@ from pynori_core.storage import Env
 from pynori_core.tools import check_documents, check_transaction
 from pynori_core.writer import DocumentWriter
 
+from pynori.documents.kinds import Flag
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 
 DATABASE_ID = bytes(range(16))
@@ -626,12 +627,14 @@ def test_what_is_agreed_on_has_its_time_and_its_collection(engine: Engine) -> No
     vector = "RAFT:1-AAAAAAAAAAAAAAAAAAAAAA"
     engine.put("users/1", {"@metadata": {"@collection": "Others"}})
     batch = Batch()
+    batch.flags = Flag.FROM_CLUSTER
     body = b'{"@metadata":{"@collection":"Users"}}'
     batch.put("users/1", body, source_change_vector=vector, exact=True, ticks=639_000_000_000_000_000)
     (written,) = engine.writer.execute(batch)
     assert (written.collection, written.last_modified) == ("Users", "2025-11-29T08:00:00.0000000Z")
     assert written.change_vector.startswith("A:1-") and written.change_vector.endswith(vector)
     batch = Batch()
+    batch.flags = Flag.FROM_CLUSTER
     later = vector.replace(":1-", ":2-")
     batch.delete("users/1", source_change_vector=later, exact=True, ticks=639_000_000_000_000_001)
     assert engine.writer.execute(batch)[0].last_modified == "2025-11-29T08:00:00.0000001Z"

@@ -195,6 +195,8 @@ cdef int command_make(Output* records, const CommandParts* parts, ErrorDetail* e
     header.flags = parts.flags & (ITEM_ARCHIVED | ITEM_REVERTED | ITEM_INTERIM)
     if parts.kind == COMMAND_EXTEND:
         header.flags |= parts.flags & ITEM_RESOLVED
+    if parts.exact:
+        header.flags |= parts.flags & ITEM_FROM_CLUSTER
     if parts.from_index:
         header.flags |= ITEM_FROM_INDEX
     record_write(records, &header, expected_entries, source_entries, id, key, parts.collection, collection_key,
@@ -310,9 +312,10 @@ cdef class Batch:
         id: if it ends in "/", a number and the node's tag are appended. If it is empty, a GUID is used.
         expected_change_vector: None disables the check, and "" requires that the document does not exist.
         source_change_vector: the document's vector at its origin, which is merged into the vector that it gets here.
-        exact: the cluster has agreed on that vector. This database adds no entry of its own, and only merges in the
-        vector of the replaced version, whichever collection that is in. If something here has already seen the vector,
-        nothing is written. ticks: the time of the agreement, or 0 for the present time.
+        exact: the cluster has agreed on that vector, and this database adds no entry of its own. The write replaces the
+        versions that the vector covers, in whichever collection, and meets any other as a replicated version would.
+        With ITEM_FROM_CLUSTER in `flags`, it replaces them all. If something here has already seen the vector, nothing
+        is written. ticks: the time of the agreement, or 0 for the present time.
         Raises: JsonError, InvalidArgument, TooLarge; nothing is added then.
         """
         cdef Py_buffer text            # a memoryview would cost a tenth of a small put
@@ -368,16 +371,23 @@ cdef class Batch:
             builder_return(builder)
 
     def delete(self, str id not None, str expected_change_vector=None, *, str source_change_vector=None,
-               bint exact=False, uint64_t ticks=0):
+               bint exact=False, uint64_t ticks=0, str collection not None="@empty"):
         """Replace a document by a tombstone; nothing happens when there is none, unless a change vector is expected.
 
         source_change_vector, exact, ticks: as in put.
+        collection: that of the tombstone which an exact deletion leaves where the document has not arrived yet.
         Raises: InvalidArgument, TooLarge; nothing is added then.
         """
         cdef AgreedOrder agreed
+        cdef const uint8_t* name
+        cdef Py_ssize_t name_size
+        if not exact:
+            self.add(COMMAND_DELETE, id, expected_change_vector, source_change_vector, NULL, NULL, 0, NULL, 0)
+            return
         agreed.last_modified = ticks
-        self.add(COMMAND_DELETE, id, expected_change_vector, source_change_vector, &agreed if exact else NULL, NULL, 0,
-                 NULL, 0)
+        name = utf8_of(collection, &name_size)
+        self.add(COMMAND_DELETE, id, expected_change_vector, source_change_vector, &agreed, NULL, 0, name,
+                 <size_t>name_size)
 
     def delete_prefix(self, str prefix not None):
         """Delete every document whose id begins with the prefix, in any letter case, when the command is executed.

@@ -145,7 +145,7 @@ cdef int send_interim(Sender* sender, Item revision, const VectorEntry* vector, 
     cdef Item item
     cdef int code = table_find(&tables.items, INDEX_ID, key,
                                identifier_key(revision.id, min64(revision.header.id_size, ID_SIZE_MAX), key), &entry)
-    if code != OK or entry.row_id < revision.etag or made_by_cluster_there(sender, &revision, vector, count):
+    if code != OK or entry.row_id < revision.etag or made_there(sender, vector, count):
         return OK if code == E_NOT_FOUND else code
     code = snapshot_row(sender.snapshot, &entry, &item)
     if code != OK or item.header.user_txn == revision.header.user_txn or vector_compare(
@@ -186,11 +186,6 @@ cdef int send_boundary(Sender* sender, const Item* segment, const VectorEntry* v
     return frame_write(sender, &walk.item, ITEM_SEGMENT, ITEM_INTERIM, vector, count)
 
 
-cdef bint made_by_cluster_there(const Sender* sender, const Item* item, const VectorEntry* vector,
-                                int count) noexcept nogil:
-    return item.header.flags & ITEM_FROM_CLUSTER and sender.own_count and made_there(sender, vector, count)
-
-
 cdef bint stays_here(const Sender* sender, const Item* item, const VectorEntry* vector, int count) noexcept nogil:
     """Return whether an item is omitted: the receiver has it or something newer, or it is never replicated.
 
@@ -206,7 +201,7 @@ cdef bint stays_here(const Sender* sender, const Item* item, const VectorEntry* 
         return True                    # these come about unasked, and must not stop a link during an upgrade
     if item.header.flags & ITEM_FLAGS_LATE or travels != TRAVELS_ONCE:
         return travels == TRAVELS_NEVER
-    if item.header.kind != ITEM_REVISION and made_by_cluster_there(sender, item, vector, count):
+    if item.header.kind != ITEM_REVISION and made_there(sender, vector, count):
         return True
     return sender.skip_count > 0 and skipped(sender, vector, count)
 
@@ -225,6 +220,8 @@ cdef bint made_there(const Sender* sender, const VectorEntry* vector, int count)
     """Return whether the receiver produces this version itself, by applying a cluster-wide transaction to its data."""
     cdef VectorEntry rest[VECTOR_ENTRIES_MAX]
     cdef int left
+    if sender.own_count == 0:
+        return False
     memcpy(rest, vector, <size_t>count * sizeof(VectorEntry))
     left = vector_without(rest, count, sender.own, sender.own_count)
     return vector_raft(rest, left) < vector_raft(vector, count) and (left == 0 or skipped(sender, rest, left))

@@ -23,7 +23,7 @@ from pynori_core.base cimport (
 )
 from pynori_core.documents cimport (
     CONFLICT_VERSIONS_MAX, COVER_LISTS, COVER_REVISED, COVER_SPELLING, ITEM_ARCHIVED, ITEM_ATTACHMENT, ITEM_CONFLICTED,
-    ITEM_COUNTER, ITEM_CREATION, ITEM_FLAGS_LISTS, ITEM_FROM_CLUSTER, ITEM_FROM_INDEX, ITEM_FROM_OLD,
+    ITEM_COUNTER, ITEM_CREATION, ITEM_FLAGS_LISTS, ITEM_FROM_INDEX, ITEM_FROM_OLD,
     ITEM_HAS_ATTACHMENTS, ITEM_HAS_REVISIONS, ITEM_INTERIM, ITEM_KINDS, ITEM_RESOLVED, ITEM_REVISION, ITEM_SERIES,
     KINDS, TABLES_FORMAT_EXTENDED, VECTOR_ENTRIES_MAX, Command, CommandFailure, ExtensionOrder, ExtensionWalk, Item,
     ResultHeader, VectorEntry, VersionOrder, builder_borrow, builder_return, conflict_read, document_relist,
@@ -157,7 +157,7 @@ cdef int document_follow(Writer* writer, Owner* owner, Subject* subject, int vec
     elif revises and not subject.found and revisions_any(writer, owner) == E_NOT_FOUND:
         version.flags |= ITEM_CREATION
     code = formers_write(writer, owner)
-    if code == OK and revises and origin == MADE_ANYWHERE and subject.flags & ITEM_FROM_CLUSTER:
+    if code == OK and revises and origin == MADE_ANYWHERE and not subject.flags & ITEM_RESOLVED:
         code = revision_date_last(writer, owner, &version)
     if code == OK and revises:
         code = revision_make(writer, owner, &version)

@@ -25,7 +25,7 @@ from pynori_core.base cimport (
 )
 from pynori_core.documents cimport (
     CONFLICT_VERSIONS_MAX, COVER_LARGE, COVER_SIMPLE_VECTOR, COVER_SPELLING, DATABASE_ID_SIZE, ETAG_MAX,
-    ID_NUMBER_DIGITS, INDEX_ID, ITEM_CONFLICT, ITEM_DOCUMENT, ITEM_FROM_CLUSTER, ITEM_TOMBSTONE, TABLES_FORMAT,
+    ID_NUMBER_DIGITS, INDEX_ID, ITEM_CONFLICT, ITEM_DOCUMENT, ITEM_TOMBSTONE, TABLES_FORMAT,
     TABLES_FORMAT_CONTENT, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_OLDER, AgreedOrder, CommandHeader, ItemHeader,
     KindTraits, ResultHeader, collection_create, collection_find, collection_read, collection_write, conflict_delete,
     conflict_read, cover_flags, cover_offset, cover_set_offset, departure_add, entry_refuse, identifier_key,
@@ -297,8 +297,6 @@ cdef void subject_agreed(const Command* command, Subject* subject) noexcept nogi
     """Apply an `AgreedOrder`: a cluster-wide write has one time on all instances, and an import keeps its times."""
     cdef AgreedOrder agreed
     memcpy(&agreed, command.body, sizeof(AgreedOrder))
-    if command.header.exact:
-        subject.flags = ITEM_FROM_CLUSTER
     if agreed.last_modified:
         subject.last_modified = agreed.last_modified
     subject.body += sizeof(AgreedOrder)

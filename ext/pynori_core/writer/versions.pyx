@@ -222,15 +222,22 @@ cdef int64_t hilo_max(const Version* version) noexcept nogil:
 
 
 cdef Version* winner_by_cluster(const Settled* settled, Version* right) noexcept nogil:
-    """Prefer the version that has seen more cluster-wide transactions, then one written on top of one. Else NULL."""
+    """Prefer the version that has seen more cluster-wide transactions, then one written on top of one. Else NULL.
+
+    A deletion never wins over a document in this way. The document may have been created later, on an instance that
+    had already purged the tombstone, and a purged tombstone passes on no cluster entries.
+    """
     cdef Version* left = settled.winner
+    cdef Version* winner = NULL
     cdef uint64_t left_seen = vector_raft(settled.content.vector, settled.content.count)
     cdef uint64_t right_seen = vector_raft(right.content_vector, right.content_count)
     if left_seen != right_seen:
-        return left if left_seen > right_seen else right
-    if left.content.flags != right.content.flags:
-        return right if left.content.flags else left
-    return NULL
+        winner = left if left_seen > right_seen else right
+    elif left.content.flags != right.content.flags:
+        winner = right if left.content.flags else left
+    if winner != NULL and winner.body_size == 0 and (left.body_size or right.body_size):
+        return NULL
+    return winner
 
 
 cdef inline bint is_expiry(const Version* version) noexcept nogil:
@@ -485,6 +492,17 @@ cdef int store(Writer* writer, const Command* command, Subject* subject, Settled
     return code if code != OK else formers_write(writer, &owner)
 
 
+cdef int store_with_losers(Writer* writer, const Command* command, Subject* subject, Settled* settled,
+                           Version* arriving, Version* versions, int count) noexcept nogil:
+    """Store what is settled, and keep the versions that have lost by a rule as revisions."""
+    cdef int code = OK
+    cdef int index
+    for index in range(count + 1):
+        if code == OK:
+            code = keep_loser(writer, command, &versions[index] if index < count else arriving)
+    return code if code != OK else store(writer, command, subject, settled, versions, count)
+
+
 # ---- the commands
 
 cdef void version_arriving(const Command* command, Version* version) noexcept nogil:
@@ -543,7 +561,6 @@ cdef int version_apply(Writer* writer, const Command* command, Output* results,
     cdef Settled settled
     cdef Subject subject
     cdef int count = 0
-    cdef int index
     cdef const VersionOrder* order = <const VersionOrder*>command.body
     if kind_extends(order.kind):
         return version_of_extension(writer, command, results)
@@ -562,19 +579,48 @@ cdef int version_apply(Writer* writer, const Command* command, Output* results,
     # An interim version starts no conflict: the version that follows it may have seen what is here.
     if code == E_NOT_FOUND or (order.flags & ITEM_INTERIM and (settled.left or settled.flags & ITEM_RESOLVED)):
         return version_result(&subject, VERSION_IGNORED, results)
-    if code == OK and settled.left >= CONFLICT_VERSIONS_MAX:
-        code = E_TOO_LARGE
-    if code != OK:
-        error_set(&failure.detail, code, b"a conflict must have at most 255 versions and change vector entries")
-        return code
-    for index in range(count + 1):
-        if code == OK:
-            code = keep_loser(writer, command, &versions[index] if index < count else &arriving)
-    if code == OK:
-        code = store(writer, command, &subject, &settled, versions, count)
+    if code != OK or settled.left >= CONFLICT_VERSIONS_MAX:
+        return conflict_refuse(failure)
+    code = store_with_losers(writer, command, &subject, &settled, &arriving, versions, count)
     if code != OK:
         return code
     return version_result(&subject, VERSION_CONFLICT if settled.left else VERSION_STORED, results)
+
+
+cdef int version_of_exact(Writer* writer, const Command* command, Subject* subject,
+                          CommandFailure* failure) noexcept nogil:
+    """Apply an exact put or deletion as if it had arrived from another instance. This changes `subject`."""
+    cdef Version versions[CONFLICT_VERSIONS_MAX]
+    cdef Version arriving
+    cdef Settled settled
+    cdef int count = 0
+    cdef int code
+    memset(&arriving, 0, sizeof(Version))
+    arriving.vector = command.source
+    arriving.vector_count = command.header.source_count
+    arriving.last_modified = subject.last_modified
+    arriving.id = command.id
+    arriving.id_size = command.header.id_size
+    arriving.body = subject.body
+    arriving.body_size = subject.body_size
+    version_name(&arriving, NULL, 0)
+    code = collection_resolve(writer, command, &arriving.collection)
+    if code == OK:
+        code = versions_load(writer, subject, versions, &count)
+    if code != OK:
+        return code
+    settled.left = settled.flags = 0
+    code = settle(writer, command, &arriving, versions, count, &settled)
+    if code == E_NOT_FOUND:
+        return OK
+    if code != OK or settled.left >= CONFLICT_VERSIONS_MAX:
+        return conflict_refuse(failure)
+    return store_with_losers(writer, command, subject, &settled, &arriving, versions, count)
+
+
+cdef int conflict_refuse(CommandFailure* failure) noexcept nogil:
+    error_set(&failure.detail, E_TOO_LARGE, b"a conflict must have at most 255 versions and change vector entries")
+    return E_TOO_LARGE
 
 
 cdef int vector_refuse(CommandFailure* failure) noexcept nogil:

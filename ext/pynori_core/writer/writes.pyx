@@ -4,7 +4,11 @@ A put or delete first makes every check that can refuse it, such as the expected
 collection. Only then does it write, through `document_write` (`owners.pyx`). So a refused command leaves no trace.
 
 An *exact* command comes from a cluster-wide transaction. Every instance executes it with the same change vector, so
-its result may already have arrived by replication (`overtaken`).
+its result may already have arrived by replication (`overtaken`). It is one of two kinds:
+
+- A *checked* one has a vector that covers the version against which it was checked. Any other version that it finds is
+  concurrent, and the two meet as replicated versions do (`apply_checked`).
+- One with ITEM_FROM_CLUSTER takes precedence, as in RavenDB: it replaces whatever it finds.
 
 `depart` records a *departure*, which tells the readers of a collection that an id has left it.
 """
@@ -19,9 +23,9 @@ from pynori_core.base cimport (
 )
 from pynori_core.documents cimport (
     COMMAND_PURGE, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, EXPECT_ANY, EXPECT_NEVER, EXPECT_NONE, INDEX_ID,
-    ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, Command, Item, PurgeOrder, ResultHeader, VectorEntry,
-    departure_add, departure_find, departures_purge, identifier_key, item_decode, item_vector, position_write,
-    sole_kind, tables_set, vector_compare,
+    ITEM_FROM_CLUSTER, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_NEWER, Command, Item, PurgeOrder,
+    ResultHeader, VectorEntry, departure_add, departure_find, departures_purge, identifier_key, item_decode,
+    item_vector, position_write, sole_kind, tables_set, vector_compare,
 )
 from pynori_core.trees cimport Value, set_next, table_index_delete, tree_get64
 
@@ -128,11 +132,43 @@ cdef inline Origin origin_of(const Command* command) noexcept nogil:
     return MADE_ANYWHERE if command.header.exact else MADE_HERE
 
 
+cdef inline bint is_checked(const Command* command) noexcept nogil:
+    return command.header.exact and not command.header.flags & ITEM_FROM_CLUSTER
+
+
+cdef bint has_seen_all(Writer* writer, const Command* command, Subject* subject) noexcept nogil:
+    """Whether the vector of an exact command is newer than all versions that are here."""
+    cdef VectorEntry present[VECTOR_ENTRIES_MAX]
+    cdef int count = subject_vector(writer, subject, present, 0)
+    return count >= 0 and vector_compare(command.source, command.header.source_count, present, count) == VECTOR_NEWER
+
+
+cdef int apply_checked(Writer* writer, const Command* command, const Subject* subject, Output* results,
+                       CommandFailure* failure) noexcept nogil:
+    """Apply a checked command that does not find what it was checked against. The result describes its own version."""
+    cdef Subject written = subject[0]
+    cdef Subject changed = subject[0]
+    cdef int count = <int>command.header.source_count
+    cdef uint32_t collection = 0
+    cdef int code = version_of_exact(writer, command, &changed, failure)
+    if code == OK:
+        code = collection_resolve(writer, command, &collection)
+    if code == OK and collection == 0:
+        code = collection_add(writer, command, &collection)
+    if code != OK:
+        return code
+    memcpy(writer.vector, command.source, <size_t>count * sizeof(VectorEntry))
+    written.fresh.kind = sole_kind(written.body_size)
+    return result_append(writer, command, &written, collection, count, results)
+
+
 cdef int put(Writer* writer, const Command* command, Output* results, CommandFailure* failure) noexcept nogil:
     cdef Subject subject
     cdef uint32_t collection
     cdef int vector_count
     cdef int code = subject_start(writer, command, &subject)
+    if code == OK and unlikely(is_checked(command)) and subject.found and not has_seen_all(writer, command, &subject):
+        return apply_checked(writer, command, &subject, results, failure)
     if code == OK:
         code = check_expected(writer, command, &subject, failure)
     if code == OK:
@@ -164,6 +200,10 @@ cdef int delete(Writer* writer, const Command* command, Output* results, Command
     cdef Subject subject
     cdef int vector_count
     cdef int code = subject_start(writer, command, &subject)
+    if code == OK and unlikely(is_checked(command)):
+        # Where the document has not arrived yet, the tombstone keeps it out.
+        if not (subject.exists or subject.conflicted) or not has_seen_all(writer, command, &subject):
+            return apply_checked(writer, command, &subject, results, failure)
     if code == OK:
         code = check_expected(writer, command, &subject, failure)
     if code == OK and not subject.exists and not subject.conflicted:

@@ -24,6 +24,7 @@ from pynori.cluster.model.compare_exchange import (
     TRANSACTIONS,
     VOIDED,
     Basis,
+    CheckedVersions,
     DocumentCommand,
     StoredValue,
     Transaction,
@@ -150,8 +151,16 @@ def _keep(view: View, record: Record, fields: Fields, index: int) -> None:
     count: int = view.get("cluster_transactions", group) or 0
     view.put("cluster_transactions", group, count + len(documents))
     commands = [DocumentCommand(each["id"], each["document"]) for each in documents]
-    transaction = Transaction(index, count + 1, fields["guarded"], commands, fields["ticks"])
+    transaction = Transaction(index, count + 1, fields["guarded"], commands, fields["ticks"], _checked(fields, group))
     view.put(TRANSACTIONS, transaction_place(record, index), msgspec.json.encode(transaction))
+
+
+def _checked(fields: Fields, group: str) -> CheckedVersions | msgspec.UnsetType:
+    """Return the versions that an instance of a group has checked for a transaction, if one has."""
+    for basis in fields.get("bases", ()):
+        if basis["group"] == group and basis.get("versions") is not None:
+            return msgspec.convert(basis["versions"], CheckedVersions)
+    return msgspec.UNSET
 
 
 def count_from(view: View, fields: Fields, index: int) -> None:

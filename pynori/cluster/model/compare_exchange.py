@@ -13,7 +13,8 @@ them, in the order of the indexes. The documents get the change vector "RAFT:<co
 numbers the document commands of all such transactions of the database.
 
 A guard cannot tell a deleted document from one that no transaction has written, and knows nothing of ordinary writes. A
-*checked* transaction rests on a `Basis` instead, for which an instance has compared the documents themselves.
+*checked* transaction rests on a `Basis` instead, for which an instance has compared the documents themselves. Its
+writes replace only the `CheckedVersions`. Those of other transactions replace whatever they find, as in RavenDB.
 
 A *place* is a key in one of the state's tables.
 """
@@ -25,6 +26,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
+from pynori_core.documents import merge_vectors
 
 from pynori import limits
 from pynori.cluster.model.records import group_id, values_id
@@ -58,6 +60,22 @@ class ExchangeOutcome(msgspec.Struct, frozen=True):
     successful: bool
 
 
+class CheckedVersions(msgspec.Struct, frozen=True):
+    """The versions that the checking instance had of the documents which a transaction writes.
+
+    One vector stands for all of them as far as the instance had every write that it counts. That keeps a large
+    transaction small, and covers no version that the instance lacked.
+    """
+
+    common_vector: str
+    newer_entries: dict[str, str]  # by id, the entries of a version's vector that may not be claimed for the others
+    deleted_collections: dict[str, str]  # by id, the collection of each existing document that is deleted
+
+    def vector_of(self, id: str) -> str:
+        """Return a change vector that covers the checked version of a document."""
+        return merge_vectors(self.common_vector, self.newer_entries.get(id, ""))
+
+
 class Transaction(msgspec.Struct, frozen=True):
     """Document commands of one cluster-wide transaction, for the instances of the database to apply."""
 
@@ -66,6 +84,7 @@ class Transaction(msgspec.Struct, frozen=True):
     guarded: bool
     commands: list[DocumentCommand]
     ticks: int = 0  # when it was proposed, in units of 100 ns since the year 1; 0: of an earlier version, not known
+    checked: CheckedVersions | msgspec.UnsetType = msgspec.UNSET  # only of a checked transaction
 
 
 class DocumentCommand(msgspec.Struct, frozen=True, gc=False):
@@ -83,6 +102,7 @@ class Basis(msgspec.Struct, frozen=True):
     node: str
     since: int  # it had applied all transactions up to this raft index
     ids: list[str]
+    versions: CheckedVersions | None = None  # None if it has only made sure that the documents are not deleted
 
 
 class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):

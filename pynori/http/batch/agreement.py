@@ -33,6 +33,7 @@ from pynori.errors import (
 )
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.parts.holds import Check
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
 from pynori.sharding.parts import Part
@@ -43,7 +44,7 @@ END_HOLD_CALL: Final = "end hold"
 DELETED_CALL: Final = "deleted cluster-wide"
 
 Propose = Callable[[Sequence[Basis]], Awaitable[int]]  # gives the raft index of the transaction
-MakeBatch = Callable[[Sequence[int]], Batch]  # builds a batch of the commands at the given positions
+MakeTrial = Callable[[Sequence[int]], "Trial"]  # builds the trial of the commands at the given positions
 
 
 async def is_supported(state: ClusterState) -> bool:
@@ -52,6 +53,14 @@ async def is_supported(state: ClusterState) -> bool:
     A node that is down counts with the feature level that it last reported.
     """
     return state.were_all_upgraded(Feature.CHECKED_TRANSACTIONS) or await state.supports(Feature.CHECKED_TRANSACTIONS)
+
+
+@dataclass(frozen=True, slots=True)
+class Trial:
+    """The commands that one instance checks."""
+
+    batch: Batch
+    writes: dict[str, bool]  # for each id that they write, whether one of them deletes it
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,13 +83,13 @@ class Agreement:
         self._hold_id = ""
         self._holders: list[Instance | None] = []  # None is this instance of an unsharded database
 
-    async def commit_checked(self, ids: Sequence[str], make_batch: MakeBatch, propose: Propose) -> int:
+    async def commit_checked(self, ids: Sequence[str], make_trial: MakeTrial, propose: Propose) -> int:
         """Commit a transaction that the writer of each instance accepts, and return its raft index.
 
         `ids` has the id of each command. The caller applies the transaction, and then calls `end_holds`.
         """
         for _ in range(limits.UPDATE_TRIES_MAX):
-            bases = await self.hold(ids, make_batch)
+            bases = await self.hold(ids, make_trial)
             try:
                 return await propose(bases)
             except OutcomeNotKnown:
@@ -91,27 +100,28 @@ class Agreement:
                     raise
         raise _outdated_too_often()
 
-    async def hold(self, ids: Sequence[str], make_batch: MakeBatch) -> list[Basis]:
+    async def hold(self, ids: Sequence[str], make_trial: MakeTrial) -> list[Basis]:
         """Have the instances check and lock the documents, in the order of the shards to avoid deadlocks."""
         self._hold_id = self._server.rand.random_bytes(16).hex()
         bases = []
         try:
             for share in await gil.run(self._is_long, partial(self._divide, ids)):
-                batch = await gil.run(self._is_long, partial(make_batch, share.positions))
-                holder, since = await self._hold_share(share.shard, batch)
+                trial = await gil.run(self._is_long, partial(make_trial, share.positions))
+                holder, check = await self._hold_share(share.shard, trial)
                 self._holders.append(holder)
-                bases.append(self._basis(holder, since, [ids[position] for position in share.positions]))
+                bases.append(self._basis(holder, check, [ids[position] for position in share.positions]))
         except PynoriError:
             await self.end_holds(0)
             raise
         return bases
 
-    async def _hold_share(self, shard: Shard | None, batch: Batch) -> tuple[Instance | None, int]:
+    async def _hold_share(self, shard: Shard | None, trial: Trial) -> tuple[Instance | None, Check]:
         index = self._server.state.raft_index
         if shard is None:
-            return None, await self._opened.holds.take(self._hold_id, index, batch)
-        part = await gil.run(self._is_long, partial(Part.of_documents, batch))
-        return await self._call(shard, HOLD_CALL, self._hold_id, index, part)
+            return None, await self._opened.holds.take(self._hold_id, index, trial.batch, trial.writes)
+        part = await gil.run(self._is_long, partial(Part.of_documents, trial.batch))
+        holder, check = await self._call(shard, HOLD_CALL, self._hold_id, index, part, trial.writes)
+        return holder, msgspec.convert(check, Check)
 
     async def end_holds(self, index: int) -> None:
         """Release the holds. `index` is the transaction's raft index, or 0 if it was not committed.
@@ -144,7 +154,7 @@ class Agreement:
                     holder, since = None, await _refuse_deleted(self._opened, own)
                 else:
                     holder, since = await self._call(share.shard, DELETED_CALL, own)
-                bases.append(self._basis(holder, since, list(own)))
+                bases.append(self._basis(holder, Check(since), list(own)))
             with suppress(RaftConcurrency):
                 return await propose(bases)
         raise _outdated_too_often()
@@ -159,15 +169,16 @@ class Agreement:
             shares.setdefault(shard.number, _Share(shard, [])).positions.append(position)
         return [shares[number] for number in sorted(shares)]
 
-    async def _call(self, shard: Shard, name: str, *arguments: Any) -> tuple[Instance, int]:
+    async def _call(self, shard: Shard, name: str, *arguments: Any) -> tuple[Instance, Any]:
         assert self._shards is not None
         send = partial(self._shards.network.send, name=name, arguments=arguments)
         return await self._shards.reach(shard, send, writes=False)
 
-    def _basis(self, instance: Instance | None, since: int, ids: list[str]) -> Basis:
+    def _basis(self, instance: Instance | None, check: Check, ids: list[str]) -> Basis:
         if instance is None:
-            return Basis(self._opened.name, self._opened.group_id, self._server.state.node_tag, since, ids)
-        return Basis(instance.name, instance.group_id, instance.node, since, ids)
+            node = self._server.state.node_tag
+            return Basis(self._opened.name, self._opened.group_id, node, check.since, ids, check.versions)
+        return Basis(instance.name, instance.group_id, instance.node, check.since, ids, check.versions)
 
 
 def _outdated_too_often() -> ConcurrencyError:
@@ -190,9 +201,9 @@ async def _refuse_deleted(opened: OpenDatabase, seen: Mapping[str, str]) -> int:
 def register_calls(server: Server) -> None:
     """Let the node that proposes a transaction have it checked by the other shards."""
 
-    async def hold(opened: OpenDatabase, id: str, index: int, sent_part: Any) -> int:
+    async def hold(opened: OpenDatabase, id: str, index: int, sent_part: Any, writes: dict[str, bool]) -> Check:
         part = msgspec.convert(sent_part, Part)
-        return await opened.holds.take(id, index, await gil.run(part.is_large, part.batch))
+        return await opened.holds.take(id, index, await gil.run(part.is_large, part.batch), writes)
 
     calls = server.sharding.calls
     calls.register(HOLD_CALL, hold)

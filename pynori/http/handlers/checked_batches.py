@@ -22,7 +22,7 @@ from pynori.documents.database import Batch
 from pynori.documents.patch import CheckCommand
 from pynori.documents.wire import CHECKED_MODE, LEVELS_UNKNOWN, SETTLE_KEY
 from pynori.errors import BadRequest, InvalidArgument, PynoriError, TimeoutExpired, with_our_errors
-from pynori.http.batch.agreement import Agreement, is_supported
+from pynori.http.batch.agreement import Agreement, Trial, is_supported
 from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Put
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response
@@ -106,15 +106,19 @@ class _CheckedBatch:
         return [check.id for check in self._checks] + [document["id"] for document in self._documents]
 
     @with_our_errors
-    def _make_trial(self, positions: Sequence[int]) -> Batch:
-        """Build the batch that an instance tries out. `positions` index the checks followed by the writes."""
-        trial = Batch()
+    def _make_trial(self, positions: Sequence[int]) -> Trial:
+        """Build what an instance tries out. `positions` index the checks followed by the writes."""
+        batch = Batch()
+        writes: dict[str, bool] = {}
         for position in positions:
             if position < len(self._checks):
-                trial.check(self._checks[position].id, self._checks[position].change_vector)
-            else:
-                self._writes[position - len(self._checks)].add(trial)
-        return trial
+                batch.check(self._checks[position].id, self._checks[position].change_vector)
+                continue
+            command = self._writes[position - len(self._checks)]
+            command.add(batch)
+            id = str(command.id)
+            writes[id] = writes.get(id, False) or isinstance(command, Delete)
+        return Trial(batch, writes)
 
     async def _agree(self, ids: list[str], values: list[dict[str, Any]]) -> int:
         request_id = self._request.raft_request_id()
@@ -133,9 +137,7 @@ class _CheckedBatch:
 
     async def _apply(self, agreement: Awaitable[int]) -> Outcome:
         try:
-            outcome = await cluster_batches.apply_here(
-                self._opened, agreement, self._documents, self._is_long, is_checked=True
-            )
+            outcome = await cluster_batches.apply_here(self._opened, agreement, self._documents, is_checked=True)
         except PynoriError as error:
             if not self._index or isinstance(error, TimeoutExpired):
                 raise

@@ -49,7 +49,7 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     """Propose the batch, and answer when this node's instance of the database has applied it."""
     opened, is_long = request.open_database(), is_long_request(request)
     proposal = await admit(request, commands)
-    index, applied = await apply_here(opened, agree(request, proposal), proposal.documents, is_long)
+    index, applied = await apply_here(opened, agree(request, proposal), proposal.documents)
     return await gil.run(is_long, partial(answer, commands, index, applied))
 
 
@@ -112,7 +112,6 @@ async def apply_here(
     opened: OpenDatabase,
     agreement: Awaitable[int],
     documents: list[dict[str, Any]],
-    is_long: bool,
     is_checked: bool = False,
 ) -> Outcome:
     """Wait for the raft index of a transaction, and return it with the results of the commands for documents.
@@ -124,8 +123,8 @@ async def apply_here(
     if opened.shard.instance is None:
         index, applied = await opened.transactions.run(agreement)
         if not applied:  # it is asked for again, and was applied before
-            applied = await gil.run(is_long, partial(opened.transactions.seen, documents))
-        return index, await _own_results(opened, index, applied) if is_checked else applied
+            applied = await _earlier_results(opened, index, documents, is_checked)
+        return index, applied
     index = await agreement
     if opened.shard.instance is None:  # its conversion was cancelled meanwhile
         return index, await results_here(opened, index, documents, is_checked)
@@ -153,10 +152,14 @@ def serve_room(opened: OpenDatabase, grows: bool) -> None:
         opened.database.admission.check_size()
 
 
-async def _own_results(
-    opened: OpenDatabase, index: int, results: list[CommandResult | Seen]
+async def _earlier_results(
+    opened: OpenDatabase, index: int, documents: list[dict[str, Any]], is_checked: bool
 ) -> list[CommandResult | Seen]:
-    return await gil.run(len(results) > GIL_STEP_ITEMS, partial(opened.transactions.own_results, index, results))
+    """Return results for a transaction whose own were not kept."""
+    is_long = len(documents) > GIL_STEP_ITEMS
+    if is_checked:
+        return await gil.run(is_long, partial(opened.transactions.recall_checked, index, documents))
+    return await gil.run(is_long, partial(opened.transactions.seen, documents))
 
 
 async def results_here(
@@ -165,8 +168,8 @@ async def results_here(
     """Return the results of an agreed transaction for some documents of one instance."""
     results = await opened.transactions.results_at(index)
     if len(results) != len(documents):  # the request is repeated, or another shard has held these buckets
-        results = opened.transactions.seen(documents)
-    return await _own_results(opened, index, results) if is_checked else results
+        return await _earlier_results(opened, index, documents, is_checked)
+    return results
 
 
 async def results_on_shards(

@@ -9,8 +9,11 @@ Every instance gives a document the same change vector and timestamp. The docume
 and the instances need not replicate it to each other.
 
 The puts and deletes of all transactions, called *document commands*, are numbered consecutively. The number is stored
-in the `RAFT:` entry of the change vector. If replication has already brought a version with the same or a higher
-number, the command is skipped, and its result is a `Seen`.
+in the `RAFT:` entry of the change vector.
+
+A *checked* transaction carries the versions that it may replace (`holds.py`), and the writer treats any other version
+as concurrent. Other transactions take precedence over whatever they find, as in RavenDB. If replication has already
+brought a version with the same or a higher number, their command is skipped, and its result is a `Seen`.
 
 A *guard* is a compare-exchange value that belongs to a document, and that a transaction checks to detect concurrent
 changes.
@@ -21,19 +24,21 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 import msgspec
+from pynori_core.documents import merge_vectors
 
 from pynori import limits
-from pynori.cluster.model.compare_exchange import GUARD_PREFIX, POSITION, Transaction, guard_index
+from pynori.cluster.model.compare_exchange import GUARD_PREFIX, POSITION, CheckedVersions, Transaction, guard_index
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state import ClusterState
-from pynori.documents.database import Batch, CommandResult, Database, StreamItem
+from pynori.documents.database import Batch, CommandResult, Database
+from pynori.documents.kinds import Flag
 from pynori.documents.view import key
 from pynori.errors import (
     BadRequest,
@@ -146,24 +151,22 @@ class ClusterTransactions(Part):
         return [Seen(each["id"], each["document"] is None, vectors.get(each["id"], "")) for each in documents]
 
     @with_our_errors
-    def own_results(self, index: int, results: list[CommandResult | Seen]) -> list[CommandResult | Seen]:
-        """Correct the `Seen` results so that they describe only what the transaction at raft index `index` did.
+    def recall_checked(self, index: int, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
+        """Return the results of the checked transaction at raft index `index`, which was applied earlier.
 
-        Such results were read after the transaction, so they may hold the change vector of a later version, which the
-        client would mistake for that of its own write. Any thread may call this.
+        They never have the change vector of a later version, which the client would mistake for that of its own write.
+        So they have none if the cluster's state has dropped the transaction. Any thread may call this.
         """
+        for transaction in self._state.transactions.oldest(self._name, 1, index - 1):
+            if transaction.index == index and transaction.checked and len(transaction.commands) == len(documents):
+                return [write.result() for write in self._checked_writes(transaction, transaction.checked)]
+        results: list[CommandResult | Seen] = []
         with contextlib.closing(self._database.snapshot()) as snapshot:
-            return [
-                self._own_result(index, result, snapshot.newest(result.id)) if isinstance(result, Seen) else result
-                for result in results
-            ]
-
-    def _own_result(self, index: int, seen: Seen, newest: StreamItem | None) -> Seen:
-        last_index = 0 if newest is None else guard_index(newest.change_vector, self._topology.transactions_id)
-        if seen.is_delete:
-            return Seen(seen.id, is_delete=True, change_vector="", has_deleted=last_index >= index)
-        is_own = newest is not None and last_index == index and "FromClusterTransaction" in newest.flags
-        return Seen(seen.id, is_delete=False, change_vector=newest.change_vector if newest and is_own else "")
+            for document in documents:
+                newest = snapshot.newest(document["id"])
+                last_index = 0 if newest is None else guard_index(newest.change_vector, self._topology.transactions_id)
+                results.append(Seen(document["id"], document["document"] is None, "", has_deleted=last_index >= index))
+        return results
 
     def orphaned_guards(self, ids: Sequence[str]) -> dict[str, Any]:
         """Return the guards that ordinary deletions of these documents have left, as clients include them by key.
@@ -400,11 +403,49 @@ class ClusterTransactions(Part):
         return vectors
 
     def _add(self, batch: Batch, transaction: Transaction) -> dict[int, Seen]:
-        """Add the commands of a transaction to a batch, except those that replication has already superseded.
+        """Add the commands of a transaction to a batch, except those that have nothing to do.
 
         Returns the results of the skipped commands, keyed by their position in the transaction. Any thread may call
         this.
         """
+        if transaction.checked:
+            return self._add_checked(batch, transaction, transaction.checked)
+        return self._add_with_precedence(batch, transaction)
+
+    def _add_checked(self, batch: Batch, transaction: Transaction, versions: CheckedVersions) -> dict[int, Seen]:
+        batch.flags = 0
+        skipped = {}
+        for position, write in enumerate(self._checked_writes(transaction, versions)):
+            agreed: dict[str, Any] = {"source_change_vector": write.vector, "exact": True, "ticks": transaction.ticks}
+            if write.document is not None:
+                batch.put(write.id, write.document.encode(), **agreed)
+            elif write.deleted_collection is not None:
+                batch.delete(write.id, collection=write.deleted_collection, **agreed)
+            else:
+                skipped[position] = write.result()
+        return skipped
+
+    def _checked_writes(self, transaction: Transaction, versions: CheckedVersions) -> Iterator[_CheckedWrite]:
+        """Yield what each command of a checked transaction does. That is the same on every instance."""
+        exists: dict[bytes, bool] = {}  # by key, after the transaction's commands so far
+        for number, command in enumerate(transaction.commands, transaction.first):
+            vector = merge_vectors(versions.vector_of(command.id), self._vector_of(transaction, number))
+            id_key = key(command.id)
+            collection = None
+            if command.document is None and exists.get(id_key, command.id in versions.deleted_collections):
+                collection = versions.deleted_collections.get(command.id, "@empty")
+            exists[id_key] = command.document is not None
+            yield _CheckedWrite(command.id, command.document, vector, collection)
+
+    def _vector_of(self, transaction: Transaction, number: int) -> str:
+        """Return the entries that the cluster gives to the document command with this number."""
+        vector = f"RAFT:{number}-{self._topology.group_id}"
+        if transaction.guarded:
+            vector += f", TRXN:{transaction.index}-{self._topology.transactions_id}"
+        return vector
+
+    def _add_with_precedence(self, batch: Batch, transaction: Transaction) -> dict[int, Seen]:
+        batch.flags = Flag.FROM_CLUSTER
         group, seen = self._topology.group_id, dict[int, Seen]()
         has_others = len(self._topology.instances) > 1
         vectors = self._present([command.id for command in transaction.commands]) if has_others else {}
@@ -414,9 +455,7 @@ class ClusterTransactions(Part):
             if counted(vectors.get(command.id, ""), group) >= number:
                 seen[number - transaction.first] = Seen(command.id, command.document is None, vectors[command.id])
                 continue
-            vector = f"RAFT:{number}-{group}"
-            if transaction.guarded:
-                vector += f", TRXN:{transaction.index}-{self._topology.transactions_id}"
+            vector = self._vector_of(transaction, number)
             before = expected.pop(command.id, None)
             if command.document is None:
                 batch.delete(command.id, before, source_change_vector=vector, exact=True, ticks=transaction.ticks)
@@ -436,6 +475,22 @@ class Seen:
     is_delete: bool
     change_vector: str
     has_deleted: bool = True  # For a delete: whether the document existed, as far as that is known.
+
+
+@dataclass(frozen=True, slots=True)
+class _CheckedWrite:
+    """A put or a deletion of a checked transaction."""
+
+    id: str
+    document: str | None  # None for a deletion
+    vector: str
+    deleted_collection: str | None  # None for a put, and for the deletion of a document that did not exist
+
+    def result(self) -> Seen:
+        if self.document is not None:
+            return Seen(self.id, is_delete=False, change_vector=self.vector)
+        has_deleted = self.deleted_collection is not None
+        return Seen(self.id, is_delete=True, change_vector=self.vector if has_deleted else "", has_deleted=has_deleted)
 
 
 def groups_of(transactions: Sequence[Transaction]) -> list[list[Transaction]]:

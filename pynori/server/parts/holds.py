@@ -2,13 +2,14 @@
 
 Before a transaction is proposed to the cluster, an instance checks it by having the writer execute it and roll it back.
 The proposal then carries a `Basis`: the ids of the checked documents, and the raft index up to which the instance had
-applied transactions at the time.
+applied transactions at the time. It also describes the checked versions (`checked_versions.py`).
 
-**Invariant:** a checked transaction is applied here to exactly the versions that it was checked against.
+**Invariant:** a checked transaction replaces only the versions that it was checked against. A write that another
+instance has accepted meanwhile is concurrent, and becomes a conflict.
 
-Two kinds of writes could intervene. Other cluster-wide transactions are excluded by the cluster, which refuses a basis
-that one of them has outdated. This instance's ordinary writes are excluded by a *hold*: a lock on the documents that
-ends only when the transaction has been applied here, or can no longer commit.
+Other cluster-wide transactions are excluded by the cluster, which refuses a basis that one of them has outdated. This
+instance's ordinary writes are excluded by a *hold*: a lock on the documents that ends only when the transaction has
+been applied here, or can no longer commit.
 
 The proposer usually tells the instance which of the two has happened. If it stays silent, the instance *revokes* the
 hold: it reports a later raft index as applied, after which the cluster refuses the old basis. A timeout thus only
@@ -25,9 +26,13 @@ import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
+import msgspec
+
 from pynori import limits
+from pynori.cluster.model.compare_exchange import CheckedVersions
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch, Database
 from pynori.documents.locks import Holder, Lock
@@ -35,12 +40,21 @@ from pynori.documents.trial import try_batch
 from pynori.documents.wire import counts_of, covers
 from pynori.errors import PynoriError, Unavailable, with_our_errors
 from pynori.parts.part import Part
+from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.parts.checked_versions import read_versions
 from pynori.server.parts.cluster_transactions import ClusterTransactions
 
 PROPOSER_SILENCE_S: Final = 2.0  # If the proposer has not ended a hold by then, the instance revokes it.
 IDLE_S: Final = 5.0  # The note on disk is erased after this long without a hold.
 NOTE: Final = "holds"  # a position of the database: 1 while it may have holds
+
+
+class Check(msgspec.Struct, frozen=True, array_like=True):
+    """What an instance reports when it has accepted its part of a transaction."""
+
+    since: int  # It had applied all transactions up to this raft index.
+    versions: CheckedVersions | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,17 +120,18 @@ class Holds(Part):
         await asyncio.shield(self._transactions.catch_up())  # one that is cancelled midway would be applied again
         return index
 
-    async def take(self, id: str, index: int, trial: Batch) -> int:
+    async def take(self, id: str, index: int, trial: Batch, writes: Mapping[str, bool]) -> Check:
         """Lock the documents of the batch `trial` under the hold `id`, and check that the writer would accept it.
 
-        Returns the raft index up to which transactions were applied at the check, which is at least `index`. If the
-        writer refuses the batch, its error is raised and nothing is held.
+        The transactions up to the raft index `index` are applied first. `writes` tells for each id that the batch
+        writes whether it deletes it. If the writer refuses the batch, its error is raised and nothing is held.
         """
         lock = Lock(trial, holder=Holder.CLUSTER_TRANSACTION)
         await self._database.locks.acquire(lock)
         self._taking_count += 1
         try:
             since = await self.catch_up(index)
+            versions = await self._read_versions(writes)
             await try_batch(self._database, trial)
             await self._note()
         except BaseException:
@@ -126,7 +141,17 @@ class Holds(Part):
             self._taking_count -= 1
         timer = asyncio.get_running_loop().call_later(PROPOSER_SILENCE_S, self._start_revoking, id)
         self._held[id] = _Hold(lock, since, timer)
-        return since
+        return Check(since, versions)
+
+    async def _read_versions(self, writes: Mapping[str, bool]) -> CheckedVersions:
+        """Return the versions of locked documents, including the writes that were submitted before the lock.
+
+        They are read before the trial. A version that replication brings later thus counts as concurrent.
+        """
+        if writes:
+            await self._database.finish_writes()
+        read = partial(read_versions, self._database, writes, self._transactions.applied_vector)
+        return await gil.run(len(writes) > limits.GIL_STEP_ITEMS, read)
 
     async def end(self, id: str, index: int) -> None:
         """End a hold after applying its transaction, whose raft index is `index`.

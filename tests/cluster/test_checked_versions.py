@@ -1,0 +1,208 @@
+"""A checked cluster-wide write replaces only the version that was checked, on every instance."""
+
+import asyncio
+import json
+import random
+from contextlib import ExitStack, suppress
+
+import pytest
+
+from pynori import errors
+from pynori.replication.outgoing import OutgoingLink
+from tests.cluster.cluster_of_nodes import run
+from tests.cluster.test_checked_transactions import open_at
+from tests.replication.test_links import content, database, has, is_accepted, pair, put
+from tests.waiting import until
+
+USERS = {"@metadata": {"@collection": "Users"}}
+
+
+def pause(node, is_paused=True):
+    """Stop or resume the links from a node, whatever its database's record says later."""
+    for link in node.server.databases.find("db").replication.outgoing:
+        OutgoingLink.pause(link, "is paused by the test" if is_paused else "")
+        link.pause = lambda reason: None
+
+
+def pause_all(nodes):
+    for node in nodes:
+        pause(node)
+
+
+async def apply_transactions(nodes):
+    last_index = max(node.state.raft_index for node in nodes)
+    for node in nodes:
+        await node.server.databases.find("db").holds.catch_up(last_index)
+
+
+async def converge(nodes):
+    """Let the instances apply all transactions, and exchange all versions."""
+    await apply_transactions(nodes)
+    for node in nodes:
+        pause(node, False)
+    await until(lambda: all(map(is_accepted, nodes)))
+
+
+def versions_of(node, id):
+    """Return the versions of a document by change vector. A deletion in conflict is None."""
+    if conflicting := database(node).conflicts(id):
+        return {version.change_vector: version.json and json.loads(version.json) for version in conflicting}
+    document = content(node.server, id)
+    return {} if document is None else {document["@metadata"]["@change-vector"]: document}
+
+
+def authors_of(node, id):
+    return sorted(version["by"] if version else "deletion" for version in versions_of(node, id).values())
+
+
+async def write_at(node, write):
+    def call():
+        with open_at(node) as db:
+            return write(db)
+
+    return await asyncio.to_thread(call)
+
+
+@pytest.mark.parametrize(
+    ("write", "author"),
+    [
+        (lambda db: db.collection("Users").update("users/1", by="cluster"), "cluster"),
+        (lambda db: db.collection("Users").put({"by": "cluster"}, id="users/1"), "cluster"),
+        (lambda db: db.delete("users/1"), "deletion"),
+    ],
+    ids=["update", "put", "delete"],
+)
+def test_an_ordinary_write_on_another_node_is_not_lost_to_a_cluster_wide_one(tmp_path, write, author):
+    async def steps(cluster):
+        nodes = a, b, _ = await pair(cluster, 3)
+        await put(a, "users/1", by="first", **USERS)
+        await converge(nodes)
+        pause_all(nodes)
+        await put(b, "users/1", by="ordinary", **USERS)
+        await write_at(a, write)
+        await apply_transactions(nodes)
+        assert authors_of(b, "users/1") == [author, "ordinary"]
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [[author, "ordinary"]] * 3
+
+        await write_at(b, lambda db: db.collection("Users").put({"by": "resolver"}, id="users/1"))
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [["resolver"]] * 3
+
+    run(tmp_path, steps)
+
+
+def test_a_checked_version_that_arrives_late_is_not_in_conflict(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await pair(cluster)
+        pause_all(nodes)
+        for id in ("users/updated", "users/deleted", "users/created again"):
+            await put(a, id, by="first", **USERS)
+        await write_at(a, lambda db: db.collection("Users").update("users/updated", by="cluster"))
+        await write_at(a, lambda db: db.delete("users/deleted"))
+        await write_at(a, lambda db: db.delete("users/created again"))
+        await write_at(b, lambda db: db.collection("Users").put({"by": "again"}, id="users/created again"))
+        await converge(nodes)
+        for node in nodes:
+            assert authors_of(node, "users/updated") == ["cluster"]
+            assert authors_of(node, "users/deleted") == []
+            assert authors_of(node, "users/created again") == ["again"]
+
+    run(tmp_path, steps)
+
+
+def test_a_deletion_that_finds_nothing_leaves_the_document_of_another_node(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await pair(cluster)
+        pause_all(nodes)
+        await put(b, "users/1", by="ordinary", **USERS)
+        assert not (await write_at(a, lambda db: db.delete("users/1"))).deleted
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [["ordinary"]] * 2
+
+    run(tmp_path, steps)
+
+
+def test_a_version_that_the_checking_instance_lacks_is_not_claimed_through_another_document(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await pair(cluster)
+        pause_all(nodes)
+        await put(a, "users/earlier", by="ordinary", **USERS)
+        await put(a, "users/later", by="first", **USERS)
+        await write_at(a, lambda db: db.collection("Users").update("users/later", by="cluster"))
+
+        def put_both(db):
+            with db.batch() as batch:
+                for id in ("users/earlier", "users/later"):
+                    batch.put(id, {"by": "both"}, collection="Users")
+
+        await write_at(b, put_both)
+        await converge(nodes)
+        assert authors_of(a, "users/later") == ["both"]
+        assert authors_of(a, "users/earlier") == ["both", "ordinary"]
+
+    run(tmp_path, steps)
+
+
+def test_a_counter_on_another_node_is_not_in_conflict_with_a_cluster_wide_write(tmp_path):
+    def count_visit(node):
+        with open_at(node) as db:
+            db.collection("Users").counters("users/1").increment("visits")
+
+    async def steps(cluster):
+        nodes = a, b = await pair(cluster)
+        await put(a, "users/1", by="first", **USERS)
+        await converge(nodes)
+        pause_all(nodes)
+        await asyncio.to_thread(count_visit, b)
+        await write_at(a, lambda db: db.collection("Users").update("users/1", by="cluster"))
+        await converge(nodes)
+        for node in nodes:
+            assert has(node, "users/1", by="cluster")
+            assert content(node.server, "users/1")["@metadata"]["@counters"] == ["visits"]
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("ordinary_share", [0, 0.25])
+@pytest.mark.parametrize("seed", range(3))
+def test_every_acknowledged_write_is_in_a_final_version(tmp_path, seed, ordinary_share):
+    """Writes append to lists on random nodes, while links stop and go. Cluster-wide ones alone never conflict."""
+    ids = [f"lists/{number}" for number in range(8)]
+    acknowledged = {id: set() for id in ids}
+    rand = random.Random(seed)
+
+    def append_cluster_wide(db, id, token):
+        db.transaction(lambda session: session.get("Lists", id)["tokens"].append(token))
+
+    async def append_ordinary(node, id, token):
+        stored = database(node).get(id)
+        document = json.loads(stored.json)
+        document["tokens"].append(token)
+        await database(node).put(id, json.dumps(document).encode(), stored.change_vector)
+
+    async def steps(cluster):
+        nodes = await pair(cluster, 3)
+        for id in ids:
+            await put(rand.choice(nodes), id, tokens=[], **{"@metadata": {"@collection": "Lists"}})
+        await converge(nodes)
+        with ExitStack() as stack:
+            clients = {node: stack.enter_context(await asyncio.to_thread(open_at, node)) for node in nodes}
+            for token in range(60):
+                node, id = rand.choice(nodes), rand.choice(ids)
+                pause(rand.choice(nodes), rand.random() < 0.5)
+                with suppress(errors.DocumentConflict, errors.ConcurrencyError):
+                    if rand.random() < ordinary_share:
+                        await append_ordinary(node, id, token)
+                    else:
+                        await asyncio.to_thread(append_cluster_wide, clients[node], id, token)
+                    acknowledged[id].add(token)
+        await converge(nodes)
+        for id in ids:
+            versions = versions_of(nodes[0], id)
+            assert {token for version in versions.values() for token in version["tokens"]} == acknowledged[id], id
+            assert all(versions_of(node, id).keys() == versions.keys() for node in nodes), id
+            assert ordinary_share or len(versions) == 1, id
+        assert ordinary_share or sum(map(len, acknowledged.values())) == 60
+
+    run(tmp_path, steps)
