@@ -63,7 +63,6 @@ def test_a_deletion_tells_how_many_shards_it_takes_and_refuses_a_single_one(clus
     name = cluster.create(3).name
     assert "add --shard N" in command(node, "verify", name)[1]
     assert command(node, "verify", f"{name}$0")[0] == 0
-    assert "has no shard 9. Its shards are 0, 1, 2." in command(node, "verify", name, "--shard", 9)[1]
     assert command(node, "delete", name, "--shard", 2)[0] != 0
     assert command(node, "delete", name) == (0, f"{name} (the whole database, with all 3 shards) was deleted\n")
 

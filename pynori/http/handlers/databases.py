@@ -31,7 +31,6 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Request, one_spelling
 from pynori.http.core.response import Reply, Response, json_response
 from pynori.http.core.secrets import shown_to
-from pynori.runtime.sharding.shard_names import split_name
 from pynori.runtime.time.clock import wire_time
 from pynori.server.base.bodies import OBJECT, SWITCH, TEXTS, typed
 from pynori.server.databases.record_checks import (
@@ -468,23 +467,14 @@ async def set_lock(request: Request) -> Response:
 
 
 def refuse_sharded(request: Request, name: str) -> None:
-    """Refuse a request about one group of instances that names a whole sharded database, or a shard that it lacks.
-
-    Raises OperationFailed for the former, and InvalidArgument for the latter.
-    """
+    """Raise OperationFailed if a request that is about one group of instances names a whole sharded database."""
     state = request.server.state
-    database, shard_number = split_name(name)
-    shard_map = state.sharded.get(database)
-    if shard_map is None or state.records.has(name):
-        return
-    if shard_number is not None:
-        shard_map.numbered(shard_number)
-        return
-    numbers = ", ".join(str(shard.number) for shard in shard_map.shards)
-    raise OperationFailed(
-        f"database '{name}' is sharded. Name one of its shards, which are {numbers}. On the command line, add "
-        "--shard N. In a request, append a dollar sign and the number to the name."
-    )
+    if not state.records.has(name) and (shard_map := state.sharded.get(name)) is not None:
+        numbers = ", ".join(str(shard.number) for shard in shard_map.shards)
+        raise OperationFailed(
+            f"database '{name}' is sharded. Name one of its shards, which are {numbers}. On the command line, add "
+            "--shard N. In a request, append a dollar sign and the number to the name."
+        )
 
 
 def named_record(request: Request, name: str) -> dict[str, Any]:
