@@ -61,6 +61,20 @@ def test_a_signal_ends_it_with_0(number: signal.Signals, tmp_path: Path) -> None
         assert process.returncode == 0 and "warn" not in talk and "error" not in talk
 
 
+@pytest.mark.parametrize(
+    ("modules", "unused"),
+    [
+        ("pynori.cli.serve, pynori.server.server, pynori.http", {"pynori.linq", "pynori.expr"}),
+        ("pynori.cli.cluster, pynori.cli.database, pynori.client.http", {"prometheus_client"}),
+    ],
+    ids=["server", "client"],
+)
+def test_a_start_does_not_wait_for_slow_imports_that_it_does_not_use(modules: str, unused: set[str]) -> None:
+    program = f"import sys, {modules}; print(*sys.modules)"
+    result = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=True)
+    assert not unused & set(result.stdout.split())
+
+
 def test_json_log_lines(tmp_path: Path) -> None:
     """With --log-format json every line on stderr is a JSON object with the node's name."""
     with serving("--RunInMemory=true", "--log-format", "json", "--node-id", "node0", "--Setup.Mode=None") as (

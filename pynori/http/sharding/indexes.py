@@ -16,7 +16,6 @@ from pynori.http.sharding import aggregates, index_reports, index_terms
 from pynori.http.sharding.orchestrator import Orchestrator, Rule
 from pynori.http.sharding.rules import ANY_SHARD, DEFINITION, Rules, change_definition, own, until_followed
 from pynori.indexes.definition import REPLACEMENT_PREFIX
-from pynori.indexes.trial import SHOWN_MAX
 from pynori.server.parts.sharding.indexes import ATTEMPTS, HAS_BUILT, UNUSED_MS
 from pynori.server.server import Server
 from pynori.sharding.shards import together
@@ -104,6 +103,8 @@ async def _rolling(orchestrator: Orchestrator) -> Response:
 
 async def _try(orchestrator: Orchestrator) -> Response:
     """Try a definition on the first documents of each shard. Groups come from one shard, and are marked incomplete."""
+    from pynori.indexes.trial import SHOWN_MAX  # it loads the compilers, which a server starts without
+
     shards, id = orchestrator.map.all_shards(), orchestrator.request.text("id")
     first = orchestrator.map.shard_of(id) if id else shards[0]
     trial = msgspec.json.decode((await orchestrator.whole(first)).body, type=dict[str, msgspec.Raw])

@@ -15,7 +15,6 @@ from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.tables import Definition
 from pynori.js_syntax.code import Code
 from pynori.js_syntax.tokens import NAME, PROPERTY
-from pynori.linq.lower import parse_reduce
 from pynori.rql.ast import And, Call, Expression, Literal, Path, Query, as_path, walk
 
 REDUCES_CACHED: Final = 256
@@ -69,6 +68,8 @@ def _key_fields(definition: Definition) -> set[str]:
 
 @lru_cache(REDUCES_CACHED)
 def _linq_key_fields(text: str, sources: tuple[tuple[str, str], ...]) -> Sequence[str]:
+    from pynori.linq.lower import parse_reduce  # only static indexes need the compiler
+
     reduce = parse_reduce(text, sources=dict(sources))
     return () if reduce.keeps_rows else tuple(field.name for field in reduce.aggregates if field.kind == "key")
 

@@ -23,14 +23,15 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from operator import attrgetter
-from typing import NamedTuple, cast
+from typing import TYPE_CHECKING, NamedTuple, cast
 from weakref import WeakSet
-
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from pynori import limits
 from pynori.runtime.reporting import log
 from pynori.runtime.system import resources
+
+if TYPE_CHECKING:
+    from prometheus_client.core import Metric
 
 REVIEW_S = 0.05  # between two reviews while connections wait
 _ACCEPTED_AT_ONCE_MAX = 32  # The transport accepts this many in one go, so it may exceed the budget by as many.
@@ -250,6 +251,8 @@ class ConnectionBudget:
             )
 
     def families(self) -> Iterator[Metric]:
+        from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily  # clients start faster without it
+
         yield GaugeMetricFamily(
             "pynori_network_connections", "Accepted connections at all addresses.", self.count_sockets()
         )

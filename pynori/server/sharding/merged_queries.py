@@ -31,7 +31,6 @@ from pynori.documents.script_extensions import ANSWERS
 from pynori.errors import LimitExceeded, PynoriError, ShardMoved
 from pynori.indexes.auto import AutoIndexDefinition, to_build
 from pynori.indexes.feeders import content_digest
-from pynori.indexes.group_merge import MergedGroups, merge_parts
 from pynori.indexes.group_parts import Part, auto_parts
 from pynori.indexes.index import Index
 from pynori.indexes.progress import check_shards
@@ -64,6 +63,7 @@ from pynori.sharding.queries.members import call_for_series, included_extensions
 from pynori.sharding.shards import Instance, Shards, together
 
 if TYPE_CHECKING:
+    from pynori.indexes.group_merge import MergedGroups
     from pynori.queries.results.series_query import SeriesResult
 
 ERRORS_CALL: Final = "merge errors"
@@ -267,6 +267,12 @@ class Merge:
 
     async def _merge_groups(self, definition: Definition, sources: list[Source], streams: list[Items]) -> MergedGroups:
         """Reduce the shards' parts into an index in memory. On a cache hit, the streams are not read at all."""
+
+        def merge(parts: Iterable[Part]) -> MergedGroups:
+            from pynori.indexes.group_merge import merge_parts  # it loads the compilers, which takes long
+
+            return merge_parts(definition, self._opened.database, parts)
+
         condition = None if self._question.wants_all_groups else key_condition(self._plan.query, definition)
         nodes = () if condition is None else walk(condition)
         parameters = [self._values.of(node) for node in nodes if isinstance(node, Parameter)]
@@ -279,8 +285,7 @@ class Merge:
                 parts = auto_parts(definition, _decode(batches, bytes))
             else:
                 parts = _decode(batches, Part)
-            merge = partial(merge_parts, definition, self._opened.database, parts)
-            merged = _Merged(versions, await self._in_thread(merge))
+            merged = _Merged(versions, await self._in_thread(partial(merge, parts)))
             await self._report_errors(sources[0].name, [message for *_, message in merged.groups.reduced.errors])
             _kept.put(key, merged, max(merged.groups.size_bytes, KEPT_INDEX_SIZE_BYTES_MIN))
         if condition is None:  # only then is it known how large a share of all groups fails
