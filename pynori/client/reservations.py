@@ -65,16 +65,21 @@ def write_unique(
     claims = unique.claims_of(backend, rules, transaction)
     if not claims:
         return write()
-    values = {
-        f"pynori/unique/{hashlib.sha256(msgspec.json.encode(each[:3])).hexdigest()[:32]}": each for each in claims
+    values = {  # by the key of their reservation
+        f"pynori/unique/{hashlib.sha256(msgspec.json.encode(value[:3])).hexdigest()[:32]}": value for value in claims
     }
     database, timeout_ms = backend.name, router.options.timeout_ms
     exchange = _Exchange(router, database)
     earlier, index = exchange.reserve(list(values))
-    after = earlier
+    released = earlier  # What the release stores. Unless the write succeeds, it restores the earlier reservations.
     try:
-        rewritten = {folded(each.id) for each in transaction.commands}
-        others = {key: each for key, each in earlier.items() if each.change_vector and folded(each.id) not in rewritten}
+        rewritten = {folded(command.id) for command in transaction.commands}
+        # The reservations that name an earlier write of a document outside this transaction.
+        others = {
+            key: reservation
+            for key, reservation in earlier.items()
+            if reservation.change_vector and folded(reservation.id) not in rewritten
+        }
 
         def refuse_missing(key: str) -> NoReturn:
             backend.require_versions(transaction)
@@ -85,18 +90,18 @@ def write_unique(
         index = exchange.extend_if_late(earlier, index)
         results = write()
         written = {
-            folded(each.id) or str(at): one
-            for at, (each, one) in enumerate(zip(transaction.commands, results, strict=True))
+            folded(command.id) or str(position): result
+            for position, (command, result) in enumerate(zip(transaction.commands, results, strict=True))
         }
         owners = {key: written[folded(claims[value].id)] for key, value in values.items()}
-        after = {key: Reservation(each.id, each.change_vector) for key, each in owners.items()}
+        released = {key: Reservation(owner.id, owner.change_vector) for key, owner in owners.items()}
         return results
     except (OutcomeNotKnown, TimeoutExpired):
-        after = {}  # The write may be stored. Keep the lease, which gives it time to become visible.
+        released = {}  # The write may be stored. Keep the lease, which gives it time to become visible.
         raise
     finally:
         with contextlib.suppress(PynoriError):  # If the release fails, the leases run out by themselves.
-            exchange.put({key: (index, each) for key, each in after.items()})
+            exchange.put({key: (index, reservation) for key, reservation in released.items()})
 
 
 class _Exchange:
@@ -121,10 +126,10 @@ class _Exchange:
         deadline_ms = _clock.monotonic_ms() + options.timeout_ms
         backoff = Backoff(first_ms=2, longest_ms=limits.TRANSACTION_PAUSE_MS_MAX)
         while _clock.monotonic_ms() < deadline_ms:
-            found, now = self._read(keys), _clock.now().timestamp()
-            if all(each.until < now for _, each in found.values()):
+            current, now = self._read(keys), _clock.now().timestamp()
+            if all(reservation.until < now for _, reservation in current.values()):
                 with contextlib.suppress(ClusterTransactionConcurrency):
-                    return {key: each for key, (_, each) in found.items()}, self._lease(found)
+                    return {key: reservation for key, (_, reservation) in current.items()}, self._lease(current)
             threads.sleep(1 + SystemRand().below(int(backoff.next_ms())))
         raise RequestTimeout(f"another client is still writing the same unique value after {options.timeout:g} s")
 
@@ -144,31 +149,40 @@ class _Exchange:
         self._leased_at_ms = _clock.monotonic_ms()
         until = _clock.now().timestamp() + limits.UNIQUE_LEASE_TIMEOUTS * self._router.options.timeout
         return self.put(
-            {key: (index, msgspec.structs.replace(each, until=until)) for key, (index, each) in found.items()}
+            {
+                key: (index, msgspec.structs.replace(reservation, until=until))
+                for key, (index, reservation) in found.items()
+            }
         )
 
     def _read(self, keys: list[str]) -> dict[str, tuple[int, Reservation]]:
-        found = dict.fromkeys(keys, (0, Reservation()))
+        """Return the index and the reservation of each key; 0 and an empty reservation if it has none."""
+        reservations = dict.fromkeys(keys, (0, Reservation()))
         for start in range(0, len(keys), limits.UNIQUE_KEYS_STEP):
-            query = urlencode([("key", each) for each in keys[start : start + limits.UNIQUE_KEYS_STEP]])
+            query = urlencode([("key", key) for key in keys[start : start + limits.UNIQUE_KEYS_STEP]])
             reply, _ = self._router.send(Call("GET", database_path(self._database, f"/cmpxchg?{query}")))
-            for each in reply.json()["Results"] if reply.status == 200 else ():
-                if each["Value"] is not None:
-                    found[each["Key"]] = each["Index"], msgspec.convert(each["Value"]["Object"], Reservation)
-        return found
+            if reply.status != 200:
+                continue
+            for stored in reply.json()["Results"]:
+                if stored["Value"] is not None:
+                    reservations[stored["Key"]] = (
+                        stored["Index"],
+                        msgspec.convert(stored["Value"]["Object"], Reservation),
+                    )
+        return reservations
 
     def put(self, values: dict[str, tuple[int, Reservation]]) -> int:
         """Store reservations, each given with the index that it must still have, and return their new index.
 
         A reservation with neither a lease nor an id is deleted.
         """
-        ending = {
+        expiration = {
             "@metadata": {"@expires": wire_time(_clock.now() + timedelta(seconds=limits.UNIQUE_RESERVATION_KEPT_S))}
         }
         commands: list[dict[str, Any]] = [
-            {"Type": "CompareExchangePUT", "Id": key, "Index": index, "Document": {"Object": each, **ending}}
-            if each.until or each.id else {"Type": "CompareExchangeDELETE", "Id": key, "Index": index}
-            for key, (index, each) in values.items()
+            {"Type": "CompareExchangePUT", "Id": key, "Index": index, "Document": {"Object": reservation, **expiration}}
+            if reservation.until or reservation.id else {"Type": "CompareExchangeDELETE", "Id": key, "Index": index}
+            for key, (index, reservation) in values.items()
         ]  # fmt: skip
         if not commands:
             return 0
@@ -212,9 +226,11 @@ class _Checker:
         """Return the node that takes requests now. Refuse the write unless that node has the earlier writes."""
         reply, node = self._router.send(Call("GET", database_path(self._database, "/stats", {"clusterWide": "true"})))
         statistics = reply.json()
-        has = counts_of(statistics["DatabaseChangeVector"] or "")
-        has = merged(has, counts_of(statistics.get("ClusterWideChangeVector", "")))  # An older node has none.
+        node_vector = counts_of(statistics["DatabaseChangeVector"] or "")
+        node_vector = merged(
+            node_vector, counts_of(statistics.get("ClusterWideChangeVector", ""))
+        )  # An older node has none.
         for key, reservation in self._earlier.items():
-            if not covers(has, counts_of(reservation.change_vector)):
+            if not covers(node_vector, counts_of(reservation.change_vector)):
                 self._refuse(key)
         return node

@@ -21,18 +21,18 @@ class _Range(msgspec.Struct, rename="pascal"):
 
 def entries_of(times: bytes, values: bytes, tag: str | None) -> list[Entry]:
     """Return the JSON entries for packed arrays of times and values."""
-    moments = (numpy.frombuffer(times, "<i8") + TIME_MIN_MS).view("M8[ms]")
-    rows = numpy.frombuffer(values, "<f8").reshape(len(moments), -1)
+    timestamps = (numpy.frombuffer(times, "<i8") + TIME_MIN_MS).view("M8[ms]")
+    rows = numpy.frombuffer(values, "<f8").reshape(len(timestamps), -1)
     if not numpy.isfinite(rows).all():
         rows = numpy.where(numpy.isinf(rows), numpy.where(rows > 0, "Infinity", "-Infinity"), rows.astype(object))
-    texts = numpy.datetime_as_string(moments, timezone="UTC").tolist()
+    texts = numpy.datetime_as_string(timestamps, timezone="UTC").tolist()
     return [Entry(text, row, tag) for text, row in zip(texts, rows.tolist(), strict=True)]
 
 
 def arrays_of(body: bytes) -> SeriesArrays:
     """Return the packed arrays for the body of a JSON response to `GET /timeseries`."""
     entries = msgspec.json.decode(body, type=_Range).entries
-    width = max((len(each.values) for each in entries), default=0)
-    rows = numpy.array([each.values + [numpy.nan] * (width - len(each.values)) for each in entries], "<f8")
-    times = numpy.array([each.timestamp[:23] for each in entries], "M8[ms]").view("<i8") - TIME_MIN_MS
-    return SeriesArrays(times.tobytes(), [each.tobytes() for each in rows.T], [(each.tag, 1) for each in entries])
+    width = max((len(entry.values) for entry in entries), default=0)
+    rows = numpy.array([entry.values + [numpy.nan] * (width - len(entry.values)) for entry in entries], "<f8")
+    times = numpy.array([entry.timestamp[:23] for entry in entries], "M8[ms]").view("<i8") - TIME_MIN_MS
+    return SeriesArrays(times.tobytes(), [column.tobytes() for column in rows.T], [(entry.tag, 1) for entry in entries])

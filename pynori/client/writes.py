@@ -101,9 +101,11 @@ def write(
     # A dict is a command other than a put or a delete, in its wire form. Only the request id can tell its outcome.
     read_ids = {folded(id) for id, change_vector in checks.items() if change_vector} if checks else ()
     commands: list[Any] = [
-        _marked(with_whole_id(command), read_ids) if isinstance(command, Command) else command for command in given
+        _with_write_id(with_whole_id(command), read_ids) if isinstance(command, Command) else command
+        for command in given
     ]
-    known, send = router.known_versions(), partial(_send, router, database, checks, unique)
+    known_versions = router.known_versions()
+    send = partial(_send, router, database, checks, unique)
     # Reading cannot show whether a checked document was unchanged at the time of the write.
     can_be_read = not (checks and any(checks.values()))
     for _ in range(limits.WRITE_TRIES_MAX + 1):
@@ -111,7 +113,8 @@ def write(
             return send(commands)
         except _Lost as error:
             lost = error
-        if (results := _recovered(router, database, commands, known, lost, send if can_be_read else None)) is not None:
+        results = _recover_results(router, database, commands, known_versions, lost, send if can_be_read else None)
+        if results is not None:
             return results
     raise NodesNotReachable(f"the write is not stored, because no attempt reached a node: {lost.reason}")
 
@@ -152,7 +155,7 @@ def _replicas_query(router: Router) -> str:
     return f"waitForReplicasTimeout={timeout}&numberOfReplicasToWaitFor={count}"
 
 
-def _recovered(
+def _recover_results(
     router: Router, database: str, commands: list[Command], known: Counts, lost: _Lost, send: Send | None
 ) -> list[ReceivedResult] | None:
     """Find out what became of a write whose response was lost, and return its results.
@@ -163,17 +166,21 @@ def _recovered(
     deadline_ms = _now_ms() + min(router.options.timeout_ms, limits.OUTCOME_WAIT_MS)
     can_be_read = all(isinstance(command, Command) and not command.id.endswith("/") for command in commands)
     while True:
-        for node in sorted(router.nodes, key=lambda node: ((node is lost.node) == lost.is_pending, node.has_failed)):
-            outcome = _outcome(router, database, node, lost.request_id) if lost.request_id else UNKNOWN
+        # Ask the node that got the write first, but last if it may still be running the write. Failed nodes follow
+        # the healthy ones.
+        nodes = sorted(router.nodes, key=lambda node: ((node is lost.node) == lost.is_pending, node.has_failed))
+        for node in nodes:
+            outcome = _ask_outcome(router, database, node, lost.request_id) if lost.request_id else UNKNOWN
             if outcome == NOT_STORED:
                 return None
             lost.is_stored = lost.is_stored or outcome in (STORED, ELSEWHERE)
-            if outcome == STORED and (results := _repeated(router, node, lost)) is not None:
+            if outcome == STORED and (results := _fetch_results(router, node, lost)) is not None:
                 return results
-        if send is not None and can_be_read and not (lost.is_stored and lost.request_id):
-            can_be_read = False
+        awaits_node_with_result = lost.is_stored and lost.request_id
+        if send is not None and can_be_read and not awaits_node_with_result:
+            can_be_read = False  # The documents are tried only once.
             try:
-                if results := _by_documents(router, database, commands, known, lost, send):
+                if results := _recover_by_documents(router, database, commands, known, lost, send):
                     return results
             except PynoriError as error:
                 lost.reason += f". Then: {error}"
@@ -184,7 +191,7 @@ def _recovered(
     raise OutcomeNotKnown(f"the write may or may not be stored: {lost.reason}")
 
 
-def _outcome(router: Router, database: str, node: Node, request_id: str) -> str:
+def _ask_outcome(router: Router, database: str, node: Node, request_id: str) -> str:
     """Ask a node whether the write with this request id is stored. Return UNKNOWN if it does not say."""
     call = Call("POST", database_path(database, f"/bulk_docs/outcome?{QUERY_KEY}={request_id}"), b"")
     try:
@@ -197,7 +204,7 @@ def _outcome(router: Router, database: str, node: Node, request_id: str) -> str:
         return UNKNOWN
 
 
-def _repeated(router: Router, node: Node, lost: _Lost) -> list[ReceivedResult] | None:
+def _fetch_results(router: Router, node: Node, lost: _Lost) -> list[ReceivedResult] | None:
     """Repeat the request at a node that has its results, and return them; None if that fails."""
     with suppress(NoAnswer):
         reply = router.exchange(node, lost.call, {})
@@ -208,22 +215,24 @@ def _repeated(router: Router, node: Node, lost: _Lost) -> list[ReceivedResult] |
     return None
 
 
-def _by_documents(
+def _recover_by_documents(
     router: Router, database: str, commands: list[Command], known: Counts, lost: _Lost, send: Send
 ) -> list[ReceivedResult] | None:
     """Return the results if the documents show the write, or if it can safely be sent again; otherwise None."""
     for _ in range(limits.WRITE_TRIES_MAX):
         # Read the versions before the documents. If the first attempt arrives meanwhile, the documents then either show
         # it, or it makes the second attempt fail.
-        again = None if lost.is_pending or lost.is_stored else _guarded(router, database, commands, known)
+        guarded_commands = (
+            None if lost.is_pending or lost.is_stored else _with_expected_vectors(router, database, commands, known)
+        )
         results = _shown(router, database, commands)
         if results and router.options.wait_for_replicas:
             lost.is_stored = True
             raise TimeoutExpired("its documents show it, but not whether the replicas have it")
-        if results or again is None:
+        if results or guarded_commands is None:
             return results
         try:
-            return send(again)
+            return send(guarded_commands)
         except _Lost as second:
             # The first request id says nothing about the second try.
             lost.request_id, lost.is_pending = "", second.is_pending
@@ -232,28 +241,32 @@ def _by_documents(
     return None
 
 
-def _guarded(router: Router, database: str, commands: list[Command], known: Counts) -> list[Command] | None:
+def _with_expected_vectors(
+    router: Router, database: str, commands: list[Command], known: Counts
+) -> list[Command] | None:
     """Return the commands with expected change vectors, so that they fail if the first try was stored.
 
     Return None if a document may be newer than the first try.
     """
-    if any(each.expected for each in commands):
+    if any(original.expected for original in commands):
         return commands
-    ids = msgspec.json.encode([each.id for each in commands])
+    ids = msgspec.json.encode([original.id for original in commands])
     try:
         versions = router.send(Call("POST", database_path(database, "/docs/versions"), ids))[0].json()
     except RouteNotFound:  # an older server
         return None
-    guarded, seen = [], set()
+    guarded, earlier_ids = [], set()
     for command, version in zip(commands, versions, strict=True):
         kind, vector = version or (None, "")
         if not covers(known, counts_of(vector)):
             return None
         expected = command.expected
-        if expected is None and folded(command.id) not in seen:
-            # A delete cannot expect that its document is missing.
-            expected = vector if kind == "DOCUMENT" else None if command.body is None else ""
-        seen.add(folded(command.id))
+        if expected is None and folded(command.id) not in earlier_ids:
+            if kind == "DOCUMENT":
+                expected = vector
+            elif command.body is not None:  # A delete cannot expect that its document is missing.
+                expected = ""
+        earlier_ids.add(folded(command.id))
         guarded.append(Command(command.id, command.body, expected))
     return guarded
 
@@ -262,7 +275,7 @@ def new_write_id() -> str:
     return _random_bytes(8).hex()
 
 
-def _marked(command: Command, read_ids: Container[str]) -> Command:
+def _with_write_id(command: Command, read_ids: Container[str]) -> Command:
     """Add a `@write-id` to a put that depends on the version of its document, so that no other write equals it."""
     if command.body is None or command.is_generated:
         return command
@@ -279,35 +292,35 @@ def _send(
     If the load is so high that every request id expires on its way, the last try is sent without one.
     """
     shapes = [shape_of(command) if isinstance(command, Command) else command for command in commands]
-    first = [{"Type": "BatchTrackChanges", "TrackedEntities": checks}] if checks else []
-    body = msgspec.json.encode({"Commands": first + shapes})
-    path, more = database_path(database, "/bulk_docs"), [f"{UNIQUE_KEY}={unique}"] if unique else []
+    check_commands = [{"Type": "BatchTrackChanges", "TrackedEntities": checks}] if checks else []
+    body = msgspec.json.encode({"Commands": check_commands + shapes})
+    path, query_parts = database_path(database, "/bulk_docs"), [f"{UNIQUE_KEY}={unique}"] if unique else []
     wait_ms = router.options.timeout_ms if router.options.wait_for_replicas and commands else 0
     if wait_ms:
-        more.append(_replicas_query(router))
-    sent: list[tuple[Node, Call, str]] = []
-    expired = 0
+        query_parts.append(_replicas_query(router))
+    attempts: list[tuple[Node, Call, str]] = []
+    expired_count = 0
     document_id = first_id(shapes, checks)
 
     def call_for(node: Node) -> Call:
-        ticket = router.ticket_of(node, document_id) if expired < limits.WRITE_TRIES_MAX else ""
+        ticket = router.ticket_of(node, document_id) if expired_count < limits.WRITE_TRIES_MAX else ""
         id = ticket and ticket + _random_bytes(16).hex()
-        query = "&".join([*more, f"{QUERY_KEY}={id}"] if id else more)
+        query = "&".join([*query_parts, f"{QUERY_KEY}={id}"] if id else query_parts)
         target = f"{path}?{query}" if query else path
         call = Call("POST", target, body, wait_ms, tells_ticket=bool(id), document_id=document_id)
-        sent.append((node, call, id))
+        attempts.append((node, call, id))
         return call
 
     while True:
         try:
             reply, node = router.send(call_for, is_once=True, document_id=document_id)
         except NoAnswer as error:
-            raise _Lost(*sent[-1], str(error), error.is_pending) from error
+            raise _Lost(*attempts[-1], str(error), error.is_pending) from error
         except OutcomeNotKnown as error:  # from a node that is stopping; the others may have the result
-            raise _Lost(*sent[-1], str(error), is_pending=True) from error
+            raise _Lost(*attempts[-1], str(error), is_pending=True) from error
         except RequestIdExpired:
-            (router.shard_of(document_id) or sent[-1][0]).ticket = None
-            expired += 1
+            (router.shard_of(document_id) or attempts[-1][0]).ticket = None
+            expired_count += 1
         else:
             return _results(router, node, reply)
 
@@ -357,15 +370,15 @@ def _shown(router: Router, database: str, commands: list[Command]) -> list[Recei
     One put with its `@write-id` is proof. Without one, no command may expect a change vector, and all documents must be
     as the commands would leave them. Otherwise the result is None.
     """
-    last = {folded(each.id): each for each in commands}
-    ids = msgspec.json.encode({"Ids": [each.id for each in last.values()]})
+    last_commands = {folded(each.id): each for each in commands}
+    ids = msgspec.json.encode({"Ids": [each.id for each in last_commands.values()]})
     reply, node = router.send(Call("POST", database_path(database, "/docs"), ids))
     texts = [] if reply.status == 404 else read_answer(reply.body).results
     stored = {folded(each.id): each for each in map(received, texts) if each is not None}
-    shown = [each for key, each in last.items() if shows(each, stored.get(key))]
-    is_marked = any(each.body is not None and each.expected is not None for each in shown)
+    applied = [each for key, each in last_commands.items() if shows(each, stored.get(key))]
+    has_write_id = any(each.body is not None and each.expected is not None for each in applied)
     is_guarded = any(each.expected is not None for each in commands)
-    if not is_marked and (is_guarded or len(shown) < len(last)):
+    if not has_write_id and (is_guarded or len(applied) < len(last_commands)):
         return None
     results = [result_of(each, stored.get(folded(each.id)), deleted=True) for each in commands]
     router.note_written(node, (each.change_vector for each in results))

@@ -93,8 +93,8 @@ def find_counter(snapshot: DocumentSnapshot, id: str, name: str) -> Counter | No
 
 
 def counter_value(snapshot: DocumentSnapshot, id: str, name: str) -> int | None:
-    found = find_counter(snapshot, id, name)
-    return None if found is None else found.value
+    counter = find_counter(snapshot, id, name)
+    return None if counter is None else counter.value
 
 
 def counters_of(snapshot: DocumentSnapshot, id: str) -> list[Counter]:
@@ -105,47 +105,50 @@ def counters_of(snapshot: DocumentSnapshot, id: str) -> list[Counter]:
 def counter_shares(snapshot: DocumentSnapshot, id: str, names: Sequence[str]) -> list[dict[str, Any] | None]:
     """Return the named counters with their shares, with None for a missing one. Without names, return all."""
     if not names:
-        return [each.detail(id, "", True) for each in counters_of(snapshot, id)]
-    found = ((find_counter(snapshot, id, name), name) for name in names)
-    return [None if each is None else each.detail(id, name, True) for each, name in found]
+        return [counter.detail(id, "", True) for counter in counters_of(snapshot, id)]
+    counters = ((find_counter(snapshot, id, name), name) for name in names)
+    return [None if counter is None else counter.detail(id, name, True) for counter, name in counters]
 
 
 def included_counters(
     snapshot: DocumentSnapshot, wanted: Mapping[str, Sequence[str]], count_max: int | None = None
 ) -> dict[str, msgspec.Raw]:
     """Return the `CounterIncludes` of a response. `wanted` has counter names by document id. Raises: LimitExceeded."""
-    included, left = {}, count_max or INCLUDED_COUNTERS_MAX
+    included, remaining_count = {}, count_max or INCLUDED_COUNTERS_MAX
     for id, names in wanted.items():
-        array, count = write_counters(snapshot, id, () if ALL_COUNTERS in names else names, left)
-        included[id], left = msgspec.Raw(array), left - count
-        if left < 0:
-            raise _too_many()
+        array, count = write_counters(snapshot, id, () if ALL_COUNTERS in names else names, remaining_count)
+        included[id] = msgspec.Raw(array)
+        remaining_count -= count
+        if remaining_count < 0:
+            raise _too_many_error()
     return included
 
 
 def check_included(count: int) -> None:
     """Raise LimitExceeded if a response would include too many counters."""
     if count > INCLUDED_COUNTERS_MAX:
-        raise _too_many()
+        raise _too_many_error()
 
 
-def _too_many() -> LimitExceeded:
+def _too_many_error() -> LimitExceeded:
     return LimitExceeded(f"the number of included counters exceeds INCLUDED_COUNTERS_MAX ({INCLUDED_COUNTERS_MAX})")
 
 
 def counter_command(id: str, operations: Iterable[CounterOperation]) -> ExtensionCommand:
     """The command that runs operations on the counters of one document. Raises: InvalidArgument, LimitExceeded."""
-    parts, grows = [], False
-    added_names, deletes = [], False
+    parts = []
+    added_names = []
+    grows = False
+    deletes = False
     for action, name, number in operations:
         if action in (CounterAction.INCREMENT, CounterAction.PUT):
             grows = True
             added_names.append(name)
         deletes |= action is CounterAction.DELETE
-        spelt = b"" if action is CounterAction.GET_ALL else checked_name(name, "a counter", id)
+        encoded_name = b"" if action is CounterAction.GET_ALL else checked_name(name, "a counter", id)
         if not VALUE_MIN <= number <= VALUE_MAX:
             raise InvalidArgument(f"the value for counter '{name}' of document '{id}' must fit 64 bits")
-        parts.append(_OPERATION.pack(action, len(spelt), number) + spelt)
+        parts.append(_OPERATION.pack(action, len(encoded_name), number) + encoded_name)
     adds_to = None if deletes else added_names
     payload = b"".join(parts)
     return ExtensionCommand(Kind.COUNTER, id, payload, refuses_first=len(parts) == 1, grows=grows, adds_to=adds_to)

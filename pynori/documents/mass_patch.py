@@ -80,14 +80,15 @@ class MassPatch:
         if self._pause:
             self._pause -= 1
             return PatchedPart(ids[: len(documents)])
-        existing, texts = tuple(filter(None, documents)), list[bytes]()
+        existing = tuple(filter(None, documents))
+        texts: list[bytes] = []
         try:
             batch = self._batch(view, existing, texts)
         except WrongShard:  # only `prepare.py` reads the documents of other shards
             batch = None
         if batch is None:
             self._pause = SCRIPT_MANY_PAUSE_BATCHES
-        elif len(texts) < len(existing):
+        elif len(texts) < len(existing):  # The batch is full, so the part ends before the first document it lacks.
             del documents[documents.index(existing[len(texts)]) :]
         return PatchedPart(ids[: len(documents)], documents, batch)
 
@@ -107,13 +108,15 @@ class MassPatch:
 
         texts: an empty list, which receives the new JSON of each document that the batch covers.
         """
-        texts += (
-            [b""] * len(documents) if self._script.paths else self._plain.run([document.json for document in documents])
-        )
+        # An empty text means that the document still needs the script engine.
+        if self._script.paths:
+            texts += [b""] * len(documents)
+        else:
+            texts += self._plain.run([document.json for document in documents])
         if not self._complete(documents, texts, view):
             return None
         if view.rested_on and any(key(document.id) in view.rested_on for document in documents):
-            return None
+            return None  # The script has loaded one of the patched documents.
         batch = Batch()
         try:
             for check in view.take_checks():
@@ -130,23 +133,25 @@ class MassPatch:
         """
         database, script = self._database, self._script
         new_ids = NewIds(1, database.node_tag, guid(), database.id_separator)
-        left = [place for place, text in enumerate(texts) if not text]
-        count = 1
-        while left:
-            if left[0] and sum(map(len, texts)) > PREPARE_GROUP_SIZE_BYTES_MAX:
-                del texts[left[0] :]
+        pending = [position for position, text in enumerate(texts) if not text]
+        group_length = 1
+        while pending:
+            if pending[0] and sum(map(len, texts)) > PREPARE_GROUP_SIZE_BYTES_MAX:
+                del texts[pending[0] :]
                 break
-            group, left = left[:count], left[count:]
+            group, pending = pending[:group_length], pending[group_length:]
             inputs = [
-                document_input(documents[place].json, documents[place].id, script.arguments, (), script.paths, new_ids)
-                for place in group
+                document_input(
+                    documents[position].json, documents[position].id, script.arguments, (), script.paths, new_ids
+                )
+                for position in group
             ]
             load = ScriptReads(view).load
             outcomes = call_all(database.scripts, self._program, inputs, load, database.value_of)
-            for place, outcome in zip(group, outcomes, strict=True):
+            for position, outcome in zip(group, outcomes, strict=True):
                 if isinstance(outcome, JavaScriptError) or outcome.writes:
                     return False
-                texts[place] = bytes(outcome.document)
-            fitting = 1 + PREPARE_GROUP_SIZE_BYTES_MAX // max(len(texts[place]) for place in group)
-            count = min(4 * count, 2 * SCRIPT_SHORT_CALLS_MAX, fitting)
+                texts[position] = bytes(outcome.document)
+            fitting = 1 + PREPARE_GROUP_SIZE_BYTES_MAX // max(len(texts[position]) for position in group)
+            group_length = min(4 * group_length, 2 * SCRIPT_SHORT_CALLS_MAX, fitting)
         return True

@@ -41,15 +41,18 @@ def changes_after(database: Watched, position: str | None, collection: str | Non
 
     Raises: InvalidArgument.
     """
-    known = counts_of(database.change_vector)  # Read before the snapshot, which thus contains all of it.
+    database_vector = counts_of(database.change_vector)  # Read before the snapshot, which thus contains all of it.
     with closing(database.snapshot()) as snapshot:
         last_etag = snapshot.counts()[2]
-        first_etag, seen, skips = (last_etag, known, False) if position is None else _read(position, database.id)
+        if position is None:
+            first_etag, seen, skips = last_etag, database_vector, False
+        else:
+            first_etag, seen, skips = _read(position, database.id)
         if first_etag > last_etag:
             raise InvalidArgument(
                 "the position is after the last change, so the database is older than it. Start a new watch."
             )
-        ending = _ending(seen, database.id, skips)
+        suffix = _position_suffix(seen, database.id, skips)
         changes: list[ChangedDocument] = []
         size_bytes = 0
         batch = heads(snapshot, first_etag, limits.WATCH_ITEMS_STEP)
@@ -58,20 +61,24 @@ def changes_after(database: Watched, position: str | None, collection: str | Non
         )
         for item in items:
             if _concerns(item, collection) and not (skips and covers(seen, counts_of(item.change_vector))):
-                place = f"{database.id}|{item.etag}|{ending}"
+                next_position = f"{database.id}|{item.etag}|{suffix}"
                 kind = "delete" if isinstance(item, Departure) else KINDS[item.kind]
                 stored = snapshot.get(item.id) if kind == "put" else None
                 text = msgspec.Raw(b"null" if stored is None else stored.json)
-                changes.append(ChangedDocument(kind, item.id, item.collection, item.change_vector, place, text))
+                changes.append(ChangedDocument(kind, item.id, item.collection, item.change_vector, next_position, text))
                 size_bytes += len(text)
                 if size_bytes > limits.WATCH_PAGE_SIZE_BYTES:
-                    return ChangePage(changes, place, True, first_etag)
+                    return ChangePage(changes, next_position, True, first_etag)
         if read_etag < last_etag:
-            return ChangePage(changes, f"{database.id}|{read_etag}|{ending}", True, first_etag)
-    place = f"{database.id}|{last_etag}|{_ending(merged(seen, known), database.id, skips and not covers(known, seen))}"
+            return ChangePage(changes, f"{database.id}|{read_etag}|{suffix}", True, first_etag)
+    # The reader has caught up. It goes on skipping only while this instance lacks changes that the reader has seen.
+    keeps_skipping = skips and not covers(database_vector, seen)
+    next_position = (
+        f"{database.id}|{last_etag}|{_position_suffix(merged(seen, database_vector), database.id, keeps_skipping)}"
+    )
     if changes:
-        changes[-1].position = place
-    return ChangePage(changes, place, False, first_etag)
+        changes[-1].position = next_position
+    return ChangePage(changes, next_position, False, first_etag)
 
 
 def common_position(positions: Sequence[str]) -> str:
@@ -80,10 +87,11 @@ def common_position(positions: Sequence[str]) -> str:
     _, vectors, skips = zip(*(_read(position, own_id) for position in positions), strict=True)
     least = {id: min(vector.get(id, 0) for vector in vectors) for id in vectors[0]}
     seen = {id: count for id, count in least.items() if count}
-    return f"{own_id}|{etag}|{_ending(seen, own_id, any(skips))}"
+    return f"{own_id}|{etag}|{_position_suffix(seen, own_id, any(skips))}"
 
 
 def _concerns(item: StreamItem | Departure, collection: str | None) -> bool:
+    """Return whether a watch of `collection` shows an item. A watch of all collections leaves out HiLo documents."""
     return item.collection != "@hilo" if collection is None else item.collection.lower() == collection.lower()
 
 
@@ -99,7 +107,7 @@ def _read(position: str, own_id: str) -> tuple[int, Counts, bool]:
     return seen.get(own_id, 0), seen, id != own_id or rest == [SKIPS]
 
 
-def _ending(seen: Counts, own_id: str, skips: bool) -> str:
+def _position_suffix(seen: Counts, own_id: str, skips: bool) -> str:
     """Return the part of a position after the etag."""
     vector = ", ".join(f"A:{number}-{id}" for id, number in seen.items() if id != own_id)
     return f"{vector}|{SKIPS}" if skips else vector

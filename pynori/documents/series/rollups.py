@@ -63,7 +63,9 @@ class Levels(msgspec.Struct, frozen=True):
         Either they have expired, or those of its source expired before they were rolled up.
         """
         of_source = self.lost_until(level - 1) if level else 0
-        return of_source if of_source and self.written_until(level) < of_source else self.series(level).expired_until()
+        if of_source and self.written_until(level) < of_source:
+            return of_source
+        return self.series(level).expired_until()
 
     def written_until(self, level: int) -> int:
         """The end of the last frame that a rollup has, or has noted as expired."""
@@ -85,9 +87,16 @@ class Levels(msgspec.Struct, frozen=True):
         Return the change, or None if nothing differs, and the time at which the next step begins, or None after the
         last.
         """
-        low = max(self.frame(level, low)[0], min(map(self.kept_from, range(level, len(self.chain)))))
-        high = min(self.frame(level, high)[1], self.frame(level, self.now)[0]) - 1
-        source, target = self.series(level - 1), self.series(level)
+        # Widen the range to whole frames. Leave out those that neither this level nor a higher one keeps, and those
+        # that are not over yet.
+        first_frame_start, _ = self.frame(level, low)
+        oldest_kept = min(map(self.kept_from, range(level, len(self.chain))))
+        low = max(first_frame_start, oldest_kept)
+        _, last_frame_end = self.frame(level, high)
+        current_frame_start, _ = self.frame(level, self.now)
+        high = min(last_frame_end, current_frame_start) - 1
+        source = self.series(level - 1)
+        target = self.series(level)
         whole_from = self.whole_from(level - 1)
         if low < whole_from:
             first = source.first(low, whole_from - 1)
@@ -99,7 +108,7 @@ class Levels(msgspec.Struct, frozen=True):
         frames = list(islice(frames_of(source.chunks(low, until), period), SERIES_CHUNK_ENTRIES))
         if len(frames) == SERIES_CHUNK_ENTRIES:
             until = frames[-1].end - 1
-        wanted = {max(0, frame.start): _rolled(frame.groups[None]) for frame in frames if frame.groups}
+        wanted = {max(0, frame.start): _rollup_values(frame.groups[None]) for frame in frames if frame.groups}
         change = _difference(target, wanted, low, until, whole_from)
         if change is not None and (lost_until := self.lost_until(level)) > target.expired_until():
             change.note_expiry(lost_until - 1)  # the new frames would hide the gap before them
@@ -128,12 +137,14 @@ class Levels(msgspec.Struct, frozen=True):
         for older in range(1, len(self.chain)):
             series, whole_from = self.series(level), self.whole_from(level)
             if self.whole_from(older) >= whole_from:
-                continue
+                continue  # This rollup reaches no further back.
             first = series.first(whole_from, high)
             earliest = self.ceiling(older, whole_from) if since < whole_from else 0
             low = max(self.frame(older, high + 1 if first is None else first)[0], earliest)
             low = min(low, self.rolled_until(older))
-            parts = [*((newer, max(start, low), end) for newer, start, end in parts), (series, low, high)]
+            # The rollup covers all before `low`, so no newer part may begin earlier.
+            parts = [(newer, max(start, low), end) for newer, start, end in parts]
+            parts.append((series, low, high))
             level, high = older, low - 1
         return [(self.series(level), 0, high), *reversed(parts)]
 
@@ -166,7 +177,7 @@ def chunks_of(
             yield chunk
 
 
-def _rolled(folds: list[Fold]) -> tuple[float, ...]:
+def _rollup_values(folds: list[Fold]) -> tuple[float, ...]:
     """Return the values of a rollup entry: first, last, minimum, maximum, sum and count for each column.
 
     The sum of infinities of both signs is NaN, which an entry cannot hold, so it is stored as 0.
@@ -186,17 +197,19 @@ def _difference(
     Before `whole_from` the source may have lost entries. There a frame is never deleted, nor replaced by one that
     counts fewer entries.
     """
-    gaps: list[list[int]] = []
+    gaps: list[list[int]] = []  # the first and last time of each run of stored frames that are to be deleted
     is_in_gap = False
     for chunk in target.chunks(low, high):
         for time, shown in zip(chunk.times, chunk.values(), strict=True):
-            values, new = tuple(map(float, shown)), wanted.get(time)
-            is_gone = new is None and time >= whole_from
+            stored_values, wanted_values = tuple(map(float, shown)), wanted.get(time)
+            is_gone = wanted_values is None and time >= whole_from
             if is_gone and is_in_gap:
                 gaps[-1][1] = time
             elif is_gone:
                 gaps.append([time, time])
-            elif new is not None and (new == values or (time < whole_from and _count(new) < _count(values))):
+            elif wanted_values is not None and (
+                wanted_values == stored_values or (time < whole_from and _count(wanted_values) < _count(stored_values))
+            ):
                 del wanted[time]
             is_in_gap = is_gone
     if not gaps and not wanted:
@@ -204,8 +217,9 @@ def _difference(
     change = SeriesChange(target.id, target.name, by_policy=True)
     for gap in gaps:
         change.delete(*gap)
-    return change.append([Entry(time, values) for time, values in wanted.items()])
+    return change.append([Entry(time, stored_values) for time, stored_values in wanted.items()])
 
 
 def _count(values: tuple[float, ...]) -> float:
+    """Return how many entries of the source a rollup entry summarizes, going by its first column."""
     return values[ROLLUP_WIDTH - 1] if len(values) >= ROLLUP_WIDTH else 0

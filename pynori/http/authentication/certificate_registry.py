@@ -39,10 +39,13 @@ class Registry:
 
     def all(self) -> list[Registration]:
         """The server's certificate, then the registered ones by name."""
-        own = self._credential.certificate
-        others = [each for each in self._stored.all() if each.certificate != own.der]
+        server_certificate = self._credential.certificate
+        others = [each for each in self._stored.all() if each.certificate != server_certificate.der]
         others.sort(key=lambda each: (each.rights.name.lower(), each.thumbprint))
-        return [Registration(identity_of(own), own.thumbprint, own.der, NODE), *others]
+        return [
+            Registration(identity_of(server_certificate), server_certificate.thumbprint, server_certificate.der, NODE),
+            *others,
+        ]
 
     @staticmethod
     def describe(registration: Registration, metadata_only: bool) -> dict[str, Any]:
@@ -58,9 +61,9 @@ class Registry:
         stem = file_stem(rights.name)
 
         def make() -> tuple[Certificate, bytes]:
-            made = issue(rights.name, self._credential, not_after=end, key=rsa_key())
+            issued = issue(rights.name, self._credential, not_after=end, key=rsa_key())
             try:
-                return made.certificate, archive_of(Credential(made.certificate, made.key), stem, password)
+                return issued.certificate, archive_of(Credential(issued.certificate, issued.key), stem, password)
             except ValueError as error:
                 raise InvalidArgument(f"'Password' cannot be used: {error}") from None
 
@@ -73,18 +76,20 @@ class Registry:
     async def upload(self, rights: Rights, text: str, password: str | None) -> None:
         """Register the certificate of a file, which may also hold its issuers."""
         try:
-            given, *chain = await asyncio.to_thread(read_certificates, text.encode(), password)
+            leaf, *chain = await asyncio.to_thread(read_certificates, text.encode(), password)
         except InvalidArgument as error:
             raise InvalidArgument(f"Unable to load the provided certificate: {error}") from None
-        if {each.subject for each in chain if each != given} - {each.issuer for each in (given, *chain)}:
+        # In a chain, each further certificate is the issuer of another one.
+        unrelated = {link.subject for link in chain if link != leaf} - {link.issuer for link in (leaf, *chain)}
+        if unrelated:
             raise InvalidArgument(
                 "'Certificate' must be one certificate or a chain, got unrelated ones. Register each separately."
             )
-        if not given.serves_clients:
+        if not leaf.serves_clients:
             raise InvalidArgument("the certificate lacks the extended key usage 'client authentication'")
-        if given.not_after < (now := self._server.clock.now()):
-            raise InvalidArgument(f"the certificate {given.lapse(now)}")
-        await self._put(rights, client_certificate(given.der), [given, *chain, *own_issuers(self._server)])
+        if leaf.not_after < (now := self._server.clock.now()):
+            raise InvalidArgument(f"the certificate {leaf.lapse(now)}")
+        await self._put(rights, client_certificate(leaf.der), [leaf, *chain, *own_issuers(self._server)])
 
     async def edit(self, thumbprint: str, rights: Rights) -> None:
         await self._check_registered(thumbprint, rights)
@@ -99,15 +104,18 @@ class Registry:
         identity = identity_of(certificate)
         if (earlier := self._stored.get(identity)) and earlier.issuer:
             issuers.append(client_certificate(earlier.issuer))
-        issuer = next((client_certificate(each.der).der for each in issuers if certificate.is_signed_by(each)), None)
+        issuer = next(
+            (client_certificate(candidate.der).der for candidate in issuers if certificate.is_signed_by(candidate)),
+            None,
+        )
         registration = Registration(identity, certificate.thumbprint, certificate.der, rights, issuer)
         await self._stored.put(registration, self._by_cluster_admin)
 
     async def _check_registered(self, thumbprint: str, rights: Rights | None) -> None:
         await self._server.databases.catch_up("")
-        found = next((each for each in self.all() if each.is_named_by(thumbprint)), None)
-        if found is not None:
-            self._check(client_certificate(found.certificate), rights)
+        registration = next((entry for entry in self.all() if entry.is_named_by(thumbprint)), None)
+        if registration is not None:
+            self._check(client_certificate(registration.certificate), rights)
         elif thumbprint in (self._server.settings.admin_thumbprints or ()):
             raise InvalidArgument(FIXED)
         else:
@@ -116,9 +124,9 @@ class Registry:
     def _check(self, certificate: Certificate, rights: Rights | None) -> None:
         """Refuse a change that would have no effect, or would lock the caller out. `rights` is None for a deletion."""
         self._request.note(thumbprint=certificate.thumbprint, rights=rights)
-        left = Permission.NONE if rights is None or rights.disabled else CLEARANCES[rights.clearance]
-        if left < Permission.CLUSTER_ADMIN and fixed_rights(self._server, certificate):
+        new_permission = Permission.NONE if rights is None or rights.disabled else CLEARANCES[rights.clearance]
+        if new_permission < Permission.CLUSTER_ADMIN and fixed_rights(self._server, certificate):
             raise InvalidArgument(FIXED)
         caller = self._request.caller
-        if left < caller.server and identity_of(certificate) == caller.id:
+        if new_permission < caller.server and identity_of(certificate) == caller.id:
             raise InvalidArgument("a certificate cannot delete, disable or demote itself. Use another certificate.")

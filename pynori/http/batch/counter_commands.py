@@ -42,28 +42,32 @@ class DocumentOperations(msgspec.Struct, rename="pascal"):
     operations: list[SentOperation]
 
     def command(self) -> ExtensionCommand:
-        """Raises: InvalidArgument, LimitExceeded."""
+        """Return the engine's command for these operations. Raises: InvalidArgument, LimitExceeded."""
         operations = [
-            (ACTIONS[each.type], each.counter_name or "", 1 if each.delta is None else each.delta)
-            for each in self.operations
-            if not each.reads_nothing
+            (ACTIONS[sent.type], sent.counter_name or "", 1 if sent.delta is None else sent.delta)
+            for sent in self.operations
+            if not sent.reads_nothing
         ]
         return counter_command(self.document_id, operations)
 
     def listing_count(self) -> int:
         """How often the operations ask for all counters."""
-        return sum(each.type == "GetAll" for each in self.operations)
+        return sum(operation.type == "GetAll" for operation in self.operations)
 
     def details(self, result: CommandResult, with_shares: bool = False) -> Iterator[dict[str, Any] | None]:
         """The counters that were incremented or asked for; None for a missing one."""
         counters = answered_counters(result)
-        for each in self.operations:
-            if each.type == "GetAll":
+        for operation in self.operations:
+            if operation.type == "GetAll":
                 while counter := next(counters):
                     yield counter.detail(self.document_id, "", with_shares)
-            elif each.type in ("Increment", "Get"):
-                found = None if each.reads_nothing else next(counters)
-                yield None if found is None else found.detail(self.document_id, each.counter_name or "", with_shares)
+            elif operation.type in ("Increment", "Get"):
+                named_counter = None if operation.reads_nothing else next(counters)
+                yield (
+                    None
+                    if named_counter is None
+                    else named_counter.detail(self.document_id, operation.counter_name or "", with_shares)
+                )
 
 
 class ChangeCounters(Extending, tag="Counters"):
@@ -90,7 +94,7 @@ class ChangeCounters(Extending, tag="Counters"):
         # A session adopts this vector for its copy of the document. It is therefore sent only if this command has
         # changed the document. Otherwise it could be the vector of another writer's change.
         document_vector = result.change_vector if changed_names(result) else None
-        counters = [each for each in answered_counters(result) if each is not None]
+        counters = [counter for counter in answered_counters(result) if counter is not None]
         return {
             "Id": self.sent().document_id,
             "ChangeVector": document_vector or (counters[-1].change_vector if counters else None),

@@ -36,15 +36,19 @@ class NamedIds:
         for index in range(self._seen, position):
             if id := self._commands[index].id:
                 self._add(index, id)
-        self._seen, low = position, key(prefix)
-        found = (each for run in self._runs for each in run[bisect_left(run, low) : bisect_left(run, low + b"\xff")])
-        return [id for _, id in sorted(self._ids[each] for each in found)]
+        self._seen = position
+        low = key(prefix)
+        high = low + b"\xff"  # sorts after every key with the prefix
+        matching = (id_key for run in self._runs for id_key in run[bisect_left(run, low) : bisect_left(run, high)])
+        return [id for _, id in sorted(self._ids[id_key] for id_key in matching)]
 
     def _add(self, position: int, id: str) -> None:
-        known = self._ids.get(found_by := key(id))
-        self._ids[found_by] = (position if known is None else known[0], id)
-        if known is None:
-            run = [found_by]
+        id_key = key(id)
+        earlier = self._ids.get(id_key)
+        first_position = position if earlier is None else earlier[0]
+        self._ids[id_key] = (first_position, id)
+        if earlier is None:
+            run = [id_key]
             while self._runs and len(self._runs[-1]) == len(run) < RUN_KEYS_MAX:
                 run = sorted(self._runs.pop() + run)
             self._runs.append(run)

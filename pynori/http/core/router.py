@@ -76,18 +76,19 @@ class Router:
         return route, database_name
 
     def _walk(self, method: str, path: str) -> tuple[dict[str, Route], str]:
+        """Follow a path through the trie. Return its routes by method, and the name of the database in it."""
         here: Segment | None = self._root
         database_name = ""
         for segment in segments(path):
             assert here is not None
             if here.key is not None:
                 return here.key.routes, database_name
-            following = here.children.get(segment.lower())
-            if following is None and segment:
-                following = here.database or here.file
+            child = here.children.get(segment.lower())
+            if child is None and segment:
+                child = here.database or here.file
                 if here.database is not None:
                     database_name = one_spelling(decode_percent(segment))
-            here = following
+            here = child
             if here is None:
                 break
         if here is None or not here.routes:

@@ -38,40 +38,42 @@ from pynori.server.tasks.responsible import responsible_node
 
 async def back_up(request: Request) -> Response:
     """Start a one-time backup on this node. With `Incremental`, continue the newest chain at the destination."""
-    given = typed(request.json_object(), Incremental=SWITCH)
-    configuration, server = configuration_of(given), request.server
+    body = typed(request.json_object(), Incremental=SWITCH)
+    configuration, server = configuration_of(body), request.server
     await server.databases.until_made(request.database_name)
     await admit_backup(request, configuration, request.open_database().record)
-    is_full, operation_id = not given.get("Incremental"), request.number("operationid", 0)
+    is_full, operation_id = not body.get("Incremental"), request.number("operationid", 0)
     run = server.backups.start_once(request.open_database(), configuration, is_full, operation_id, request.caller.id)
-    return _started(request, run.operation)
+    return _operation_response(request, run.operation)
 
 
 async def start(request: Request) -> Response:
     """Run a backup task now, on its responsible node or, if that is unreachable, on this node."""
     server, is_full = request.server, request.flag("isfullbackup", True)
     await server.databases.until_made(request.database_name)
-    task = _steered_task(request, request.database_name)
-    if answer := await _passed_on(request, request.database_name, task, isFullBackup=str(is_full).lower()):
+    task = _authorize_task(request, request.database_name)
+    if forwarded := await _forward_to_responsible_node(
+        request, request.database_name, task, isFullBackup=str(is_full).lower()
+    ):
         if request.audit_line is not None:  # the log of that node has the outcome
-            begun = msgspec.json.decode(answer.body)
-            request.audit_line.begin(operation=begun["OperationId"], node=begun["OperationNodeTag"])
-        return answer
+            started = msgspec.json.decode(forwarded.body)
+            request.audit_line.begin(operation=started["OperationId"], node=started["OperationNodeTag"])
+        return forwarded
     plan = plan_of(task.stored)
     wanted = dict.fromkeys(plan.configuration.destinations, is_full)
     # The operation gets no owner, so that it belongs to the database's admins like a scheduled run. The caller may be
     # only the node that has forwarded the request.
     run = server.backups.start_task(request.open_database(), plan, wanted)
-    return _started(request, run.operation)
+    return _operation_response(request, run.operation)
 
 
 async def delay(request: Request) -> Response:
     """Stop the running backup of a task and postpone the task by `duration`."""
     database = request.named_database("database")
     request.require(Permission.DATABASE_ADMIN, "delaying a backup", database)
-    task, duration = _steered_task(request, database), request.required("duration")
+    task, duration = _authorize_task(request, database), request.required("duration")
     delay_ms = duration_ms("duration", duration)
-    if not await _passed_on(request, database, task, database=database, duration=duration):
+    if not await _forward_to_responsible_node(request, database, task, database=database, duration=duration):
         request.server.backups.delay(database, task.id, timedelta(milliseconds=delay_ms))
     return Response(204)
 
@@ -80,8 +82,8 @@ def status(request: Request) -> Response:
     """Return the status of a backup task, or of the last one-time backup if `taskId` is 0."""
     database, task_id = request.named_database(), request.number("taskid", 0)
     request.require(Permission.READ, "the status of a backup", database)
-    found = shapes.status(task_id, request.server.backups.status(database, task_id))
-    return json_response({"IsSharded": False, "Status": shown_to(request, found)})
+    backup_status = shapes.status(task_id, request.server.backups.status(database, task_id))
+    return json_response({"IsSharded": False, "Status": shown_to(request, backup_status)})
 
 
 async def test_destinations(request: Request) -> Response:
@@ -92,8 +94,8 @@ async def test_destinations(request: Request) -> Response:
     await admit_backup(request, configuration, record_of(request) if request.database_name else None)
 
     def try_all() -> list[str]:
-        found = [server.backups.places.destination(configuration, kind) for kind in configuration.destinations]
-        return [probe(each, server.rand) for each in found]
+        destinations = [server.backups.places.destination(configuration, kind) for kind in configuration.destinations]
+        return [probe(destination, server.rand) for destination in destinations]
 
     try:
         return json_response({"Success": True, "Messages": await asyncio.to_thread(try_all)})
@@ -101,7 +103,7 @@ async def test_destinations(request: Request) -> Response:
         return json_response({"Success": False, "Error": error.message})
 
 
-def _steered_task(request: Request, database: str) -> TaskDefinition:
+def _authorize_task(request: Request, database: str) -> TaskDefinition:
     """Return the backup task that the request names, after checking that the caller may start or delay it."""
     state = request.server.state
     task = known_task(state.records.shared(leading_group(state, database)), BACKUP, request.number("taskid", 0))
@@ -110,7 +112,9 @@ def _steered_task(request: Request, database: str) -> TaskDefinition:
     return task
 
 
-async def _passed_on(request: Request, name: str, task: TaskDefinition, **query: str) -> Response | None:
+async def _forward_to_responsible_node(
+    request: Request, name: str, task: TaskDefinition, **query: str
+) -> Response | None:
     """Forward the request to the node that is responsible for a task, and return its response.
 
     Return None if this node has to act itself. The query key `here` keeps a request from being forwarded twice.
@@ -125,7 +129,7 @@ async def _passed_on(request: Request, name: str, task: TaskDefinition, **query:
     return None if answer is None else Response(200, answer)
 
 
-def _started(request: Request, operation: Operation) -> Response:
+def _operation_response(request: Request, operation: Operation) -> Response:
     request.note_operation(operation)
     node = request.server.node_tag
     return json_response({"OperationId": operation.id, "OperationNodeTag": node, "ResponsibleNode": node})
@@ -136,24 +140,26 @@ def _started(request: Request, operation: Operation) -> Response:
 
 async def put_server_wide(request: Request) -> Response:
     """Create a server-wide backup task, or replace the one with the given name or `TaskId`."""
-    given = typed(request.json_object(), ExcludedDatabases=TEXTS)
-    known, name = _server_wide(request, ""), str(given.get("Name")).lower()
+    definition = typed(request.json_object(), ExcludedDatabases=TEXTS)
+    tasks, name = _server_wide_tasks(request, ""), str(definition.get("Name")).lower()
     earlier = next(
-        (each for each in known if each["TaskId"] == given.get("TaskId") or each["Name"].lower() == name), None
+        (task for task in tasks if task["TaskId"] == definition.get("TaskId") or task["Name"].lower() == name), None
     )
-    given = with_day_matching(given, earlier)
-    return await _put(request, {"ExcludedDatabases": None, **given, "CreatedAt": wire_time(request.server.clock.now())})
+    definition = with_day_matching(definition, earlier)
+    return await _put(
+        request, {"ExcludedDatabases": None, **definition, "CreatedAt": wire_time(request.server.clock.now())}
+    )
 
 
 def list_server_wide(request: Request) -> Response:
     """Return the server-wide backup tasks, or the one called `name`."""
-    return json_response({"Results": _server_wide(request, request.text("name"))})
+    return json_response({"Results": _server_wide_tasks(request, request.text("name"))})
 
 
 async def set_server_wide_state(request: Request) -> Response:
     """Enable or disable a server-wide backup task."""
     name = request.required("name")
-    for task in _server_wide(request, name):
+    for task in _server_wide_tasks(request, name):
         return await _put(request, {**task, "Disabled": request.flag("disable", True)})
     raise InvalidArgument(f"there is no server-wide backup task named '{name[:60]}'")
 
@@ -162,7 +168,7 @@ async def delete_server_wide(request: Request) -> Response:
     """Delete a server-wide backup task. Its files are kept."""
     name, state = request.required("name"), request.server.state
     await request.server.databases.catch_up("")
-    if _server_wide(request, name):
+    if _server_wide_tasks(request, name):
         await state.driver.propose("backup.delete_server_wide", {"name": name})
     return json_response({"Name": name, "RaftCommandIndex": state.raft_index})
 
@@ -181,7 +187,8 @@ async def _put(request: Request, given: dict[str, Any]) -> Response:
     return json_response({"Name": name, "RaftCommandIndex": index})
 
 
-def _server_wide(request: Request, name: str) -> list[dict[str, Any]]:
+def _server_wide_tasks(request: Request, name: str) -> list[dict[str, Any]]:
+    """Return the server-wide backup task called `name` in a list, or all of them if `name` is empty."""
     if request.text("type", BACKUP.name) != BACKUP.name:
         raise InvalidArgument(
             f"the type of a server-wide task must be {BACKUP.name}, got {request.text('type')[:40]!r}"

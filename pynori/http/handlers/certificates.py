@@ -21,26 +21,26 @@ if TYPE_CHECKING:
 
 async def generate(request: Request) -> Response:
     """Create and register a client certificate, and return it with its key as a zip archive."""
-    known, definition = registry_of(request), definition_of(request)
-    end = given_end(definition, request.server.clock.now())
-    stem, archive = await known.generate(given_rights(definition), end, definition.get("Password"))
+    registry, definition = registry_of(request), definition_of(request)
+    expires_at = given_end(definition, request.server.clock.now())
+    stem, archive = await registry.generate(given_rights(definition), expires_at, definition.get("Password"))
     fields = field("Content-Disposition", f"attachment; filename={quote(stem)}.zip")
     return Response(200, archive, fields + field("Cache-Control", "no-store"), b"application/octet-stream")
 
 
 async def put(request: Request) -> Response:
     """Register a client certificate. It replaces one with the same key and issuer."""
-    known, definition = registry_of(request), definition_of(request)
+    registry, definition = registry_of(request), definition_of(request)
     if not definition.get("Certificate"):
         raise InvalidArgument("the body must have 'Certificate': PEM, or the base64 of a DER, PEM or PFX file")
-    await known.upload(given_rights(definition), definition["Certificate"], definition.get("Password"))
+    await registry.upload(given_rights(definition), definition["Certificate"], definition.get("Password"))
     return Response(201)
 
 
 async def edit(request: Request) -> Response:
     """Replace the name, the clearance and the permissions of a certificate, or disable it."""
-    known, definition = registry_of(request), definition_of(request)
-    await known.edit(checked_thumbprint(definition.get("Thumbprint") or ""), given_rights(definition))
+    registry, definition = registry_of(request), definition_of(request)
+    await registry.edit(checked_thumbprint(definition.get("Thumbprint") or ""), given_rights(definition))
     return Response(201)
 
 
@@ -53,14 +53,18 @@ async def delete(request: Request) -> Response:
 def get(request: Request) -> Response:
     """Return all certificates, or those with the given `name` or `thumbprint`."""
     server, name, wanted = request.server, request.text("name").lower(), request.text("thumbprint")
-    found = registry_of(request).all() if server.secured else []
+    registrations = registry_of(request).all() if server.secured else []
     if wanted:
-        found = [each for each in found if each.is_named_by(wanted.replace(":", "").strip().upper())]
-        if not found:
+        registrations = [
+            registration
+            for registration in registrations
+            if registration.is_named_by(wanted.replace(":", "").strip().upper())
+        ]
+        if not registrations:
             return Response(404)
-    found = [each for each in found if name in ("", each.rights.name.lower())]
-    page = found[request.number("start", 0) :][: request.number("pagesize", len(found))]
-    results = [registry_of(request).describe(each, request.flag("metadataonly")) for each in page]
+    registrations = [registration for registration in registrations if name in ("", registration.rights.name.lower())]
+    page = registrations[request.number("start", 0) :][: request.number("pagesize", len(registrations))]
+    results = [registry_of(request).describe(registration, request.flag("metadataonly")) for registration in page]
     return json_response({
         "Results": results,
         "LoadedServerCert": server.tls and server.tls.credential.certificate.thumbprint,
@@ -121,9 +125,9 @@ async def _replace(request: Request, is_dry_run: bool) -> None:
         raise BadRequest("this server has no certificate to replace: it runs without Security.Certificate.Path")
     from pynori.security.credentials import read_credential
 
-    given, at_once = request.decoded(_Replacement), request.flag("replaceimmediately")
+    replacement, at_once = request.decoded(_Replacement), request.flag("replaceimmediately")
     try:
-        credential = await asyncio.to_thread(read_credential, given.certificate.encode(), given.password)
+        credential = await asyncio.to_thread(read_credential, replacement.certificate.encode(), replacement.password)
     except InvalidArgument as error:
         raise InvalidArgument(f"Unable to load the provided certificate: {error}") from None
     request.note(thumbprint=credential.certificate.thumbprint)

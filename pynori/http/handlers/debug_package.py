@@ -41,17 +41,17 @@ async def build(server: Server, tags: list[str] | None) -> bytes:
 
     async def collect(tag: str) -> None:
         for question, clean in _PARTS:
-            (found,) = await server.relay.ask_all(question, [tag]) or [{"Error": "it has left the cluster"}]
-            if found["Error"]:
-                files[f"node-{tag}/error.txt"] = found["Error"] + "\n"
+            (report,) = await server.relay.ask_all(question, [tag]) or [{"Error": "it has left the cluster"}]
+            if report["Error"]:
+                files[f"node-{tag}/error.txt"] = report["Error"] + "\n"
                 return
             if question.report == "metrics":
-                files[f"node-{tag}/metrics.txt"] = found["Text"]
+                files[f"node-{tag}/metrics.txt"] = report["Text"]
             else:
-                files[f"node-{tag}/{question.report}.json"] = clean(found)
+                files[f"node-{tag}/{question.report}.json"] = clean(report)
 
     await asyncio.gather(*map(collect, tags or server.relay.urls()))
-    return await asyncio.to_thread(_zipped, files)
+    return await asyncio.to_thread(_zip_files, files)
 
 
 def _cluster(server: Server) -> Report:
@@ -66,7 +66,7 @@ def _cluster(server: Server) -> Report:
 
 def _without_cause(text: str) -> str:
     before, colon, _ = text.partition(": ")
-    return _with_cause(before, True) + (f": {REMOVED}" if colon else "")
+    return _with_cause(before, is_of_database=True) + (f": {REMOVED}" if colon else "")
 
 
 def _with_cause(text: str, is_of_database: bool) -> str:
@@ -75,54 +75,58 @@ def _with_cause(text: str, is_of_database: bool) -> str:
     return _NAMED.sub(f"'{REMOVED}'", text) if is_of_database else text
 
 
-def _alerts(report: Report) -> Report:
-    for each in report["Alerts"]:
-        is_of_database = each["Database"] not in (None, "*")
-        is_harmless = not is_of_database or each["Kind"] in _HARMLESS
-        each["Text"] = _with_cause(each["Text"], is_of_database) if is_harmless else _without_cause(each["Text"])
+def _redact_alerts(report: Report) -> Report:
+    for alert in report["Alerts"]:
+        is_of_database = alert["Database"] not in (None, "*")
+        is_harmless = not is_of_database or alert["Kind"] in _HARMLESS
+        alert["Text"] = _with_cause(alert["Text"], is_of_database) if is_harmless else _without_cause(alert["Text"])
     return report
 
 
-def _logs(report: Report) -> Report:
-    return report | {"Entries": [_log_line(each) for each in report["Entries"]]}
+def _redact_logs(report: Report) -> Report:
+    return report | {"Entries": [_log_line(line) for line in report["Entries"]]}
 
 
 def _log_line(line: Report) -> Report:
-    kept = {
+    """Return a log line without the fields that may quote a document. Of an error, keep the type and the frames."""
+    redacted = {
         name: value
         for name, value in line.items()
         if name in ("ts", "level", "src", "node", "db", "err.code") or not isinstance(value, str | list | dict)
     }
     is_harmless = line["src"] in _HARMLESS and "err" not in line
-    kept["msg"] = _with_cause(line["msg"], "db" in line) if is_harmless else _without_cause(line["msg"])
+    redacted["msg"] = _with_cause(line["msg"], "db" in line) if is_harmless else _without_cause(line["msg"])
     if "err" in line:
-        kept |= {
+        redacted |= {
             "err": line["err"].partition(":")[0],
-            "stack": [e.strip() for e in _FRAME.findall(line.get("stack", ""))],
+            "stack": [frame.strip() for frame in _FRAME.findall(line.get("stack", ""))],
         }
-    return kept
+    return redacted
 
 
 def _slow_queries(report: Report) -> Report:
-    entries = [each | {"Query": _LITERAL.sub("?", each["Query"]), "Parameters": REMOVED} for each in report["Entries"]]
+    entries = [
+        entry | {"Query": _LITERAL.sub("?", entry["Query"]), "Parameters": REMOVED} for entry in report["Entries"]
+    ]
     return report | {"Entries": entries}
 
 
+# The reports that each node is asked for, each with the function that redacts it. `dict` only copies a report.
 _PARTS: tuple[tuple[Question, Callable[[Report], Report]], ...] = (
     (Question("threads"), dict),
-    (Question("alerts"), _alerts),
+    (Question("alerts"), _redact_alerts),
     (Question("settings"), dict),
     (Question("raft", count=200), dict),
     (Question("history", count=3_600), dict),
     (Question("storage"), dict),
     (Question("indexes"), dict),
     (Question("slow-queries"), _slow_queries),
-    (Question("logs"), _logs),
+    (Question("logs"), _redact_logs),
     (Question("metrics"), dict),
 )
 
 
-def _zipped(files: dict[str, Any]) -> bytes:
+def _zip_files(files: dict[str, Any]) -> bytes:
     content = io.BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as archive:
         for name, value in sorted(files.items()):

@@ -12,13 +12,13 @@ def stats(request: Request) -> Response:
     opened = request.open_database()
     name = request.text("name")
     chosen = [opened.indexes.find(name)] if name else opened.indexes.all()
-    return json_response({"Results": [statistics.full(each, opened.database) for each in chosen]})
+    return json_response({"Results": [statistics.full(index, opened.database) for index in chosen]})
 
 
 def status(request: Request) -> Response:
     """Return the status of each index."""
     indexes = request.open_database().indexes
-    shown = [{"Name": each.name, "Status": each.status} for each in indexes.all()]
+    shown = [{"Name": index.name, "Status": index.status} for index in indexes.all()]
     return json_response({"Status": "Paused" if indexes.is_paused else "Running", "Indexes": shown})
 
 
@@ -34,8 +34,9 @@ async def clear_errors(request: Request) -> Response:
     """Delete the errors of the named indexes, or of all."""
     indexes = request.open_database().indexes
     names = request.texts("name")
-    for each in [indexes.find(name) for name in names] if names else indexes.all():
-        await each.clear_errors()
+    chosen = [indexes.find(name) for name in names] if names else indexes.all()
+    for index in chosen:
+        await index.clear_errors()
     return Response(204)
 
 
@@ -49,7 +50,7 @@ def staleness(request: Request) -> Response:
 def progress(request: Request) -> Response:
     """Return the progress of each index."""
     opened = request.open_database()
-    return json_response({"Results": [statistics.progress(each, opened.database) for each in opened.indexes.all()]})
+    return json_response({"Results": [statistics.progress(index, opened.database) for index in opened.indexes.all()]})
 
 
 def performance(request: Request) -> Response:

@@ -38,13 +38,14 @@ async def put_scripts(request: Request) -> Response:
 
 async def deploy(request: Request, *, scripts_only: bool) -> Response:
     """Deploy all definitions of the body, or none when one is refused."""
-    given = request.json_object().get("Indexes")
-    if not isinstance(given, list) or not all(isinstance(each, dict) for each in given):
+    definitions = request.json_object().get("Indexes")
+    if not isinstance(definitions, list) or not all(isinstance(definition, dict) for definition in definitions):
         raise InvalidArgument("the body must contain 'Indexes', a list of definitions")
-    request.note(indexes=[each.get("Name") for each in given])
-    raft_index = await request.open_database().indexes.put(*given, scripts_only=scripts_only)
+    request.note(indexes=[definition.get("Name") for definition in definitions])
+    raft_index = await request.open_database().indexes.put(*definitions, scripts_only=scripts_only)
     return json_response(
-        {"Results": [{"Index": each["Name"], "RaftCommandIndex": raft_index} for each in given]}, status=201
+        {"Results": [{"Index": definition["Name"], "RaftCommandIndex": raft_index} for definition in definitions]},
+        status=201,
     )
 
 
@@ -53,13 +54,13 @@ def get(request: Request) -> Response:
     indexes = request.open_database().indexes
     name = request.text("name")
     if name:
-        found = indexes.get(name)
-        return Response(404) if found is None else json_response({"Results": [indexes.shown(found)]})
+        index = indexes.get(name)
+        return Response(404) if index is None else json_response({"Results": [indexes.shown(index)]})
     start = request.number("start", 0)
     page = indexes.all()[start:][: request.number("pagesize", 2**31 - 1)]
     if request.flag("namesonly"):
-        return json_response({"Results": [each.name for each in page]})
-    return json_response({"Results": [indexes.shown(each) for each in page]})
+        return json_response({"Results": [listed.name for listed in page]})
+    return json_response({"Results": [indexes.shown(listed) for listed in page]})
 
 
 async def delete(request: Request) -> Response:
@@ -85,12 +86,12 @@ def has_changed(request: Request) -> Response:
 
 def csharp_definition(request: Request) -> Response:
     """Return the definition of a static index as the source of a C# class."""
-    found = request.open_database().indexes.get(request.required("name"))
-    if found is None:
+    index = request.open_database().indexes.get(request.required("name"))
+    if index is None:
         return Response(404)
-    if not isinstance(found.definition, IndexDefinition):
+    if not isinstance(index.definition, IndexDefinition):
         raise InvalidArgument("Can't create C# index definition from auto indexes")  # in RavenDB's words
-    return Response(200, creation_task(found.definition).encode(), content_type=TEXT)
+    return Response(200, creation_task(index.definition).encode(), content_type=TEXT)
 
 
 def history(request: Request) -> Response:
@@ -102,9 +103,11 @@ def history(request: Request) -> Response:
 
 def rolling(request: Request) -> Response:
     """Return the progress of the rolling deployment of one index, or of all, on each node."""
-    found = request.open_database().record["RollingIndexes"]
+    deployments = request.open_database().record["RollingIndexes"]
     name = request.text("name").lower()
-    return json_response({"RollingIndexes": {key: each for key, each in found.items() if name in ("", key.lower())}})
+    return json_response(
+        {"RollingIndexes": {key: deployment for key, deployment in deployments.items() if name in ("", key.lower())}}
+    )
 
 
 def terms(request: Request) -> Reply:
@@ -128,8 +131,8 @@ def terms_options(request: Request) -> tuple[str, str, int]:
 def terms_answer(index: Index, field_name: str, after: str, limit: int) -> Response:
     with index.read() as snapshot:
         result_etag = snapshot.txn_id
-        found = terms_of(index, snapshot, field_name, after, limit)
-    texts = msgspec.Raw(gil.encoded(map(term_text, found)))
+        page = terms_of(index, snapshot, field_name, after, limit)
+    texts = msgspec.Raw(gil.encoded(map(term_text, page)))
     return json_response({"Terms": texts, "ResultEtag": result_etag, "IndexName": index.name})
 
 
@@ -149,22 +152,24 @@ def terms_of(index: Index, snapshot: IndexSnapshot, field_name: str, after: str,
 
 def find_field(snapshot: IndexSnapshot, name: str) -> IndexField | None:
     """Return the field of a name, in any case."""
-    return snapshot.field(name) or next((each for each in snapshot.fields() if each.name.lower() == name.lower()), None)
+    return snapshot.field(name) or next(
+        (field for field in snapshot.fields() if field.name.lower() == name.lower()), None
+    )
 
 
 def listed_terms(snapshot: IndexSnapshot, field: int, after: str, last: Term, limit: int) -> list[Term]:
     """Return up to `limit` terms after the term `last`, whose text is `after`. If that is empty, start at the first."""
-    found: list[Term] = []
+    collected: list[Term] = []
     # Null is the first term, but `after=None` means "from the start". To continue after null, drop the first result.
     skips_null = bool(after) and last is None
-    while len(found) < limit:
-        count = min(limit - len(found), INDEX_TERMS_PAGE_MAX)
+    while len(collected) < limit:
+        count = min(limit - len(collected), INDEX_TERMS_PAGE_MAX)
         page = snapshot.terms(field, after=last, limit=count + skips_null)
-        found += [value for value, _ in page[skips_null:]]
+        collected += [value for value, _ in page[skips_null:]]
         if len(page) < count + skips_null:
             break
         last, skips_null = page[-1][0], page[-1][0] is None
-    return found
+    return collected
 
 
 def listed_ids(snapshot: IndexSnapshot, after: str, limit: int) -> list[Term]:
@@ -176,12 +181,12 @@ def listed_ids(snapshot: IndexSnapshot, after: str, limit: int) -> list[Term]:
 
 def term_of(snapshot: IndexSnapshot, field: int, text: str) -> Term:
     """The term with this text: a number, true, false or null if the field has that term, else a string."""
-    given: list[Term] = []
+    candidates: list[Term] = []
     if text in WORDS:
-        given.append(WORDS[text])
+        candidates.append(WORDS[text])
     for kind in (int, float):
         try:
-            given.append(kind(text))
+            candidates.append(kind(text))
         except ValueError:
             continue
-    return next((each for each in given if snapshot.count_of(field, each)), text)
+    return next((candidate for candidate in candidates if snapshot.count_of(field, candidate)), text)

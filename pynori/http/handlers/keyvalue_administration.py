@@ -47,7 +47,7 @@ def transfer(request: Request) -> Response:
         leads = next((each.node_id for each in moved.replicas if each.leader), None)
         return {"Replicas": [each.node_id for each in moved.replicas], "Leader": leads}
 
-    return _started(request, "ShardTransfer", f"Transfer of shard {shard}", work)
+    return _start_operation(request, "ShardTransfer", f"Transfer of shard {shard}", work)
 
 
 def snapshot(request: Request) -> Response:
@@ -60,7 +60,7 @@ def snapshot(request: Request) -> Response:
     async def work(progress: Progress) -> dict[str, Any]:
         return _result(await service.snapshots.take(destination, body.get("Shard"), key, "", progress))
 
-    return _started(request, "ShardSnapshot", f"Snapshot to {destination}", work)
+    return _start_operation(request, "ShardSnapshot", f"Snapshot to {destination}", work)
 
 
 async def list_snapshots(request: Request) -> Response:
@@ -68,9 +68,10 @@ async def list_snapshots(request: Request) -> Response:
     from pynori.server.keyvalue.snapshot_files import SUFFIX
 
     destination = _destination(_service(request), _configuration(request.json_object()))
-    found = [each for each in await asyncio.to_thread(destination.list) if each.name.endswith(SUFFIX)]
+    snapshots = [file for file in await asyncio.to_thread(destination.list) if file.name.endswith(SUFFIX)]
     listed = [
-        {"Name": each.name, "SizeBytes": each.size_bytes, "At": wire_time(names.time_of(each.name))} for each in found
+        {"Name": file.name, "SizeBytes": file.size_bytes, "At": wire_time(names.time_of(file.name))}
+        for file in snapshots
     ]
     return json_response({"Location": str(destination), "Snapshots": listed})
 
@@ -86,7 +87,7 @@ def restore(request: Request) -> Response:
         may_replace = bool(body.get("Replace"))
         return _result(await service.snapshots.restore(source, name, shard, configuration.key, may_replace, progress))
 
-    return _started(request, "ShardRestore", f"Restore from {source.address_of(name)}", work)
+    return _start_operation(request, "ShardRestore", f"Restore from {source.address_of(name)}", work)
 
 
 def schedules(request: Request) -> Response:
@@ -135,7 +136,7 @@ def _result(made: Made) -> dict[str, Any]:
     return {"File": made.address, "Shards": made.shards, "SizeBytes": made.size_bytes}
 
 
-def _started(
+def _start_operation(
     request: Request, kind: str, description: str, work: Callable[[Progress], Awaitable[dict[str, Any]]]
 ) -> Response:
     """Run `work` in the background as an operation of the server, and respond with the operation's id."""

@@ -32,37 +32,37 @@ async def document_pieces(
     `seen` is called with the JSON of each document.
     """
     claim = Claim(request.listener.answers, request.database_name)
-    held = bytearray()
+    buffer = bytearray()
     try:
         for count, (text, id) in enumerate(entries, 1):
-            held += text
-            found = snapshot.json(id, metadata_only, BUDGET_FREE_SIZE_BYTES)
-            is_large = isinstance(found, int)  # for a document above that limit, `json` returns only its size
-            if isinstance(found, int):
-                await claim.hold(found, is_held=False)
-                if found > LOOP_BODY_SIZE_BYTES_MAX:
-                    found = await asyncio.to_thread(snapshot.json, id, metadata_only)
+            buffer += text
+            document = snapshot.json(id, metadata_only, BUDGET_FREE_SIZE_BYTES)
+            is_large = isinstance(document, int)  # for a document above that limit, `json` returns only its size
+            if isinstance(document, int):
+                await claim.hold(document, is_held=False)
+                if document > LOOP_BODY_SIZE_BYTES_MAX:
+                    document = await asyncio.to_thread(snapshot.json, id, metadata_only)
                 else:
-                    found = snapshot.json(id, metadata_only)
-            assert not isinstance(found, int)
-            found = found or b"null"
+                    document = snapshot.json(id, metadata_only)
+            assert not isinstance(document, int)
+            document = document or b"null"
             if seen is not None:
-                await gil.run(len(found) > LOOP_BODY_SIZE_BYTES_MAX, partial(seen, found))
-            for offset in range(0, len(found), CHUNK_SIZE_BYTES):
-                held += found[offset : offset + CHUNK_SIZE_BYTES]
-                if len(held) >= CHUNK_SIZE_BYTES or count % LISTED_DOCUMENTS_MAX == 0:
-                    yield bytes(held)
-                    held.clear()
+                await gil.run(len(document) > LOOP_BODY_SIZE_BYTES_MAX, partial(seen, document))
+            for offset in range(0, len(document), CHUNK_SIZE_BYTES):
+                buffer += document[offset : offset + CHUNK_SIZE_BYTES]
+                if len(buffer) >= CHUNK_SIZE_BYTES or count % LISTED_DOCUMENTS_MAX == 0:
+                    yield bytes(buffer)
+                    buffer.clear()
             if is_large:
                 claim.release()
-        yield bytes(held)
+        yield bytes(buffer)
     finally:
         claim.release()
 
 
 def with_commas(ids: Iterable[str]) -> Iterator[tuple[bytes, str]]:
     """Return the entries of a JSON array for `document_pieces`: each id with the comma that precedes it."""
-    return ((b"," if place else b"", id) for place, id in enumerate(ids))
+    return ((b"," if position else b"", id) for position, id in enumerate(ids))
 
 
 def listing(

@@ -45,12 +45,12 @@ async def preview_replacement(request: Request) -> Response:
 
 async def _replace_node(request: Request, is_dry_run: bool) -> Response:
     server, tag, url = request.server, request.named_node("nodetag"), request.required("url")
-    new, plan = await relocation.replace_node(
+    new_tag, plan = await relocation.replace_node(
         server.state, server.nodes, server.databases, tag, url, request.flag("force"), is_dry_run
     )
     request.note(losses=plan.losses)
     losses = {"EmptyShards": plan.empty_shards, "MovingShards": plan.moving_shards, "Losses": plan.losses}
-    return json_response({"NodeTag": new, **losses, **_shape(request, plan)})
+    return json_response({"NodeTag": new_tag, **losses, **_report_plan(request, plan)})
 
 
 async def preview_removal(request: Request) -> Response:
@@ -58,10 +58,10 @@ async def preview_removal(request: Request) -> Response:
     server, name, tag = request.server, request.named_database(), request.named_node("node")
     await server.state.driver.read_barrier()
     record = named_record(request, name)
-    held, group = Topology.of_record(record).instances, describe_group(record["DatabaseName"])
-    if tag not in held:
+    instances, group = Topology.of_record(record).instances, describe_group(record["DatabaseName"])
+    if tag not in instances:
         raise InvalidArgument(f"node '{tag[:40]}' has no instance of {group}")
-    if held == [tag]:
+    if instances == [tag]:
         return json_response({"DeletesDatabase": True, "Losses": [f"the only copy of {group}"]})
     terms = Terms(keeps_files=request.flag("keep-files"), force=request.flag("force"))
     losses = await server.databases.preview_removal(name, [tag], terms)
@@ -74,12 +74,13 @@ async def spread(request: Request) -> Response:
     without = request.tag_of(request.text("without"))
     request.note(without=without)
     plan = await relocation.spread(server.state, server.databases, without, request.flag("dry-run"))
-    return json_response(_shape(request, plan))
+    return json_response(_report_plan(request, plan))
 
 
-def _shape(request: Request, plan: relocation.Plan) -> dict[str, Any]:
-    request.note(moves=[list(each) for each in plan.moves])
-    moves = [{"Database": each.database, "From": each.source or None, "To": each.target} for each in plan.moves]
+def _report_plan(request: Request, plan: relocation.Plan) -> dict[str, Any]:
+    """Add the moves of a plan to the audit log, and return the plan as fields of a response."""
+    request.note(moves=[list(move) for move in plan.moves])
+    moves = [{"Database": move.database, "From": move.source or None, "To": move.target} for move in plan.moves]
     return {"Moves": moves, "Blocked": plan.blocked}
 
 
@@ -130,10 +131,10 @@ async def forget_slot(request: Request) -> Response:
 async def drain(request: Request) -> Response:
     """Move the clients, tasks and leads of node `nodeTag` to other nodes; with `value=false`, end that."""
     server = request.server
-    kept = await relocation.drain(
+    still_served = await relocation.drain(
         server.state, server.databases, request.named_node("nodetag"), request.flag("value", True)
     )
-    return json_response({"StillServed": kept})
+    return json_response({"StillServed": still_served})
 
 
 async def pause_replication(request: Request) -> Response:
@@ -141,15 +142,15 @@ async def pause_replication(request: Request) -> Response:
     state, node, pauses = request.server.state, request.tag_of(request.text("node")), request.flag("value", True)
     state.require_upgraded("pausing replication", Feature.MAINTENANCE)
 
-    def change(known: Topology) -> Topology:
-        paused = set(known.paused)
-        if node and node not in {*known.instances, *paused} - {ALL_NODES}:
+    def change(topology: Topology) -> Topology:
+        paused = set(topology.paused)
+        if node and node not in {*topology.instances, *paused} - {ALL_NODES}:
             raise InvalidArgument(f"node '{node[:40]}' has no instance of the database")
         if pauses:
             paused.add(node or ALL_NODES)
         else:
             paused = paused - {node} if node else set()
-        return database_topology.with_paused(known, sorted(paused))
+        return database_topology.with_paused(topology, sorted(paused))
 
     index = await state.records.change_topology(request.database_name, change)
     return json_response({"RaftCommandIndex": index, "Paused": Topology.of_record(record_of(request)).paused})
@@ -158,29 +159,29 @@ async def pause_replication(request: Request) -> Response:
 async def move_task(request: Request) -> Response:
     """Make `node` the mentor of the task or subscription `taskName`. `type` decides between tasks of the same name."""
     state, name, node = request.server.state, request.required("taskname"), request.named_node("node")
-    record, wanted = record_of(request), request.text("type")
+    record, wanted_type = record_of(request), request.text("type")
     if node not in (members := mentors_of(request, record)):
         names = ", ".join(map(state.naming.names.name_of, members))
         given = request.required("node")[:40]
         raise InvalidArgument(f"the node must be a member of the database ({names}), got '{given}'")
-    kinds = {each.name: each for each in TASK_TYPES if find_task(record, each, 0, name) is not None}
+    kinds = {kind.name: kind for kind in TASK_TYPES if find_task(record, kind, 0, name) is not None}
     subscriptions = request.open_database().subscriptions
-    found = [*kinds, *(["Subscription"] if subscriptions.store.get(name) is not None else [])]
-    found = [each for each in found if wanted in ("", each)]
-    if len(found) != 1:
-        some = f"tasks of the types {' and '.join(found)}" if found else "no task"
-        raise InvalidArgument(f"the database has {some} with the name '{name[:100]}'")
+    type_names = [*kinds, *(["Subscription"] if subscriptions.store.get(name) is not None else [])]
+    type_names = [kind for kind in type_names if wanted_type in ("", kind)]
+    if len(type_names) != 1:
+        what_exists = f"tasks of the types {' and '.join(type_names)}" if type_names else "no task"
+        raise InvalidArgument(f"the database has {what_exists} with the name '{name[:100]}'")
     mentor: dict[str, Any] = {"MentorNode": node, "PinToMentorNode": request.flag("pin")}
 
     def change(stored: Record) -> None:
-        json_to_edit(own_task(stored, kinds[found[0]], 0, name)).update(mentor)
+        json_to_edit(own_task(stored, kinds[type_names[0]], 0, name)).update(mentor)
         check_versions(state, stored)
 
-    if found[0] in kinds:
+    if type_names[0] in kinds:
         await state.records.update(request.database_name, change)
     else:
         await subscriptions.update({"Name": name, **mentor}, "")
-    return json_response({"RaftCommandIndex": state.raft_index, "TaskType": found[0], "ResponsibleNode": node})
+    return json_response({"RaftCommandIndex": state.raft_index, "TaskType": type_names[0], "ResponsibleNode": node})
 
 
 async def checkpoint(request: Request) -> Response:
@@ -191,14 +192,14 @@ async def checkpoint(request: Request) -> Response:
 
 async def put_journals(request: Request) -> Response:
     """Move the journals of this node's instance into `folder`, or without one back beside the data file."""
-    databases, given = request.server.databases, request.text("folder")
-    root = Path(given) if given else None
-    request.note(folder=given)
+    databases, folder_text = request.server.databases, request.text("folder")
+    root = Path(folder_text) if folder_text else None
+    request.note(folder=folder_text)
     if root is not None and not (root.is_absolute() and root.is_dir()):
-        raise InvalidArgument(f"'folder' must be the absolute path of a folder on the node, got '{given[:200]}'")
+        raise InvalidArgument(f"'folder' must be the absolute path of a folder on the node, got '{folder_text[:200]}'")
     data = request.server.data_directory
     if root is not None and data is not None and root.resolve().is_relative_to(data.databases.resolve()):
-        raise InvalidArgument(f"'folder' must be outside of {data.databases}, got '{given[:200]}'")
+        raise InvalidArgument(f"'folder' must be outside of {data.databases}, got '{folder_text[:200]}'")
     name = request.database_name
     folder = await databases.uninterrupted(f"move of the journals of {name}", _move_journals(databases, name, root))
     return json_response({"NodeTag": request.server.node_tag, "Path": str(folder)})
@@ -206,15 +207,15 @@ async def put_journals(request: Request) -> Response:
 
 async def _move_journals(databases: Databases, name: str, root: Path | None) -> Path:
     async with databases.turn(name):
-        found = databases.find(name)
-        if (directory := found.database.directory) is None:
+        opened = databases.find(name)
+        if (directory := opened.database.directory) is None:
             raise OperationFailed("the database is in memory, so it has no journals on a disk")
-        databases.withdraw(found)
+        databases.withdraw(opened)
         try:
-            await found.close()
+            await opened.close()
             await asyncio.to_thread(move_journals, directory, root)
         except OSError as error:
             raise OperationFailed(f"the journals cannot be moved: {error}") from error
         finally:
-            await databases.open(found.name)
+            await databases.open(opened.name)
     return journal_folder(directory)

@@ -61,17 +61,18 @@ decode_entries = msgspec.json.Decoder(Entries).decode
 def post(request: Request) -> Reply:
     """Run several requests to the database in one."""
     entries = entries_of(request)
-    made, size = [OPENING], 0
-    for place, entry in enumerate(entries):
+    body_parts, size = [OPENING], 0
+    for position, entry in enumerate(entries):
         if size > STREAM_CHUNK_SIZE_BYTES:
-            return rest_of(request, made, entries[place:], finish(request, entry, None))
+            return rest_of(request, body_parts, entries[position:], finish(request, entry, None))
         inner, reply = begin(request, entry)
         if type(reply) is not Response:
-            return rest_of(request, made, entries[place:], finish(request, entry, (inner, reply)))
-        made.append(result := result_member(reply, not place) or whole_result(reply, place))
+            return rest_of(request, body_parts, entries[position:], finish(request, entry, (inner, reply)))
+        result = result_member(reply, not position) or whole_result(reply, position)
+        body_parts.append(result)
         size += len(result)
-    made.append(b"]}")
-    return Response(200, b"".join(made))
+    body_parts.append(b"]}")
+    return Response(200, b"".join(body_parts))
 
 
 def entries_of(request: Request) -> list[Entry]:
@@ -96,6 +97,7 @@ def check_entries(entries: object) -> None:
 
 
 def whole_result(answer: Response, place: int) -> bytes:
+    """Return an inner response as an element of `Results`, after a comma unless its position `place` is 0."""
     body = answer.body if answer.content_type == JSON and answer.status != 304 else b""
     return b'%b{"Result":%b%b' % (b"," if place else b"", body or b"null", result_end(answer))
 
@@ -117,20 +119,26 @@ async def rest_of(
 async def pieces(
     outer: Request, made: list[bytes], entries: list[Entry], answer: Response | StreamResponse
 ) -> AsyncIterator[bytes]:
-    before, size = b"".join(made), 0
-    for place, entry in enumerate(entries, len(made) - 1):
+    """Yield the body of a multi-get: first `made`, then a result for each entry. `answer` is that of `entries[0]`."""
+    unsent = b"".join(made)  # sent together with the first result, and empty from then on
+    size = 0
+    for position, entry in enumerate(entries, len(made) - 1):
         try:
-            answer = answer if before else await finish(outer, entry, None)
+            if not unsent:
+                answer = await finish(outer, entry, None)
         except IndexDoesNotExist as error:
             if size <= WHOLE_ANSWER_SIZE_BYTES_MAX:
                 raise
             answer = error_response(error, str(entry.url))  # too late to change the outer status
         if isinstance(answer, Response):
-            whole, before = before + whole_result(answer, place), b""
+            whole = unsent + whole_result(answer, position)
+            unsent = b""
             size += len(whole)
             yield whole
             continue
-        start, end, before = before + (b',{"Result":' if place else b'{"Result":'), result_end(answer), b""
+        start = unsent + (b',{"Result":' if position else b'{"Result":')
+        end = result_end(answer)
+        unsent = b""
         size += len(start) + len(end)
         try:
             yield start
@@ -162,6 +170,7 @@ async def call_long(inner: Request) -> Answer:
 
 
 def as_load(inner: Request, missing: Response) -> Response:
+    """Give a 404 of a document load the body `MISSING`. Return any other 404 unchanged."""
     return Response(404, MISSING) if inner.route.handler in (documents.get, documents.post) else missing
 
 
@@ -189,6 +198,7 @@ async def collect(stream: StreamResponse) -> Response | StreamResponse:
 
 
 def inner_request(outer: Request, entry: Entry) -> Request:
+    """Validate an entry, and build the request that it describes, with the caller of the outer request."""
     path, method, fields = entry.url, entry.method or "GET", entry.headers or {}
     if not isinstance(path, str) or not isinstance(method, str) or not isinstance(fields, dict):
         raise InvalidArgument("a request in a multi-get must have a 'Url', and may have a 'Method' and 'Headers'")
@@ -207,11 +217,12 @@ def inner_request(outer: Request, entry: Entry) -> Request:
 
 
 def lowered_fields(outer: Request, fields: dict[str, Any]) -> dict[bytes, bytes]:
-    given = {name.lower().encode(): str(value).encode() for name, value in fields.items() if value is not None}
-    is_known_as_missing = documents.NOT_FOUND_ETAG.encode() in given.get(b"if-none-match", b"")
+    """Return the headers of an inner request with lower-case names, without a cached 404 that the client cannot use."""
+    lowered = {name.lower().encode(): str(value).encode() for name, value in fields.items() if value is not None}
+    is_known_as_missing = documents.NOT_FOUND_ETAG.encode() in lowered.get(b"if-none-match", b"")
     if is_known_as_missing and not accepts_304_for_missing(outer.fields):
-        del given[b"if-none-match"]
-    return given
+        del lowered[b"if-none-match"]
+    return lowered
 
 
 def accepts_304_for_missing(fields: dict[bytes, bytes]) -> bool:

@@ -96,7 +96,9 @@ def listed(database: Database, skip: int, size: int) -> Iterator[bytes]:
         if shapes:
             yield separator + encode_json(shapes)[1:-1]
             separator = b","
-        skip, size, after = max(0, skip - len(ids)), size - len(shapes), ids[-1]
+        skip = max(0, skip - len(ids))
+        size -= len(shapes)
+        after = ids[-1]
     yield b"]}"
 
 
@@ -108,9 +110,9 @@ def summary(id: str, versions: Sequence[Version]) -> dict[str, Any]:
 
 def solver(request: Request) -> Response:
     """Return the rules that resolve conflicts, and their latest failures."""
-    found = request.open_database()
-    config = found.record["ConflictSolverConfig"]
-    return json_response({**config, "Failures": found.replication.resolver.failures})
+    opened = request.open_database()
+    config = opened.record["ConflictSolverConfig"]
+    return json_response({**config, "Failures": opened.replication.resolver.failures})
 
 
 async def put_solver(request: Request) -> Response:
@@ -135,16 +137,18 @@ class _ScriptTest(msgspec.Struct, rename="pascal"):
 async def try_solver(request: Request) -> Response:
     """Run a merge script on the given versions of a document, and return its result. Nothing is stored."""
     try:
-        given = msgspec.json.decode(request.body, type=_ScriptTest)
+        trial = msgspec.json.decode(request.body, type=_ScriptTest)
     except msgspec.DecodeError as error:
         raise InvalidArgument(f"the body must have 'Script' and 'Documents', a list of objects: {error}") from None
-    if not given.script.strip() or not given.documents:
+    if not trial.script.strip() or not trial.documents:
         raise InvalidArgument("'Script' and 'Documents' must not be empty")
-    documents = [msgspec.json.encode({**each, "@metadata": each.get("@metadata", {})}) for each in given.documents]
+    documents = [
+        msgspec.json.encode({**version, "@metadata": version.get("@metadata", {})}) for version in trial.documents
+    ]
     resolver = request.open_database().replication.resolver
-    outcome = await resolver.run_script(given.script, documents, bool(given.has_tombstone))
+    outcome = await resolver.run_script(trial.script, documents, bool(trial.has_tombstone))
     merged = merged_by(outcome)
-    metadata = msgspec.json.decode(given.documents[0].get("@metadata", b"{}"))
+    metadata = msgspec.json.decode(trial.documents[0].get("@metadata", b"{}"))
     collection = metadata.get("@collection") if isinstance(metadata, dict) else None
     if merged is not None and merged.body is not None and isinstance(collection, str):
         merged = Merged(with_default_collection(merged.body, collection))
@@ -218,8 +222,8 @@ async def verify(request: Request) -> Response:
             "NotCompared": unreached,
             "Behind": report.behind,
             "IsPartial": report.is_partial,
-            "Differences": [difference_shape(each) for each in report.differences],
-            "Repaired": [difference_shape(each) for each in report.repaired],
+            "Differences": [difference_shape(difference) for difference in report.differences],
+            "Repaired": [difference_shape(difference) for difference in report.repaired],
         }
     )
 

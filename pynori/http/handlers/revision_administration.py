@@ -27,49 +27,50 @@ RECORD_FIELDS = {"revisions": "Revisions", "conflicts": "RevisionsForConflicts",
 def get_configuration(request: Request) -> Response:
     """Return the configuration of revisions, of conflict revisions, or of the bin cleaner."""
     field = record_field(request)
-    found = request.open_database().record.get(field)
-    if found is None and field == "RevisionsForConflicts":
-        found = checked_rule(CONFLICTS_DEFAULT)
-    return Response(404) if found is None else json_response(found)
+    configuration = request.open_database().record.get(field)
+    if configuration is None and field == "RevisionsForConflicts":
+        configuration = checked_rule(CONFLICTS_DEFAULT)
+    return Response(404) if configuration is None else json_response(configuration)
 
 
 async def configure(request: Request) -> Response:
     """Replace the configuration of revisions, of conflict revisions, or of the bin cleaner."""
-    field, given = record_field(request), request.json_object()
-    checked = REVISION_FIELDS[field](given)
+    field, body = record_field(request), request.json_object()
+    checked = REVISION_FIELDS[field](body)
 
     def change(record: dict[str, Any]) -> None:
-        record[field] = changed_revisions(record.get(field), given) if field == "Revisions" else checked
+        record[field] = changed_revisions(record.get(field), body) if field == "Revisions" else checked
 
     index = await request.server.state.records.update(request.database_name, change)
     return json_response({"RaftCommandIndex": index})
 
 
 def record_field(request: Request) -> str:
+    """Return the field of the database record that the request's route configures."""
     return RECORD_FIELDS[request.route.path.split("/")[-2]]
 
 
 async def delete(request: Request) -> Response:
     """Delete revisions of some documents: all, those of a period, or those with given change vectors."""
-    given = typed(
+    body = typed(
         request.json_object(), DocumentIds=TEXTS, RevisionsChangeVectors=TEXTS, From=TEXT, To=TEXT,
         RemoveForceCreatedRevisions=SWITCH,
     )  # fmt: skip
-    if not given.get("DocumentIds"):
+    if not body.get("DocumentIds"):
         raise InvalidArgument("request 'DocumentIds' cannot be null or empty.")
-    first = 0 if given.get("From") is None else moment_ticks(given["From"], "'From'")
-    last = NO_LIMIT if given.get("To") is None else moment_ticks(given["To"], "'To'")
-    if last <= first:
+    from_ticks = 0 if body.get("From") is None else moment_ticks(body["From"], "'From'")
+    to_ticks = NO_LIMIT if body.get("To") is None else moment_ticks(body["To"], "'To'")
+    if to_ticks <= from_ticks:
         raise InvalidArgument("'To' must be later than 'From'")
-    vectors = set(given.get("RevisionsChangeVectors") or ())
-    spared = 0 if given.get("RemoveForceCreatedRevisions") else Flag.FORCED
+    vectors = set(body.get("RevisionsChangeVectors") or ())
+    spared_flag = 0 if body.get("RemoveForceCreatedRevisions") else Flag.FORCED
     database, total = request.open_database().database, 0
 
     def is_chosen(head: StreamItem) -> bool:
-        return first <= ticks_of(head) <= last and (not vectors or head.change_vector in vectors)
+        return from_ticks <= ticks_of(head) <= to_ticks and (not vectors or head.change_vector in vectors)
 
-    for id in given["DocumentIds"]:
-        total += await revision_upkeep.delete_chosen(database, id, is_chosen, spared)
+    for id in body["DocumentIds"]:
+        total += await revision_upkeep.delete_chosen(database, id, is_chosen, spared_flag)
     return json_response({"TotalDeletes": total})
 
 
@@ -83,10 +84,10 @@ class Reverts(NamedTuple):
 
 def reverts_of(request: Request) -> Reverts:
     vectors = FieldType(dict[str, str], "an object of strings")
-    given = typed(request.json_object(), IdToChangeVector=vectors, ExpectedChangeVectors=vectors, KeepCurrent=SWITCH)
-    if not given.get("IdToChangeVector"):
+    body = typed(request.json_object(), IdToChangeVector=vectors, ExpectedChangeVectors=vectors, KeepCurrent=SWITCH)
+    if not body.get("IdToChangeVector"):
         raise InvalidArgument("'IdToChangeVector' must name a revision for at least one id")
-    return Reverts(given["IdToChangeVector"], given.get("ExpectedChangeVectors"), bool(given.get("KeepCurrent")))
+    return Reverts(body["IdToChangeVector"], body.get("ExpectedChangeVectors"), bool(body.get("KeepCurrent")))
 
 
 async def revert_documents(request: Request) -> Response:
@@ -98,19 +99,19 @@ async def revert_documents(request: Request) -> Response:
 
 def revert(request: Request) -> Response:
     """Start an operation that reverts documents to a point in time."""
-    given, opened, tally = options_of(request), request.open_database(), Tally()
-    moment = moment_ticks(given.get("Time") or "", "'Time'")
-    collections = given.get("Collections") or ()
-    steps = revision_upkeep.revert_all(opened.database, opened.revisions.rules, moment, collections, tally)
-    return start(request, "DatabaseRevert", "RevertedDocuments", given, steps, tally)
+    options, opened, tally = options_of(request), request.open_database(), Tally()
+    target_ticks = moment_ticks(options.get("Time") or "", "'Time'")
+    collections = options.get("Collections") or ()
+    steps = revision_upkeep.revert_all(opened.database, opened.revisions.rules, target_ticks, collections, tally)
+    return start(request, "DatabaseRevert", "RevertedDocuments", options, steps, tally)
 
 
 def enforce(request: Request) -> Response:
     """Start an operation that removes all revisions that the configuration does not keep."""
-    given, database, tally = options_of(request), request.open_database().database, Tally()
-    forced_too = bool(given.get("IncludeForceCreated"))
-    steps = revision_upkeep.enforce(database, given.get("Collections") or (), forced_too, tally)
-    return start(request, "EnforceRevisionConfiguration", "RemovedRevisions", given, steps, tally)
+    options, database, tally = options_of(request), request.open_database().database, Tally()
+    forced_too = bool(options.get("IncludeForceCreated"))
+    steps = revision_upkeep.enforce(database, options.get("Collections") or (), forced_too, tally)
+    return start(request, "EnforceRevisionConfiguration", "RemovedRevisions", options, steps, tally)
 
 
 def options_of(request: Request) -> dict[str, Any]:

@@ -53,6 +53,7 @@ def get(request: Request) -> Reply:
 
 @with_our_errors
 def arrays(database: Database, id: str, name: str, part: Range) -> Response:
+    """Respond with a range of a time series as arrays in MessagePack, or with 404."""
     with closing(database.snapshot()) as snapshot:
         if not exists(Series(snapshot, id, name)):
             return Response(404)
@@ -69,16 +70,17 @@ def ranges(request: Request) -> Reply:
     def pieces(snapshot: DocumentSnapshot) -> Iterator[bytes]:
         if not any(exists(Series(snapshot, id, name)) for name, _ in wanted):
             return
+        # By the lower-case name of a series: its first spelling in the request, and the JSON of each of its ranges.
         by_name: dict[str, tuple[str, list[Iterator[bytes]]]] = {}
         for name, part in wanted:
             if pager.left:
                 by_name.setdefault(lower(name), (name, []))[1].append(pager.take(Series(snapshot, id, name), part))
         yield b'{"Id":%b,"Values":{' % encode_json(id)
-        for place, (name, taken) in enumerate(by_name.values()):
-            yield b"%b%b:" % (b"," if place else b"", encode_json(name))
-            for number, each in enumerate(taken):
-                yield b"," if number else b"["
-                yield from each
+        for series_number, (name, series_ranges) in enumerate(by_name.values()):
+            yield b"%b%b:" % (b"," if series_number else b"", encode_json(name))
+            for range_number, range_pieces in enumerate(series_ranges):
+                yield b"," if range_number else b"["
+                yield from range_pieces
             yield b"]"
         yield b"}}"
 
@@ -135,14 +137,16 @@ def answer(request: Request, pieces: Callable[[DocumentSnapshot], Iterator[bytes
             raise from_engine(error) from error
 
     may_wait = database.cold_reads.are_likely or (database.neighbours is not None and request.flag("includetags"))
-    made = StreamResponse(made_in_thread(read())) if may_wait else at_once(read())
-    return tagged(request, made.body) if isinstance(made, Response) else long_answer(request, made)
+    response = StreamResponse(made_in_thread(read())) if may_wait else at_once(read())
+    return tagged(request, response.body) if isinstance(response, Response) else long_answer(request, response)
 
 
 async def long_answer(request: Request, begun: StreamResponse) -> Answer:
-    made = await read_ahead(begun, WHOLE_ANSWER_SIZE_BYTES_MAX)
-    return tagged(request, made.body) if isinstance(made, Response) else made
+    """Read ahead in a stream. If it ends soon, respond with it in one piece, which can have an ETag."""
+    response = await read_ahead(begun, WHOLE_ANSWER_SIZE_BYTES_MAX)
+    return tagged(request, response.body) if isinstance(response, Response) else response
 
 
 def tagged(request: Request, body: bytes) -> Response:
+    """Respond with a body and its hash as the ETag, or with 404 if the body is empty."""
     return tagged_response(request, body, f"{xxh3_64_of(body):016x}") if body else Response(404)

@@ -31,14 +31,16 @@ class ValueNames(msgspec.Struct, rename="pascal"):
 
 def get(request: Request) -> Response:
     """Return the configuration of time series."""
-    found = request.open_database().record["TimeSeries"]
-    return Response(404) if found is None else json_response(found)
+    configuration = request.open_database().record["TimeSeries"]
+    return Response(404) if configuration is None else json_response(configuration)
 
 
 async def post(request: Request) -> Response:
     """Set the configuration of time series."""
-    given = checked_series(request.json_object())
-    index = await request.server.state.records.update(request.database_name, lambda old: old.update(TimeSeries=given))
+    configuration = checked_series(request.json_object())
+    index = await request.server.state.records.update(
+        request.database_name, lambda old: old.update(TimeSeries=configuration)
+    )
     return json_response({"RaftCommandIndex": index})
 
 
@@ -58,41 +60,46 @@ async def delete_policy(request: Request) -> Response:
 
 async def post_names(request: Request) -> Response:
     """Name the values of a time series in a collection."""
-    given = converted(request.json_object(), ValueNames)
-    if not (given.collection and given.time_series and given.value_names):
+    naming = converted(request.json_object(), ValueNames)
+    if not (naming.collection and naming.time_series and naming.value_names):
         raise InvalidArgument("'Collection', 'TimeSeries' and 'ValueNames' must not be empty")
 
     def change(configuration: Configuration) -> None:
-        by_series = configuration.named_values.setdefault(spelling_in(configuration.named_values, given.collection), {})
-        name = spelling_in(by_series, given.time_series)
-        if not given.update and by_series.get(name, given.value_names) != given.value_names:
+        by_series = configuration.named_values.setdefault(
+            spelling_in(configuration.named_values, naming.collection), {}
+        )
+        name = spelling_in(by_series, naming.time_series)
+        if not naming.update and by_series.get(name, naming.value_names) != naming.value_names:
             raise InvalidArgument(
-                f"Failed to update the names for time-series '{name}' in collection '{given.collection}': "
+                f"Failed to update the names for time-series '{name}' in collection '{naming.collection}': "
                 "it has other names, and 'Update' is false"
             )
-        by_series[name] = given.value_names
+        by_series[name] = naming.value_names
 
     return await update(request, change)
 
 
 async def replace_policy(request: Request, name: str, policy: Policy | None) -> Response:
+    """Replace the policy `name` of the request's collection with `policy`, or remove it if that is None."""
     collection = request.required("collection")
 
     def change(configuration: Configuration) -> None:
         spelling = spelling_in(configuration.collections, collection)
         if policy is None and spelling not in configuration.collections:
             return
-        known = configuration.collections.setdefault(spelling, CollectionPolicies())
+        of_collection = configuration.collections.setdefault(spelling, CollectionPolicies())
         if lower(name) == RAW_POLICY:
-            known.raw_policy = policy or Policy()
+            of_collection.raw_policy = policy or Policy()
         else:
-            others = [each for each in known.policies if lower(each.name) != lower(name)]
-            known.policies = others if policy is None else [*others, policy]
+            others = [other for other in of_collection.policies if lower(other.name) != lower(name)]
+            of_collection.policies = others if policy is None else [*others, policy]
 
     return await update(request, change)
 
 
 async def update(request: Request, change: Callable[[Configuration], None]) -> Response:
+    """Apply `change` to the configuration in the database's record, validate the result and store it."""
+
     def in_record(record: Record) -> None:
         configuration = converted(record["TimeSeries"], Configuration)
         change(configuration)

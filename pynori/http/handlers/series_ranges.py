@@ -54,8 +54,8 @@ def series_includes(request: Request, snapshot: DocumentSnapshot, ids: Sequence[
 
 def entry_pieces(chunks: Iterator[bytes], follows_entries: bool = False) -> Iterator[bytes]:
     """Yield the entries of successive chunks with commas between them, and before them if they follow others."""
-    for place, entries in enumerate(chunks):
-        yield b"," + entries if place or follows_entries else entries
+    for chunk_number, entries in enumerate(chunks):
+        yield b"," + entries if chunk_number or follows_entries else entries
 
 
 class Pager:
@@ -120,8 +120,8 @@ class Pager:
             yield b"]}"
             return
         yield b'],"Includes":{'
-        for place, found in enumerate(filter(None, map(series.snapshot.get, ids))):
-            yield b"%b%b:%b" % (b"," if place else b"", encode_json(found.id), found.json)
+        for position, document in enumerate(filter(None, map(series.snapshot.get, ids))):
+            yield b"%b%b:%b" % (b"," if position else b"", encode_json(document.id), document.json)
         yield b"}}"
 
     def _write_chunk(self, series: Series, chunk: Chunk, ids: list[str]) -> bytes:
@@ -133,12 +133,13 @@ class Pager:
         return chunk.json()
 
     def _is_new(self, id: str) -> bool:
-        before = len(self._included)
+        """Note that a document is included, and return whether it was not before. Raises LimitExceeded."""
+        count_before = len(self._included)
         self._included.add(lower(id))
-        if before > QUERY_INCLUDED_DOCUMENTS_MAX:
+        if count_before > QUERY_INCLUDED_DOCUMENTS_MAX:
             limit = f"QUERY_INCLUDED_DOCUMENTS_MAX ({QUERY_INCLUDED_DOCUMENTS_MAX})"
             raise LimitExceeded(f"the tags name more documents than {limit}")
-        return len(self._included) > before
+        return len(self._included) > count_before
 
 
 def _with_shares(series: Series, chunk: Chunk) -> list[ShownEntry]:

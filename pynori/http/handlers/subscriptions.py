@@ -21,16 +21,22 @@ TASK_TYPE = "Subscription"
 
 async def create(request: Request) -> Response:
     """Create a subscription."""
-    given = request.with_tags(request.json_object(), "MentorNode")
-    given = {**given, "Id": request.number("id", 0), "Disabled": request.flag("disabled") or given.get("Disabled")}
-    return _named(request, await request.open_database().subscriptions.create(given, request.raft_request_id()))
+    definition = request.with_tags(request.json_object(), "MentorNode")
+    definition = {
+        **definition,
+        "Id": request.number("id", 0),
+        "Disabled": request.flag("disabled") or definition.get("Disabled"),
+    }
+    return _named(request, await request.open_database().subscriptions.create(definition, request.raft_request_id()))
 
 
 async def update(request: Request) -> Response:
     """Change a subscription, or create it with `CreateNew`. The status is 304 if nothing has changed."""
     subscriptions = request.open_database().subscriptions
-    given = request.with_tags(request.json_object(), "MentorNode")
-    entry, is_changed = await subscriptions.update(given, request.raft_request_id(), partial(require_control, request))
+    definition = request.with_tags(request.json_object(), "MentorNode")
+    entry, is_changed = await subscriptions.update(
+        definition, request.raft_request_id(), partial(require_control, request)
+    )
     return _named(request, entry) if is_changed else Response(304)
 
 
@@ -51,7 +57,7 @@ async def delete(request: Request) -> Response:
 
 async def drop(request: Request) -> Response:
     """Disconnect the workers of a subscription, or the one with `workerId`."""
-    entry = _entry(request, "name", "id")
+    entry = _find_entry(request, "name", "id")
     await _require_control(request, entry["SubscriptionName"])
     await request.open_database().subscriptions.drop(entry, request.text("workerid"))
     return Response(204)
@@ -69,10 +75,12 @@ def list_all(request: Request) -> Response:
     """Return the subscriptions with their lag and their workers."""
     subscriptions = request.open_database().subscriptions
     is_one = request.text("name") or request.number("id", 0)
-    entries = [_entry(request, "name", "id")] if is_one else subscriptions.store.all()
+    entries = [_find_entry(request, "name", "id")] if is_one else subscriptions.store.all()
     page = entries[request.number("start", 0) :][: request.number("pagesize", limits.SUBSCRIPTIONS_MAX)]
     statuses = subscriptions.statuses(page)
-    return json_response({"Results": [each for each in statuses if each["Connections"] or not request.flag("running")]})
+    return json_response(
+        {"Results": [status for status in statuses if status["Connections"] or not request.flag("running")]}
+    )
 
 
 def state(request: Request) -> Response:
@@ -87,7 +95,9 @@ def connection_details(request: Request) -> Response:
 
 def details_of(status: dict[str, Any]) -> Response:
     workers = status["Connections"]
-    mode = "None" if not workers else "Concurrent" if workers[0]["Strategy"] == "Concurrent" else "Single"
+    mode = "None"
+    if workers:
+        mode = "Concurrent" if workers[0]["Strategy"] == "Concurrent" else "Single"
     return json_response({"Results": workers, "SubscriptionMode": mode})
 
 
@@ -96,7 +106,8 @@ def _status(request: Request) -> dict[str, Any]:
     return subscriptions.statuses([subscriptions.known(request.required("name"))])[0]
 
 
-def _entry(request: Request, name_key: str, id_key: str) -> Entry:
+def _find_entry(request: Request, name_key: str, id_key: str) -> Entry:
+    """Return the subscription whose name is in the query key `name_key`, or else whose id is in `id_key`."""
     name = request.text(name_key)
     return request.open_database().subscriptions.known(name, 0 if name else request.number(id_key, 0))
 
@@ -110,7 +121,8 @@ async def preview(request: Request) -> Response:
     start = 0
     while start < len(text):
         end = object_end(text, start)
-        message, start = msgspec.json.decode(text[start:end], type=dict[str, msgspec.Raw]), end
+        message = msgspec.json.decode(text[start:end], type=dict[str, msgspec.Raw])
+        start = end
         if "Exception" in message:
             metadata = msgspec.json.decode(message["Data"])["@metadata"]
             named = {"Id": metadata["@id"], "ChangeVector": metadata["@change-vector"]}
@@ -133,12 +145,12 @@ def is_meant(request: Request) -> bool:
 def tasks(request: Request) -> list[dict[str, Any]]:
     """Return a database's subscriptions as ongoing tasks. The database need not be loaded."""
     store = ClusterSubscriptions(request.server.state, request.database_name)
-    return [_task(request, store, each) for each in store.all()]
+    return [_task(request, store, entry) for entry in store.all()]
 
 
 def get_task(request: Request) -> Response:
     try:
-        entry = _entry(request, "taskname", "key")
+        entry = _find_entry(request, "taskname", "key")
     except SubscriptionDoesNotExist:
         return Response(404)
     return json_response(_task(request, ClusterSubscriptions(request.server.state, request.database_name), entry))
@@ -146,7 +158,7 @@ def get_task(request: Request) -> Response:
 
 async def set_task_state(request: Request) -> Response:
     """Enable or disable a subscription."""
-    entry = _entry(request, "taskname", "key")
+    entry = _find_entry(request, "taskname", "key")
     await _require_control(request, entry["SubscriptionName"])
     await request.open_database().subscriptions.set_disabled(entry, request.flag("disable", True))
     return _changed(request, entry)
@@ -154,7 +166,7 @@ async def set_task_state(request: Request) -> Response:
 
 async def delete_task(request: Request) -> Response:
     """Delete a subscription by its task id."""
-    entry = _entry(request, "taskname", "id")
+    entry = _find_entry(request, "taskname", "id")
     await _require_control(request, entry["SubscriptionName"])
     await request.open_database().subscriptions.delete(entry["SubscriptionName"])
     return _changed(request, entry)

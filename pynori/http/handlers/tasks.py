@@ -43,20 +43,20 @@ from pynori.server.tasks.responsible import responsible_node
 
 async def put_connection_string(request: Request) -> Response:
     """Create or replace a connection string."""
-    given = request.json_object()
-    list_name = string_list(given.get("Type"))
-    name = given.get("Name")
+    connection_string = request.json_object()
+    list_name = string_list(connection_string.get("Type"))
+    name = connection_string.get("Name")
     if not isinstance(name, str) or not name:
         raise InvalidArgument("a connection string must have a 'Name'")
     request.note(connection_string=name)
     if list_name == "RavenConnectionStrings":
-        urls = checked_connection_string(given).get("TopologyDiscoveryUrls")
-        if not given.get("Database") or not urls:
+        urls = checked_connection_string(connection_string).get("TopologyDiscoveryUrls")
+        if not connection_string.get("Database") or not urls:
             raise InvalidArgument(f"connection string '{name}' must have 'Database' and 'TopologyDiscoveryUrls'")
-        given["TopologyDiscoveryUrls"] = [url.rstrip("/") for url in urls]
+        connection_string["TopologyDiscoveryUrls"] = [url.rstrip("/") for url in urls]
 
     def change(record: Record) -> None:
-        record[list_name][name] = given
+        record[list_name][name] = connection_string
 
     return json_response({"RaftCommandIndex": await request.server.state.records.update(request.database_name, change)})
 
@@ -66,14 +66,14 @@ async def get_connection_strings(request: Request) -> Response:
     record = record_of(request)
     name = request.text("connectionstringname")
     if not name:
-        return json_response(shown_to(request, {each: record[each] for each in CONNECTION_STRINGS.values()}))
+        return json_response(shown_to(request, {field: record[field] for field in CONNECTION_STRINGS.values()}))
     wanted = string_list(request.text("type"))
-    found = record[wanted].get(name)
-    if found is None and await request.server.databases.catch_up(request.database_name):
-        found = record_of(request)[wanted].get(name)
-    answer: dict[str, Any] = {list_name: {} for list_name in CONNECTION_STRINGS.values()}
-    answer[wanted] = {} if found is None else {name: found}
-    return json_response(shown_to(request, answer))
+    connection_string = record[wanted].get(name)
+    if connection_string is None and await request.server.databases.catch_up(request.database_name):
+        connection_string = record_of(request)[wanted].get(name)
+    by_type: dict[str, Any] = {list_name: {} for list_name in CONNECTION_STRINGS.values()}
+    by_type[wanted] = {} if connection_string is None else {name: connection_string}
+    return json_response(shown_to(request, by_type))
 
 
 async def delete_connection_string(request: Request) -> Response:
@@ -84,7 +84,9 @@ async def delete_connection_string(request: Request) -> Response:
 
     def change(record: Record) -> None:
         for kind in TASK_TYPES:
-            for task in tasks_of(record, kind) if string_type in kind.string_types else ():
+            if string_type not in kind.string_types:
+                continue
+            for task in tasks_of(record, kind):
                 if task.connection_string_name == name:
                     raise InvalidArgument(f"connection string '{name}' is used by the task '{task.name}'")
         record[list_name].pop(name, None)
@@ -94,11 +96,11 @@ async def delete_connection_string(request: Request) -> Response:
 
 def string_list(string_type: object) -> str:
     """The field of a record that holds the connection strings of a type. Raises: InvalidArgument."""
-    found = CONNECTION_STRINGS.get(str(string_type))
-    if found is None:
+    field = CONNECTION_STRINGS.get(str(string_type))
+    if field is None:
         types = ", ".join(CONNECTION_STRINGS)
         raise InvalidArgument(f"the type of a connection string must be one of {types}, got '{str(string_type)[:40]}'")
-    return found
+    return field
 
 
 # ---- tasks
@@ -106,11 +108,11 @@ def string_list(string_type: object) -> str:
 
 async def put(request: Request) -> Response:
     """Create an ongoing task, or replace the one whose TaskId is given."""
-    kind = next(each for each in TASK_TYPES if request.route.path.endswith(f"/admin/tasks/{each.path}"))
-    given = request.json_object().get(kind.body_field)
-    if not isinstance(given, dict):
+    kind = next(candidate for candidate in TASK_TYPES if request.route.path.endswith(f"/admin/tasks/{candidate.path}"))
+    definition = request.json_object().get(kind.body_field)
+    if not isinstance(definition, dict):
         raise InvalidArgument(f"the body must contain '{kind.body_field}', the definition of a task")
-    return await define(request, kind, named(kind, given))
+    return await define(request, kind, named(kind, definition))
 
 
 async def put_backup(request: Request) -> Response:
@@ -137,8 +139,8 @@ async def define(
         nonlocal task_id
         check_names(record, kind, task, mentors_of(request, record))
         prepare(record)
-        string = record["RavenConnectionStrings"].get(task.get("ConnectionStringName"))
-        if "Raven" in kind.string_types and not string.get("Database"):
+        connection_string = record["RavenConnectionStrings"].get(task.get("ConnectionStringName"))
+        if "Raven" in kind.string_types and not connection_string.get("Database"):
             request.require(Permission.OPERATOR, "a task that names the database at the other end")
         task_id = put_task(record, kind, task, state.raft_index + 1)
         check_versions(state, record)
@@ -155,10 +157,10 @@ def mentors_of(request: Request, record: Record) -> list[str]:
 
 def check_names(record: Record, kind: TaskType, task: dict[str, Any], mentors: list[str]) -> None:
     """Raise InvalidArgument if a task names a connection string or a mentor node that the database does not have."""
-    string = task.get("ConnectionStringName")
-    known = [name for string_type in kind.string_types for name in record[CONNECTION_STRINGS[string_type]]]
-    if kind.string_types and string not in known:
-        raise InvalidArgument(f"there is no connection string '{string}' for a task of type '{kind.name}'")
+    string_name = task.get("ConnectionStringName")
+    existing_names = [name for string_type in kind.string_types for name in record[CONNECTION_STRINGS[string_type]]]
+    if kind.string_types and string_name not in existing_names:
+        raise InvalidArgument(f"there is no connection string '{string_name}' for a task of type '{kind.name}'")
     mentor = task.get("MentorNode")
     if mentor and mentor not in mentors:
         raise InvalidArgument(f"'MentorNode' must be a member of database '{record['DatabaseName']}', got '{mentor}'")
@@ -229,9 +231,9 @@ def shape(request: Request, record: Record, kind: TaskType, task: TaskDefinition
     if node == request.server.node_tag and not disabled and kind.stays_loaded:
         status = request.server.databases.find(record["DatabaseName"]).tasks.status(task.id)
     connection, error = status or ("None" if disabled else "NotOnThisNode", None)
-    working = request.server.backups.shape(record["DatabaseName"], task.id) if kind is BACKUP else {}
+    details = request.server.backups.shape(record["DatabaseName"], task.id) if kind is BACKUP else {}
     if kind.name == "CdcSink" and (opened := request.server.databases.look_up(record["DatabaseName"])[0]):
-        working = next((each.details() for each in opened.etl.pipelines() if each.id == task.id), {})
+        details = next((pipeline.details() for pipeline in opened.etl.pipelines() if pipeline.id == task.id), {})
     url = request.node_urls().get(node)
     return {
         "TaskId": task.id,
@@ -242,5 +244,5 @@ def shape(request: Request, record: Record, kind: TaskType, task: TaskDefinition
         "ResponsibleNode": {"NodeTag": node or None, "NodeUrl": url, "ResponsibleNode": node or None},
         "MentorNode": task.stored.get("MentorNode") or None,
         "PinToMentorNode": task.is_pinned,
-        **shown_to(request, {"Error": error, **kind.shape(record, task.stored), **working}),
+        **shown_to(request, {"Error": error, **kind.shape(record, task.stored), **details}),
     }

@@ -48,6 +48,7 @@ class _Download:
             return
 
     async def content(self, size_bytes: int) -> AsyncIterator[bytes]:
+        """Yield the next `size_bytes` of the response, which are the content of one attachment."""
         while size_bytes:
             held = self._held or await self._next_chunk()
             piece, self._held = held[:size_bytes], held[size_bytes:]
@@ -60,37 +61,39 @@ class _Download:
 
 
 async def get_many(orchestrator: Orchestrator) -> Answer:
-    named = named_attachments(orchestrator.request)
-    owners = [orchestrator.map.shard_of(wanted.document_id) for wanted in named]
+    """Stream the requested attachments. If one shard has them all, forward the request to it."""
+    requested = named_attachments(orchestrator.request)
+    owners = [orchestrator.map.shard_of(wanted.document_id) for wanted in requested]
     shards = {shard.number: shard for shard in owners}
     if len(shards) < 2:
         return await settle(orchestrator.forward(owners[0] if owners else orchestrator.any_shard()))
     downloads: dict[int, _Download] = {}
-    found: list[tuple[_Download, dict[str, Any]]] = []
+    attachments: list[tuple[_Download, dict[str, Any]]] = []
 
     async def pieces() -> AsyncIterator[bytes]:
         try:
             for number, shard in shards.items():
-                own = [wanted for wanted, owner in zip(named, owners, strict=True) if owner is shard]
-                downloads[number] = _Download(await orchestrator.send(shard, body=encode_json({"Attachments": own})))
+                of_shard = [wanted for wanted, owner in zip(requested, owners, strict=True) if owner is shard]
+                downloads[number] = _Download(
+                    await orchestrator.send(shard, body=encode_json({"Attachments": of_shard}))
+                )
                 await downloads[number].read_listing()
-            for wanted, owner in zip(named, owners, strict=True):
+            for wanted, owner in zip(requested, owners, strict=True):
                 listed = downloads[owner.number].listed
-                if listed and (listed[0]["DocumentId"], lower(listed[0]["Name"])) == (
-                    wanted.document_id,
-                    lower(wanted.name),
-                ):
-                    found.append((downloads[owner.number], listed.popleft()))
+                wanted_key = (wanted.document_id, lower(wanted.name))
+                # A shard lists its attachments in the order of the request, and leaves out the missing ones.
+                if listed and (listed[0]["DocumentId"], lower(listed[0]["Name"])) == wanted_key:
+                    attachments.append((downloads[owner.number], listed.popleft()))
             yield b""
-            yield encode_json({"AttachmentsMetadata": [details for _, details in found]})
-            for download, details in found:
+            yield encode_json({"AttachmentsMetadata": [details for _, details in attachments]})
+            for download, details in attachments:
                 async for piece in download.content(details["Size"]):
                     yield piece
         finally:
             for download in downloads.values():
                 await download.close()
 
-    begun = pieces()
-    await anext(begun)  # Run up to the first `yield`, so that an error in a listing can still set the status.
-    listing_size = len(encode_json({"AttachmentsMetadata": [details for _, details in found]}))
-    return StreamResponse(begun, size_bytes=listing_size + sum(details["Size"] for _, details in found))
+    stream = pieces()
+    await anext(stream)  # Run up to the first `yield`, so that an error in a listing can still set the status.
+    listing_size = len(encode_json({"AttachmentsMetadata": [details for _, details in attachments]}))
+    return StreamResponse(stream, size_bytes=listing_size + sum(details["Size"] for _, details in attachments))

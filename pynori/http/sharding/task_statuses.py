@@ -61,8 +61,10 @@ async def _add_states(orchestrator: Orchestrator, tasks: Sequence[Json]) -> None
     """Give tasks their state in the whole database, and in `Shards` that in each shard."""
     running = [task for task in tasks if task["TaskType"] != "Backup" and task["TaskState"] != "Disabled"]
     by_shard = await together(_states_in(orchestrator, shard, running) for shard in orchestrator.map.shards)
-    for task, of_all in zip(running, zip(*by_shard, strict=True), strict=True):
-        states = [state for shard, state in zip(orchestrator.map.shards, of_all, strict=True) if _runs_in(shard, task)]
+    for task, in_all_shards in zip(running, zip(*by_shard, strict=True), strict=True):
+        states = [
+            state for shard, state in zip(orchestrator.map.shards, in_all_shards, strict=True) if _runs_in(shard, task)
+        ]
         worst = max(states, key=lambda state: (state["Error"] is not None, _rank(state["TaskConnectionStatus"])))
         task |= {"TaskConnectionStatus": worst["TaskConnectionStatus"], "Error": worst["Error"], "Shards": states}
     for task in tasks:
@@ -71,6 +73,7 @@ async def _add_states(orchestrator: Orchestrator, tasks: Sequence[Json]) -> None
 
 
 def _rank(state: str) -> int:
+    """Return how bad a connection status is: the higher, the worse."""
     return _STATES.index(state) if state in _STATES else 0
 
 
@@ -79,21 +82,22 @@ async def _states_in(orchestrator: Orchestrator, shard: Shard, tasks: Sequence[J
     nodes = [_responsible(orchestrator, shard, task) for task in tasks]
     states: dict[int, Json] = {}
     for node in dict.fromkeys(nodes):
-        places = [place for place, tag in enumerate(nodes) if tag == node]
-        keys = [tasks[place].get("SubscriptionName") or tasks[place]["TaskId"] for place in places]
+        positions = [position for position, tag in enumerate(nodes) if tag == node]
+        keys = [tasks[position].get("SubscriptionName") or tasks[position]["TaskId"] for position in positions]
         try:
             results = await orchestrator.shards.network.send(Instance.of(shard, node), CONNECTIONS, (keys,))
         except ShardMoved:
             raise
         except Unavailable as error:
-            results = [("NotActive", f"node {node} is unavailable ({error.message})")] * len(places)
-        for place, (connection, reason) in zip(places, results, strict=True):
+            results = [("NotActive", f"node {node} is unavailable ({error.message})")] * len(positions)
+        for position, (connection, reason) in zip(positions, results, strict=True):
             state = {"TaskConnectionStatus": connection, "Error": reason and f"{shard.title}: {reason}"}
-            states[place] = {"ShardNumber": shard.number, "NodeTag": node, **shown_to(orchestrator.request, state)}
-    return [states[place] for place in range(len(tasks))]
+            states[position] = {"ShardNumber": shard.number, "NodeTag": node, **shown_to(orchestrator.request, state)}
+    return [states[position] for position in range(len(tasks))]
 
 
 def _responsible(orchestrator: Orchestrator, shard: Shard, task: Json) -> str:
+    """Return the tag of the node that runs a task in a shard, or else of the shard's first member."""
     state = orchestrator.request.server.state
     if not state.records.has(shard.name):
         raise ShardMoved(f"{shard.title} has been replaced")
@@ -128,9 +132,9 @@ async def statistics(orchestrator: Orchestrator) -> Response:
     for task in tasks:
         for script in task["Stats"]:
             key = task["TaskId"], script["TransformationName"]
-            if any(key not in own for own in by_shard):
+            if any(key not in of_shard for of_shard in by_shard):
                 raise ShardMoved(f"not all shards have followed a change of the task '{task['TaskName']}'")
-            parts = [own[key] for shard, own in zip(shards, by_shard, strict=True) if _runs_in(shard, task)]
+            parts = [of_shard[key] for shard, of_shard in zip(shards, by_shard, strict=True) if _runs_in(shard, task)]
             script["Statistics"] = shown_to(request, parts[0] if len(parts) == 1 else _added_up(shards, parts))
     return json_response({"Results": tasks})
 
@@ -149,12 +153,13 @@ async def _statistics_in(
             rows += await orchestrator.shards.network.send(Instance.of(shard, node), STATISTICS, (ids, measures_lag))
         except Unavailable:
             rows += await orchestrator.shards.call(shard, STATISTICS, ids, measures_lag)
-    return {(id, script): own for id, script, own in rows}
+    return {(id, script): of_script for id, script, of_script in rows}
 
 
 async def serve_statistics(
     opened: OpenDatabase, task_ids: list[int], measures_lag: bool
 ) -> list[tuple[int, str, Json]]:
+    """Return (task id, script name, statistics) for each script of the tasks on this instance."""
     pipelines = [pipeline for pipeline in opened.etl.pipelines() if pipeline.id in task_ids]
     if measures_lag:
         for pipeline in pipelines:
@@ -163,14 +168,15 @@ async def serve_statistics(
 
 
 def _added_up(shards: Sequence[Shard], statistics: Sequence[Json]) -> Json:
+    """Combine the statistics that one script has in each shard: add up the counts, and take the worst state."""
     pairs = zip(shards, statistics, strict=True)
-    errors = [f"{shard.title}: {own['Error']}" for shard, own in pairs if own["Error"]]
+    errors = [f"{shard.title}: {of_shard['Error']}" for shard, of_shard in pairs if of_shard["Error"]]
     return {
-        **{field: sum(own.get(field, 0) for own in statistics) for field in _ADDED},
-        "State": max((own["State"] for own in statistics), key=_rank),
+        **{field: sum(of_shard.get(field, 0) for of_shard in statistics) for field in _ADDED},
+        "State": max((of_shard["State"] for of_shard in statistics), key=_rank),
         "Error": next(iter(errors), None),
-        "LastSuccessTime": max(own["LastSuccessTime"] or "" for own in statistics) or None,
-        "FailedDocuments": [failure for own in statistics for failure in own["FailedDocuments"]],
-        "IsLagExact": all(own.get("IsLagExact", True) for own in statistics),
-        "LagSeconds": max(own.get("LagSeconds", 0) for own in statistics),
+        "LastSuccessTime": max(of_shard["LastSuccessTime"] or "" for of_shard in statistics) or None,
+        "FailedDocuments": [failure for of_shard in statistics for failure in of_shard["FailedDocuments"]],
+        "IsLagExact": all(of_shard.get("IsLagExact", True) for of_shard in statistics),
+        "LagSeconds": max(of_shard.get("LagSeconds", 0) for of_shard in statistics),
     }

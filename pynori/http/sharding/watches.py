@@ -72,6 +72,7 @@ def parse_position(position: str) -> Sequence[tuple[Buckets, str | None]]:
     matches = [_PART.fullmatch(part) for part in position.removeprefix(PREFIX).split(";")]
     places = [(_parse_buckets(match[1]), match[2]) for match in matches if match is not None]
     sets = [buckets for buckets, _ in places]
+    # Each part must be well-formed, and together they must have each bucket exactly once.
     if None in matches or sharding.union(sets) != ALL_BUCKETS or sum(map(sharding.count, sets)) != BUCKET_COUNT:
         raise InvalidArgument(f"expected the position of a change or a watch, got {position!r:.80}")
     return places
@@ -90,6 +91,7 @@ def _position(parts: Sequence[_Part]) -> str:
 
 
 async def _read(orchestrator: Orchestrator, part: _Part, wait_ms: int) -> ChangePage:
+    """Return the next page of a part's shard, with only the changes in the part's buckets."""
     start = {"now": "true"} if part.place is None else {"position": part.place}
     query = urlencode({**start, "collection": orchestrator.request.text("collection"), "waitMs": wait_ms})
     response = await orchestrator.whole(part.shard, method="GET", query=query, body=b"")
@@ -144,10 +146,16 @@ def _unite(parts: Sequence[_Part], has_more: bool) -> list[_Part]:
     """
     united: list[_Part] = []
     for _, of_shard in itertools.groupby(parts, lambda part: part.shard.number):
-        own = list(of_shard)
-        places = [str(part.place).split("|") for part in own]
+        shard_parts = list(of_shard)
+        places = [str(part.place).split("|") for part in shard_parts]  # instance id, etag, vector and perhaps SKIPS
         have_met = all(place[:2] == places[0][:2] and not (has_more and place[-1] == SKIPS) for place in places)
-        if have_met and len(own) > 1:
-            own = [_Part(own[0].shard, own[0].shard.buckets, common_position([str(part.place) for part in own]))]
-        united += own
+        if have_met and len(shard_parts) > 1:
+            shard_parts = [
+                _Part(
+                    shard_parts[0].shard,
+                    shard_parts[0].shard.buckets,
+                    common_position([str(part.place) for part in shard_parts]),
+                )
+            ]
+        united += shard_parts
     return united
