@@ -156,7 +156,7 @@ class ServerBackend(Backend):
     def _call_for(self, question: Question) -> Call:
         if not isinstance(question, Load):
             return Call("POST", database_path(self.name, "/queries"), question.body, self._options.timeout_ms)
-        ids, query = question.ids, [("include", each) for each in question.includes]
+        ids, query = question.ids, [("include", include) for include in question.includes]
         try:
             if len(ids) == 1 and 0 < len(ids[0]) <= URL_ID_LENGTH_MAX:
                 path = database_path(self.name, f"/docs?{urlencode([('id', ids[0]), *query])}")
@@ -188,7 +188,7 @@ class ServerBackend(Backend):
     def _ask_with(self, questions: Sequence[Question], confirming: dict[str, str] | None) -> list[bytes]:
         """Send loads and queries with the header fields `confirming`, and return the bodies of their responses."""
         try:
-            return self._ask([self._call_for(each) for each in questions], confirming)
+            return self._ask([self._call_for(question) for question in questions], confirming)
         except PynoriError as error:
             if self._options.embed is not None and "--embedding-url" in str(error):
                 error.args = (NOT_OWN_EMBED,)
@@ -211,11 +211,15 @@ class ServerBackend(Backend):
             content = msgspec.Raw(call.body) if isinstance(call.body, bytes) else None
             requests.append({"Method": call.method, "Url": path, "Query": f"?{query}", "Content": content})
         body, more_ms = msgspec.json.encode({"Requests": requests}), max(item.more_ms for item in calls)
-        whole = Call("POST", database_path(self.name, "/multi_get"), body, more_ms)
-        reply, _ = self.router.send(whole, is_balanced=not confirming, fields=confirming)
+        multi_get = Call("POST", database_path(self.name, "/multi_get"), body, more_ms)
+        reply, _ = self.router.send(multi_get, is_balanced=not confirming, fields=confirming)
         answers = [msgspec.json.decode(item, type=_Inner) for item in read_answer(reply.body).results]
         return [
-            _body_of(Reply(item.status_code, {k.lower(): v for k, v in item.headers.items()}, bytes(item.result)))
+            _body_of(
+                Reply(
+                    item.status_code, {name.lower(): value for name, value in item.headers.items()}, bytes(item.result)
+                )
+            )
             for item in answers
         ]
 
@@ -242,14 +246,16 @@ class ServerBackend(Backend):
         if pieces is None:
             raise reply.error()
 
-        def is_wanted(found: ReceivedDocument) -> bool:
+        def is_wanted(document: ReceivedDocument) -> bool:
             self.router.check_open()
-            return found.collection != HILO if collection is None else folded(found.collection) == folded(collection)
+            if collection is None:
+                return document.collection != HILO
+            return folded(document.collection) == folded(collection)
 
         def documents() -> Generator[ReceivedDocument, None, None]:
             with closing(pieces):
-                found = filter(is_wanted, map(ReceivedDocument.of, streamed_results(pieces)))
-                yield from islice(found, skip, None if limit is None else skip + limit)
+                wanted = filter(is_wanted, map(ReceivedDocument.of, streamed_results(pieces)))
+                yield from islice(wanted, skip, None if limit is None else skip + limit)
 
         return Scan(documents(), Document.of)
 
@@ -303,8 +309,10 @@ class ServerBackend(Backend):
         from pynori.api.unique import rules_of
 
         indexes = [index for index in self.indexes() if index["Name"].startswith(UNIQUE_PREFIX)]
-        known = self._unique = rules_of(indexes), "-".join(unique_mark(index["Name"]) for index in indexes) or "0"
-        return known[0]
+        rules = rules_of(indexes)
+        marks = "-".join(unique_mark(index["Name"]) for index in indexes) or "0"
+        self._unique = rules, marks
+        return rules
 
     def declare_unique(self, collection: str, fields: Sequence[str]) -> None:
         """Create the index for unique fields, and wait until all nodes that respond have it."""
@@ -340,7 +348,7 @@ class ServerBackend(Backend):
         """Write by consensus. If the cluster has a node older than version 0.4.0, fall back to `guarded_writes`."""
         from pynori.client import cluster_wide
 
-        commands = list(map(self._numbered, given))
+        commands = list(map(self._with_numbered_id, given))
         if (results := cluster_wide.write(self.router, self.name, commands, checks, marks)) is not None:
             return results
         from pynori.client import guarded_writes
@@ -348,7 +356,7 @@ class ServerBackend(Backend):
         write = guarded_writes.write if commands else writes.write
         return write(self.router, self.name, commands, checks, marks)
 
-    def _numbered(self, command: Command) -> Command:
+    def _with_numbered_id(self, command: Command) -> Command:
         """Complete an id that ends with a slash.
 
         A node would number it, but a cluster-wide write needs the whole id.
@@ -369,13 +377,13 @@ class ServerBackend(Backend):
             return super().increment(id, collection, amounts)
         values: dict[str, Any] = {"collection": folded(collection), "write": writes.new_write_id()}
         script = ["if (this['@metadata']['@collection'].toLowerCase() !== $collection) return;"]
-        for at, amount in enumerate(amounts):
-            values |= zip((f"name{at}", f"by{at}", f"first{at}"), amount, strict=True)
-            script.append(f"var held{at} = this[$name{at}] ?? $first{at};")
+        for number, amount in enumerate(amounts):
+            values |= zip((f"name{number}", f"by{number}", f"first{number}"), amount, strict=True)
+            script.append(f"var held{number} = this[$name{number}] ?? $first{number};")
             script.append(
-                f"if (typeof held{at} !== 'number' || !(Math.abs(held{at}) + Math.abs($by{at}) < 9e15)) return;"
+                f"if (typeof held{number} !== 'number' || !(Math.abs(held{number}) + Math.abs($by{number}) < 9e15)) return;"
             )
-        script += [f"this[$name{at}] = held{at} + $by{at};" for at in range(len(amounts))]
+        script += [f"this[$name{number}] = held{number} + $by{number};" for number in range(len(amounts))]
         # Without a write id, replication would take equal sums on two nodes for one write.
         script.append(f"this['@metadata']['{WRITE_ID}'] = $write;")
         patch = {
@@ -387,17 +395,15 @@ class ServerBackend(Backend):
 
         def attempt(rules: Rules, marks: str) -> dict[str, Any]:
             unique = {name for fields in rules.get(folded(collection), ()) for name in fields}
-            is_free = unique.isdisjoint(name for name, _, _ in amounts)
-            return self.operations.write(patch, marks) if is_free else {"PatchStatus": "Skipped"}
+            changes_no_unique_field = unique.isdisjoint(name for name, _, _ in amounts)
+            return self.operations.write(patch, marks) if changes_no_unique_field else {"PatchStatus": "Skipped"}
 
         patch_result = self._with_unique_fields(attempt)
         if patch_result["PatchStatus"] == "Patched":
             return ReceivedDocument.of(msgspec.json.encode(patch_result["ModifiedDocument"]))
-        return (
-            None
-            if patch_result["PatchStatus"] == "DocumentDoesNotExist"
-            else super().increment(id, collection, amounts)
-        )
+        if patch_result["PatchStatus"] == "DocumentDoesNotExist":
+            return None
+        return super().increment(id, collection, amounts)
 
     def new_id(self, prefix: str, waiting_in: object = None) -> str:
         return self._ids.take(prefix, 1)[0] if waiting_in is None else self._ids.take_free(prefix, waiting_in)

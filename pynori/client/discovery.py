@@ -58,20 +58,20 @@ def read_addresses(texts: Sequence[str]) -> tuple[list[Address], str]:
     It is enough if one URL has the name. Raises InvalidArgument.
     """
     try:
-        parts = [each.strip() for text in texts for each in text.split(",")]
-        found = [parse_database_address(each) for each in parts if each]
+        parts = [part.strip() for text in texts for part in text.split(",")]
+        parsed = [parse_database_address(part) for part in parts if part]
     except ValueError as error:
         raise InvalidArgument(str(error)) from None
-    if len({address.is_secure for address, _ in found}) > 1:
+    if len({address.is_secure for address, _ in parsed}) > 1:
         raise InvalidArgument("the addresses must all use http or all use https, got both")
-    names = {name.lower(): name for _, name in found if name}
+    names = {name.lower(): name for _, name in parsed if name}
     if not names:
         raise InvalidArgument(
-            f"the address must include a database name, as in {found[0][0] if found else SERVER}/Shop"
+            f"the address must include a database name, as in {parsed[0][0] if parsed else SERVER}/Shop"
         )
     if len(names) > 1:
         raise InvalidArgument(f"the addresses must name one database, got {', '.join(names.values())}")
-    return list(dict.fromkeys(address for address, _ in found)), names.popitem()[1]
+    return list(dict.fromkeys(address for address, _ in parsed)), names.popitem()[1]
 
 
 class Discovery:
@@ -109,7 +109,7 @@ class Discovery:
         is set.
         """
         reasons: list[str] = []
-        lacking: Node | None = None
+        lacking: Node | None = None  # the first given node that responds, but does not have the database
         for address in dict.fromkeys([*self._given, *self._cached()]):
             if lacking is not None and address not in self._given:
                 break
@@ -122,7 +122,8 @@ class Discovery:
                 reasons.append(str(error))
             except DatabaseDoesNotExist:
                 reasons.append(f"{address} does not know the database")
-                lacking = lacking or (node if address in self._given else None)
+                if lacking is None and address in self._given:
+                    lacking = node
         if lacking is not None:
             if not self._options.create:
                 raise DatabaseDoesNotExist(self._name)
@@ -171,11 +172,11 @@ class Discovery:
         try:
             topology = msgspec.json.decode(reply.body, type=Topology)
             if self.tls is not None:  # A client that uses TLS never follows an http URL.
-                for each in topology.nodes:
-                    each.url = str(Address.parse(each.url).secure())
+                for instance in topology.nodes:
+                    instance.url = str(Address.parse(instance.url).secure())
                 for shard in topology.shards:
                     shard.url = str(Address.parse(shard.url).secure())
-            addresses = [Address.parse(each.url) for each in topology.nodes]
+            addresses = [Address.parse(instance.url) for instance in topology.nodes]
         except (ValueError, msgspec.DecodeError):
             raise NoAnswer(f"{node.url} returned no topology: {reply.error()}", False) from None
         if not addresses:
@@ -184,6 +185,7 @@ class Discovery:
         return topology
 
     def _create(self, node: Node) -> None:
+        """Create the database through a node, after giving the server the program's key, if there is one."""
         timeout_ms = self._options.timeout_ms
         if (key := self._options.database_key) is not None:
             path = with_query("/admin/secrets", name=self._name)
@@ -200,7 +202,7 @@ class Discovery:
 
     def _cached(self) -> list[Address]:
         with contextlib.suppress(OSError, ValueError):
-            return [Address.parse(each) for each in self._cache.read_text().split()] if self._cache else []
+            return [Address.parse(line) for line in self._cache.read_text().split()] if self._cache else []
         return []
 
     def _remember(self, addresses: list[Address]) -> None:
@@ -216,7 +218,7 @@ class Discovery:
                 return
             self._cache.parent.mkdir(0o700, parents=True, exist_ok=True)
             with tempfile.NamedTemporaryFile("w", dir=self._cache.parent, delete=False) as file:
-                file.write("".join(f"{each}\n" for each in addresses))
+                file.write("".join(f"{address}\n" for address in addresses))
             os.replace(file.name, self._cache)
 
 

@@ -69,18 +69,24 @@ class ServerIds(Locked):
         while True:
             (id,) = self.take(prefix, 1)
             ranges, asker = self._prefixes.get(prefix) or (None, _Asker(self._router))
-            whose, free = asker.free
-            if whose is None or whose() is not taker or id not in free:
+            checked_for, free = asker.free
+            is_checked = checked_for is not None and checked_for() is taker and id in free
+            if not is_checked:
+                # Check the next ids of the range too. The default stands for an empty range.
                 first, last, tag = next(iter(ranges.ranges if ranges else ()), (1, 0, ""))
-                ids = [id, *(f"{prefix}{each}-{tag}" for each in range(first, last + 1)[: limits.NEW_IDS_CHECKED])]
-                path = database_path(self._database, "/docs", {"metadataOnly": "true"})
-                reply, _ = self._router.send(Call("POST", path, msgspec.json.encode({"Ids": ids})))
-                found = reply.json()["Results"] if reply.status == 200 else []
-                taken = {each["@metadata"]["@id"].lower() for each in found if each}
-                free = {each for each in ids if each.lower() not in taken}
+                numbers = range(first, last + 1)[: limits.NEW_IDS_CHECKED]
+                free = self._without_documents([id, *(f"{prefix}{number}-{tag}" for number in numbers)])
                 asker.free = weakref.ref(taker), free
             if id in free:
                 return id
+
+    def _without_documents(self, ids: list[str]) -> set[str]:
+        """Ask the server which of these ids have no document."""
+        path = database_path(self._database, "/docs", {"metadataOnly": "true"})
+        reply, _ = self._router.send(Call("POST", path, msgspec.json.encode({"Ids": ids})))
+        documents = reply.json()["Results"] if reply.status == 200 else []
+        taken = {document["@metadata"]["@id"].lower() for document in documents if document}
+        return {id for id in ids if id.lower() not in taken}
 
     def forget(self, id: str) -> None:
         """Drop the range of an id that has turned out to be in use. The server's next range skips existing

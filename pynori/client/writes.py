@@ -225,7 +225,7 @@ def _recover_by_documents(
         guarded_commands = (
             None if lost.is_pending or lost.is_stored else _with_expected_vectors(router, database, commands, known)
         )
-        results = _shown(router, database, commands)
+        results = _results_from_documents(router, database, commands)
         if results and router.options.wait_for_replicas:
             lost.is_stored = True
             raise TimeoutExpired("its documents show it, but not whether the replicas have it")
@@ -364,7 +364,7 @@ def _result(result_json: dict[str, Any]) -> ReceivedResult:
     )
 
 
-def _shown(router: Router, database: str, commands: list[Command]) -> list[ReceivedResult] | None:
+def _results_from_documents(router: Router, database: str, commands: list[Command]) -> list[ReceivedResult] | None:
     """Read the documents, and return the results of the commands if they show that the write is stored.
 
     One put with its `@write-id` is proof. Without one, no command may expect a change vector, and all documents must be

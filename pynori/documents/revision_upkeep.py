@@ -95,6 +95,7 @@ async def _newest_heads(
 
 
 async def _removed(database: Database, command: ExtensionCommand) -> int:
+    """Run a command that removes revisions, and return how many it has removed."""
     return changed_count((await database.extend(command))[0])
 
 
@@ -109,6 +110,7 @@ async def enforce(
         while heads:
             counts = await asyncio.gather(*(_removed(database, enforce_rules(head.id, forced_too)) for head in heads))
             tally.changed += sum(counts)
+            # A document that has lost a full step of revisions may have more to lose.
             heads = [head for head, count in zip(heads, counts, strict=True) if count == limits.REVISIONS_STEP]
             yield
 
@@ -119,10 +121,10 @@ async def delete_chosen(database: Database, id: str, is_chosen: Callable[[Stream
     A revision with one of the flags in `spared` is kept. So are the revisions that record a later deletion of the
     document, so that the bin still lists it.
     """
-    total, first = 0, b""
+    total, next_name = 0, b""
 
     def step(snapshot: DocumentSnapshot) -> list[StreamItem]:
-        return snapshot.extensions(Kind.REVISION, id, first=first, count=limits.REVISIONS_STEP, bodies=False)
+        return snapshot.extensions(Kind.REVISION, id, first=next_name, count=limits.REVISIONS_STEP, bodies=False)
 
     while heads := await _read(database, step):
         chosen = []
@@ -133,7 +135,7 @@ async def delete_chosen(database: Database, id: str, is_chosen: Callable[[Stream
                 chosen.append(head)
         if chosen:
             total += await _removed(database, delete_revisions(id, chosen))
-        first = heads[-1].name + b"\0"
+        next_name = heads[-1].name + b"\0"
     return total
 
 
@@ -217,8 +219,8 @@ async def revert_all(
         while waiting and size_bytes < limits.REVERT_STEP_SIZE_BYTES:
             newest, batch = waiting.pop(), Batch()
             earlier = history(snapshot, newest.id, before=moment)
-            target = next((each for each in earlier if not each.item_flags & Flag.CONFLICTED), None)
-            if reason := _why_left(snapshot, rules, newest, target, last_etag):
+            target = next((revision for revision in earlier if not revision.item_flags & Flag.CONFLICTED), None)
+            if reason := _reason_not_to_revert(snapshot, rules, newest, target, last_etag):
                 tally.warn(newest.id, f"The document was left unchanged: {reason}.")
                 continue
             _add_revert(batch, snapshot, newest.id, target, moment)
@@ -241,7 +243,7 @@ async def revert_all(
         yield
 
 
-def _why_left(
+def _reason_not_to_revert(
     snapshot: DocumentSnapshot, rules: RevisionRules, newest: StreamItem, target: StreamItem | None, last_etag: int
 ) -> str:
     """Return why a document cannot be reverted, or "" if it can.
@@ -281,25 +283,28 @@ def _add_revert(batch: Batch, snapshot: DocumentSnapshot, id: str, target: Strea
     metadata = members_of(members["@metadata"])
     metadata.pop("@timeseries-snapshot", None)
     counters = msgspec.json.decode(metadata.pop("@counters-snapshot", b"{}"), type=dict[str, int])
-    carried: list[ExtensionCommand] = []
+    extension_commands: list[ExtensionCommand] = []
     if not target.item_flags & Flag.CONFLICTED:  # A conflict's revision does not list the document's extensions.
-        carried += _attachment_changes(id, b"{}" if present is None else present.json, json)
-        carried += _counter_changes(id, snapshot.extensions(Kind.COUNTER, id) if present else [], counters, moment)
-    if carried:
+        extension_commands += _attachment_changes(id, b"{}" if present is None else present.json, json)
+        extension_commands += _counter_changes(
+            id, snapshot.extensions(Kind.COUNTER, id) if present else [], counters, moment
+        )
+    if extension_commands:
         # Extension commands need an existing document, so put a stub first. Only the final put may create a revision,
         # because more would push older ones out of the history.
         batch.flags = Flag.INTERIM
         batch.put(target.id, msgspec.json.encode({"@metadata": metadata}))
-        for command in carried:
+        for command in extension_commands:
             command.add(batch)
     batch.flags = Flag.REVERTED | target.item_flags & Flag.ARCHIVED
     batch.put(target.id, msgspec.json.encode({**members, "@metadata": metadata}))
 
 
 def _attachment_changes(id: str, present_json: bytes, wanted_json: bytes) -> list[ExtensionCommand]:
-    there, wanted = set(listed_attachments(present_json, "")), set(listed_attachments(wanted_json, ""))
-    return [delete_attachment(id, each.name) for each in sorted(there - wanted)] + [
-        put_attachment(id, each.name, each.content_type, Upload(each.content, b"")) for each in sorted(wanted - there)
+    present, wanted = set(listed_attachments(present_json, "")), set(listed_attachments(wanted_json, ""))
+    return [delete_attachment(id, attachment.name) for attachment in sorted(present - wanted)] + [
+        put_attachment(id, attachment.name, attachment.content_type, Upload(attachment.content, b""))
+        for attachment in sorted(wanted - present)
     ]
 
 
@@ -312,5 +317,5 @@ def _counter_changes(id: str, rows: list[StreamItem], wanted: dict[str, int], mo
     changed_at = {Counter.of(row).name: moment_ticks(row.last_modified, "a counter's time") for row in rows}
     changes = [(CounterAction.DELETE, name, 0) for name in changed_at if name not in wanted]
     changes += [(CounterAction.PUT, name, value) for name, value in wanted.items()]
-    changes = [each for each in changes if changed_at.get(each[1], NO_LIMIT) > moment]
+    changes = [(action, name, value) for action, name, value in changes if changed_at.get(name, NO_LIMIT) > moment]
     return [counter_command(id, changes)] if changes else []

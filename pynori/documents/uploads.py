@@ -93,7 +93,9 @@ class Uploads:
             await self._spool()
             upload = Upload(Content(self._hasher.digest(), self.size_bytes), b"")
             self._offsets[upload.content] = self._file_size_bytes - self.size_bytes
-        self._hasher, self._waiting, self.size_bytes = new_hasher(), bytearray(), 0
+        self._hasher = new_hasher()
+        self._waiting = bytearray()
+        self.size_bytes = 0
         return upload
 
     async def store(self) -> None:
@@ -114,6 +116,7 @@ class Uploads:
                 await asyncio.to_thread(database.checkpoint)  # Changed pages stay in memory until a checkpoint.
 
     async def _spool(self) -> None:
+        """Hash the waiting bytes and append them to the temporary file, unless the database may not grow."""
         if reason := self._contents.database.admission.growth_refused:
             raise DiskFull(reason)
         if not self._are_accepted:
@@ -134,6 +137,7 @@ class Uploads:
 
     @with_our_errors
     def _next_batch(self, chunks: Iterator[tuple[Content, int]]) -> Batch:
+        """Return a batch that stores the next chunks, each given as (content, number). It is empty at the end."""
         assert self._file is not None
         batch, size_bytes = Batch(), 0
         for content, number in chunks:

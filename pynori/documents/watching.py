@@ -47,7 +47,7 @@ def changes_after(database: Watched, position: str | None, collection: str | Non
         if position is None:
             first_etag, seen, skips = last_etag, database_vector, False
         else:
-            first_etag, seen, skips = _read(position, database.id)
+            first_etag, seen, skips = _parse_position(position, database.id)
         if first_etag > last_etag:
             raise InvalidArgument(
                 "the position is after the last change, so the database is older than it. Start a new watch."
@@ -84,9 +84,9 @@ def changes_after(database: Watched, position: str | None, collection: str | Non
 def common_position(positions: Sequence[str]) -> str:
     """Return a position that counts only what all of these count. They are at the same etag of one instance."""
     own_id, etag, *_ = positions[0].split("|")
-    _, vectors, skips = zip(*(_read(position, own_id) for position in positions), strict=True)
-    least = {id: min(vector.get(id, 0) for vector in vectors) for id in vectors[0]}
-    seen = {id: count for id, count in least.items() if count}
+    _, vectors, skips = zip(*(_parse_position(position, own_id) for position in positions), strict=True)
+    minimum_vector = {id: min(vector.get(id, 0) for vector in vectors) for id in vectors[0]}
+    seen = {id: count for id, count in minimum_vector.items() if count}
     return f"{own_id}|{etag}|{_position_suffix(seen, own_id, any(skips))}"
 
 
@@ -95,7 +95,7 @@ def _concerns(item: StreamItem | Departure, collection: str | None) -> bool:
     return item.collection != "@hilo" if collection is None else item.collection.lower() == collection.lower()
 
 
-def _read(position: str, own_id: str) -> tuple[int, Counts, bool]:
+def _parse_position(position: str, own_id: str) -> tuple[int, Counts, bool]:
     """Parse a position into the etag after which this instance continues, the vector seen, and whether to skip it."""
     if position == "":
         return 0, {}, False

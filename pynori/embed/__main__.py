@@ -28,7 +28,9 @@ def include_flags() -> list[str]:
 
 def compile_flags() -> list[str]:
     """Return the compiler flags: the folders of the headers, and macros with the paths that pynori_start needs."""
-    folders = dict.fromkeys(str(Path(str(each.__file__)).resolve().parent.parent) for each in (pynori, pynori_core))
+    folders = dict.fromkeys(
+        str(Path(str(package.__file__)).resolve().parent.parent) for package in (pynori, pynori_core)
+    )
     return [
         *include_flags(),
         "-DPYNORI_PYTHON=" + codes(sys.executable),
@@ -59,16 +61,16 @@ def main() -> None:
     parser.add_argument("--include", action="store_true", help="only the -I flags, for Cython and C extensions")
     parser.add_argument("--cflags", action="store_true", help="flags for the compiler")
     parser.add_argument("--libs", action="store_true", help="flags for the linker")
-    wanted = parser.parse_args()
-    if not (wanted.include or wanted.cflags or wanted.libs):
+    arguments = parser.parse_args()
+    if not (arguments.include or arguments.cflags or arguments.libs):
         parser.error("expected at least one of --include, --cflags and --libs")
     flags: list[str] = []
     try:
-        if wanted.cflags:
+        if arguments.cflags:
             flags += compile_flags()
-        elif wanted.include:
+        elif arguments.include:
             flags += include_flags()
-        if wanted.libs:
+        if arguments.libs:
             flags += link_flags()
     except FileNotFoundError as error:
         parser.exit(1, f"{error}\n")

@@ -111,17 +111,21 @@ class _StoppedSource(_FolderSource):
 
     @contextmanager
     def moment(self) -> Iterator[Moment]:
-        with closing(self._state.dump()) as agreed, closing(self.snapshot()) as snapshot:
+        with closing(self._state.dump()) as cluster_state, closing(self.snapshot()) as snapshot:
             if self._record is None:  # The database was deleted from the server, but its files were kept.
                 yield Moment(snapshot, SystemClock().now(), {})
                 return
-            group, applied = group_id(self._record), self._held.store.position(POSITION)
-            kept = (read_transaction(each) for _, each in agreed.scan(TRANSACTIONS, f"{group}/"))
-            if RESTORING_ON in self._record or any(each.index > applied for each in kept):
+            group, applied_index = group_id(self._record), self._held.store.position(POSITION)
+            transactions = (read_transaction(stored) for _, stored in cluster_state.scan(TRANSACTIONS, f"{group}/"))
+            if RESTORING_ON in self._record or any(transaction.index > applied_index for transaction in transactions):
                 raise OperationFailed(f"the server has unfinished work on {self.name}. Start it first.")
-            identities = {name.decode(): int(last) for name, last in agreed.scan("identities", f"{self.name.lower()}/")}
-            record = with_subscriptions(backed_up(complete(self._record)), agreed.scan(TABLE, key_of(self.name, "")))
+            identities = {
+                name.decode(): int(last) for name, last in cluster_state.scan("identities", f"{self.name.lower()}/")
+            }
+            record = with_subscriptions(
+                backed_up(complete(self._record)), cluster_state.scan(TABLE, key_of(self.name, ""))
+            )
             yield Moment(
                 snapshot, SystemClock().now(), record, identities,
-                agreed.scan(VALUES, f"{group}/"), agreed.index, self._tables["cluster_transactions"].get(group, 0),
+                cluster_state.scan(VALUES, f"{group}/"), cluster_state.index, self._tables["cluster_transactions"].get(group, 0),
             )  # fmt: skip

@@ -68,17 +68,21 @@ def open_folder(directory: Path, options: Options) -> Backend:
     """Open the files of a folder, or join the process that has them open. Raises the errors of `pynori.open`."""
     with _disk_errors(directory):
         if options.create and not directory.parent.exists():
-            missing = [each for each in directory.resolve().parents if not each.exists()]
+            missing = [parent for parent in directory.resolve().parents if not parent.exists()]
             directory.parent.mkdir(parents=True, exist_ok=True)
-            for each in missing:
-                sync_directory(each.parent)
+            for parent in missing:
+                sync_directory(parent.parent)
         if options.join and options.create and not directory.exists():
             directory.mkdir(0o700, exist_ok=True)  # The folder's lock decides which process creates the database.
             sync_directory(directory.resolve().parent)
         if not options.join or not directory.is_dir():
             return Held(open_store(directory, options.create, options.database_key), directory, options)
-        found, id = _hold_or_connect(directory, options, options.create)
-    return found if isinstance(found, Held) else Joined(directory.resolve(), options, found, id)
+        backend_or_channel, id = _hold_or_connect(directory, options, options.create)
+    return (
+        backend_or_channel
+        if isinstance(backend_or_channel, Held)
+        else Joined(directory.resolve(), options, backend_or_channel, id)
+    )
 
 
 @contextlib.contextmanager
@@ -107,13 +111,18 @@ def _hold_or_connect(directory: Path, options: Options, create: bool) -> tuple[H
             version, id, *more = channel.receive()
             if version != VERSION:
                 raise DatabaseInUse(f"{directory} is open in a process with another version of Pynori")
-            if (wanted := next(iter(more), "")) != check_value(options.database_key):
+            holder_key_check = next(iter(more), "")  # identifies the holder's key; empty if the files are not encrypted
+            if holder_key_check != check_value(options.database_key):
                 channel.close()
-                why = "encrypted, but their key was not given" if wanted else "not encrypted, but a key was given"
+                why = (
+                    "encrypted, but their key was not given"
+                    if holder_key_check
+                    else "not encrypted, but a key was given"
+                )
                 raise WrongKey(f"{directory}: the files are {why}")
             return channel, id
         threads.sleep(limits.JOIN_POLL_MS)
-    raise DatabaseInUse(_silent(directory, options))
+    raise DatabaseInUse(_no_response_message(directory, options))
 
 
 def _hold(directory: Path, options: Options, create: bool, lock: local_sockets.FileLock) -> Holder:
@@ -133,7 +142,7 @@ def _hold(directory: Path, options: Options, create: bool, lock: local_sockets.F
         raise
 
 
-def _silent(directory: Path, options: Options) -> str:
+def _no_response_message(directory: Path, options: Options) -> str:
     """Return the error message for a holder that does not respond. It names the holder if the engine's lock
     file does.
     """
@@ -187,7 +196,7 @@ class Joined(Backend):
         if self._is_closed or os.getpid() != self._process_id:
             raise DatabaseClosed(CLOSED)
 
-    def _way(self) -> Held | Channel:
+    def _backend_or_channel(self) -> Held | Channel:
         """Return how to make a call: this process's own backend if it is the holder, and otherwise a channel to the
         holder.
         """
@@ -201,13 +210,13 @@ class Joined(Backend):
             if self._held is not None:
                 return self._held
             self._directory.stat()
-            found, id = _hold_or_connect(self._directory, self._options, create=False)
+            backend_or_channel, id = _hold_or_connect(self._directory, self._options, create=False)
             if id != self._id:
-                found.close()
+                backend_or_channel.close()
                 raise DatabaseClosed(f"{self._directory} now contains a different database. Open it again.")
-            if isinstance(found, Held):
-                self._held, self.is_local = found, True
-            return found
+            if isinstance(backend_or_channel, Held):
+                self._held, self.is_local = backend_or_channel, True
+            return backend_or_channel
 
     def _run(self, here: Callable[[Held], T], there: Callable[[Channel], T], more_ms: int = 0) -> T:
         """Make a call with `here` if this process is the holder, or with `there` over a channel. Retry if the holder
@@ -216,7 +225,7 @@ class Joined(Backend):
         `more_ms` is how much longer than the timeout the call may take.
         """
         for _ in range(limits.JOIN_TRIES_MAX):
-            way = self._way()
+            way = self._backend_or_channel()
             if isinstance(way, Held):
                 return here(way)
             try:
@@ -225,7 +234,7 @@ class Joined(Backend):
             except PynoriError:
                 raise
             except TimeoutError:
-                raise RequestTimeout(_silent(self._directory, self._options)) from None
+                raise RequestTimeout(_no_response_message(self._directory, self._options)) from None
             except OSError:
                 way.close()
                 self._idle.clear()
@@ -244,18 +253,18 @@ class Joined(Backend):
 
     def _document(self, name: str, id: str) -> Stored | None:
         kind: Any = ReceivedDocument | None
-        found: Stored | None = self._call(kind, name, id)
-        return found
+        document: Stored | None = self._call(kind, name, id)
+        return document
 
     def write(self, transaction: Transaction) -> Sequence[Written]:
         if self._held is not None:
             return self._held.write(transaction)
-        commands = [with_whole_id(each) for each in transaction.commands]
+        commands = [with_whole_id(command) for command in transaction.commands]
         if transaction.checks:
             results = self._once("write_guarded", commands, transaction.checks)
         else:
             results = self._once("write", commands)
-        return [ReceivedResult(*each) if isinstance(each, list) else each for each in results]
+        return [ReceivedResult(*result) if isinstance(result, list) else result for result in results]
 
     def transaction(self, checks: dict[str, str] | None = None) -> Transaction:
         return Transaction(checks=checks, is_native=True)
@@ -263,8 +272,8 @@ class Joined(Backend):
     def increment(
         self, id: str, collection: str, amounts: Amounts, put: Callable[[Command], Written] | None = None
     ) -> Stored | None:
-        found = self._once("increment", id, collection, amounts)
-        return ReceivedDocument(*found) if isinstance(found, list) else cast("Stored | None", found)
+        result = self._once("increment", id, collection, amounts)
+        return ReceivedDocument(*result) if isinstance(result, list) else cast("Stored | None", result)
 
     def _once(self, name: str, *arguments: Any) -> Any:
         """Make one of the calls in `holder.COUNTED`, which is applied only once even if it is sent to several holders.
@@ -311,21 +320,21 @@ class Joined(Backend):
         newest_first: bool,
     ) -> Scan[Document]:  # fmt: skip
         begin = partial(super().scan, prefix, collection, start_after, skip, limit, newest_first)
-        return Scan(self._resumed(begin(), begin, limit), Document.of)
+        return Scan(self._scan_across_holders(begin(), begin, limit), Document.of)
 
-    def _resumed(
+    def _scan_across_holders(
         self, scan: Scan[Any], begin: Callable[[], Scan[Any]], limit: int | None
     ) -> Generator[Stored, None, None]:
         """Yield the documents of a scan. If the holder ends, scan again with the next one, skipping those already
         yielded.
         """
-        given: set[str] = set()
+        yielded_ids: set[str] = set()
         for tries_left in reversed(range(limits.JOIN_TRIES_MAX)):
             try:
                 with scan:
                     for stored in scan.of(lambda each: each):
-                        if stored.id not in given and len(given) != limit:
-                            given.add(stored.id)
+                        if stored.id not in yielded_ids and len(yielded_ids) != limit:
+                            yielded_ids.add(stored.id)
                             yield stored
                 return
             except DatabaseClosed:
@@ -338,8 +347,9 @@ class Joined(Backend):
             channel.call("begin_snapshot")
             channel.is_reserved = True
             with self._connecting:
-                self._snapshots.add(made := JoinedSnapshot(channel))
-            return made
+                snapshot = JoinedSnapshot(channel)
+                self._snapshots.add(snapshot)
+            return snapshot
 
         return self._run(Held.snapshot, there)
 

@@ -123,7 +123,9 @@ class HeldOperations:
     @with_our_errors
     def _extend(self, command: ExtensionCommand, batch: Batch | None = None) -> CommandResult:
         """Write a command for a counter, an attachment or a time series, after those of `batch`. Return its result."""
-        command.add(batch := Batch() if batch is None else batch)
+        if batch is None:
+            batch = Batch()
+        command.add(batch)
         return self._held.execute(batch)[-1]
 
     # ---- subscriptions
@@ -176,19 +178,26 @@ class HeldOperations:
             if self._is_probed or self._directory is None or self._options.embed is None:
                 return
             try:
-                vector = [float(each) for each in next(iter(self._options.embed([PROBE_TEXT])))]
+                vector = [float(number) for number in next(iter(self._options.embed([PROBE_TEXT])))]
             except Exception:  # The query that needs the model will report the error.
                 return
-            path, key, known = self._directory / PROBE, self._options.database_key, None
+            path = self._directory / PROBE
+            key = self._options.database_key
+            stored_vector = None
             with suppress(OSError, PynoriError, msgspec.DecodeError):
-                known = msgspec.json.decode(read_file(path, key), type=list[float])
-            if known is None or not _is_alike(known, vector):
-                for each in self._held.loaded_queries().definitions() if known is not None else ():
-                    if any(sign in str(each).lower() for sign in ("embedding.text", "createvector", "'text'")):
-                        self.reset_index(each["Name"])
+                stored_vector = msgspec.json.decode(read_file(path, key), type=list[float])
+            if stored_vector is None or not _is_alike(stored_vector, vector):
+                if stored_vector is not None:
+                    self._reset_embedding_indexes()
                 with suppress(OSError):
                     replace_file(path, msgspec.json.encode(vector), key)
             self._is_probed = True
+
+    def _reset_embedding_indexes(self) -> None:
+        """Rebuild each index whose definition has a word that suggests that it embeds text."""
+        for definition in self._held.loaded_queries().definitions():
+            if any(word in str(definition).lower() for word in ("embedding.text", "createvector", "'text'")):
+                self.reset_index(definition["Name"])
 
     # ---- counters
 
@@ -310,7 +319,7 @@ def restore_in_folder(backups: str, target: str, options: Options) -> None:
     if "://" in target:
         raise InvalidArgument(f"the target must be a folder or an http(s) URL, got '{target}'")
     points = restore_points(destination_at(backups))
-    if len(names := sorted({each.database_name for each in points})) > 1:
+    if len(names := sorted({point.database_name for point in points})) > 1:
         raise InvalidArgument(f"{backups} must hold backups of one database, got {', '.join(names)}")
     order = RestoreOrder(destination_at(points[0].location), points[0].file_name, options.database_key)
     if left_out := restore_folder(order, Path(target).expanduser()).get("LeftOut"):

@@ -52,12 +52,17 @@ class _ValueReader:
     def __init__(self, source: Rules) -> None:
         self.source = source
         names = {name for rules in source.values() for fields in rules for name in fields} - {METADATA}
-        attributes = {name: f"field{place}" for place, name in enumerate(names)} | {METADATA: "metadata"}
-        kinds: list[Any] = [("metadata", Metadata), *((attributes[name], str | int | None, None) for name in names)]
+        attributes = {name: f"field{number}" for number, name in enumerate(names)} | {METADATA: "metadata"}
+        struct_fields: list[Any] = [
+            ("metadata", Metadata),
+            *((attributes[name], str | int | None, None) for name in names),
+        ]
         renamed = {attribute: name for name, attribute in attributes.items()}
         self.read: Callable[[bytes], Any] | None = None
         with suppress(ValueError):  # a struct takes no name with a quote or a backslash
-            self.read = msgspec.json.Decoder(msgspec.defstruct("Values", kinds, rename=renamed, gc=False)).decode
+            self.read = msgspec.json.Decoder(
+                msgspec.defstruct("Values", struct_fields, rename=renamed, gc=False)
+            ).decode
         self.rules = {
             collection: [(fields, [attributes[name] for name in fields], index) for fields, index in rules.items()]
             for collection, rules in source.items()
@@ -93,7 +98,7 @@ class UniqueWriter:
         """
         held = self._held
         if not (claims := unique.claims_of(self._backend, rules, transaction)):
-            return self._noted(held.execute(transaction.native))
+            return self._note_etags(held.execute(transaction.native))
         queries = held.loaded_queries()
         with self._claiming:
             if not self._are_free(queries.indexes, rules, transaction, claims):
@@ -105,20 +110,22 @@ class UniqueWriter:
                     claims,
                     self._timeout_ms,
                 )
+                # These indexes are now up to date, so their later values start empty.
                 for collection, fields in {value[:2] for value in claims}:
                     self._later[rules[collection][fields]] = {}
             results = held.execute(transaction.native)
             for value, claim in claims.items():
                 later = self._later[rules[value.collection][value.fields]]
                 later[value] = folded(claim.id) if _is_whole(claim.id) else None
-            return self._noted(results)
+            return self._note_etags(results)
 
     def put_if_free(self, rules: Rules, command: Command, batch: Batch) -> CommandResult | None:
         """Try the fast path of `write`, for one put whose unique values are strings or integers and are certainly free.
 
         `batch` has the put. Return None if nothing was written, so that `write` has to decide. Raises EngineError.
         """
-        if (reader := self._reader).source is not rules:
+        reader = self._reader
+        if reader.source is not rules:
             reader = _ValueReader(rules)
             with self._lock:
                 self._reader = reader
@@ -130,10 +137,11 @@ class UniqueWriter:
             return None
         collection, id = folded(document.metadata.collection or ""), folded(command.id)
         if collection not in reader.rules:
-            return self._noted(self._writer.execute(batch))[0]
+            return self._note_etags(self._writer.execute(batch))[0]
         if not _is_whole(id):
             return None
-        indexes, claims = self._held.loaded_queries().indexes, []
+        indexes = self._held.loaded_queries().indexes
+        claims = []
         with self._claiming:
             self._forget_unless_noted()
             for fields, attributes, name in reader.rules[collection]:
@@ -141,6 +149,7 @@ class UniqueWriter:
                 if None in values:
                     continue
                 store = self._usable_store(indexes, name, 1)
+                # The value must belong to no document or to this one, both in the index and among the later values.
                 if store is None or _owners(store, values) not in ([], [id]):
                     return None
                 later, value = self._later[name], unique.simple_value(collection, fields, values)
@@ -150,7 +159,7 @@ class UniqueWriter:
             results = self._writer.execute(batch)
             for later, value in claims:
                 later[value] = id
-            return self._noted(results)[0]
+            return self._note_etags(results)[0]
 
     def _are_free(
         self, indexes: Indexes, rules: Rules, transaction: Transaction, claims: Mapping[Value, Claim]
@@ -163,7 +172,8 @@ class UniqueWriter:
             if (store := self._usable_store(indexes, name, len(claims))) is None:
                 return False
             try:
-                owners, later = _owners(store, list(map(msgspec.json.decode, claim.texts))), self._later[name]
+                owners = _owners(store, list(map(msgspec.json.decode, claim.texts)))
+                later = self._later[name]
             except msgspec.ValidationError:
                 return False
             if owners is None or not rewritten.issuperset(owners) or (value in later and later[value] not in rewritten):
@@ -193,7 +203,7 @@ class UniqueWriter:
             return None
         return store
 
-    def _noted(self, results: list[CommandResult]) -> list[CommandResult]:
+    def _note_etags(self, results: list[CommandResult]) -> list[CommandResult]:
         """Note the etags of a write whose unique values are all in `_later`, and return its results unchanged."""
         with self._lock:
             for result in results:
@@ -215,8 +225,8 @@ def _owners(store: IndexStore, values: list[Any]) -> list[str] | None:
     try:
         with store.read() as snapshot:
             matches = None
-            for place, value in enumerate(values):
-                field = snapshot.field(f"v{place}")
+            for position, value in enumerate(values):
+                field = snapshot.field(f"v{position}")
                 if field is None or not _has_one_spelling(value):
                     return None
                 matches = snapshot.equal(field.number, value, within=matches)

@@ -50,8 +50,9 @@ class TimeValue(msgspec.Struct, rename="pascal", frozen=True):
         """Return the shortest and the longest possible length in seconds. They differ for months."""
         if self.unit != "Month":
             return self.value, self.value
+        # Count the days from each month of the leap cycle, which has 48.
         cycles, months = divmod(self.value, 48)
-        days = [cycles * sum(_MONTH_DAYS[:48]) + sum(_MONTH_DAYS[at : at + months]) for at in range(48)]
+        days = [cycles * sum(_MONTH_DAYS[:48]) + sum(_MONTH_DAYS[start : start + months]) for start in range(48)]
         return min(days) * DAY_S, max(days) * DAY_S
 
     def is_shorter(self, other: TimeValue) -> bool:
@@ -108,27 +109,31 @@ class CollectionPolicies(msgspec.Struct, rename="pascal"):
         if len(self.policies) > SERIES_POLICIES_MAX:
             raise LimitExceeded(f"a collection has more policies than SERIES_POLICIES_MAX ({SERIES_POLICIES_MAX})")
         self.raw_policy = Policy(retention_time=self.raw_policy.retention_time)
-        for each in self.policies:
-            if (
-                not each.name.strip()
-                or ROLLUP_SEPARATOR in each.name
-                or min(each.name) < " "
-                or len(each.name.encode()) >= SERIES_NAME_SIZE_BYTES_MAX
-                or lower(each.name) == RAW_POLICY
-            ):
+        for policy in self.policies:
+            if not _is_valid_policy_name(policy.name):
                 raise InvalidArgument(
-                    f"The policy {each.name[:40]!r} needs a 'Name' of its own, without '@' and shorter than "
+                    f"The policy {policy.name[:40]!r} needs a 'Name' of its own, without '@' and shorter than "
                     f"SERIES_NAME_SIZE_BYTES_MAX ({SERIES_NAME_SIZE_BYTES_MAX})"
                 )  # fmt: skip
-            if not each.aggregation_time.is_period:
-                raise InvalidArgument(f"The aggregation time of the policy '{each.name}' must be {_POSITIVE}")
-        for each in self.chain:
-            if not (each.retention_time.is_period or each.retention_time.is_endless):
-                raise InvalidArgument(f"The retention time of the policy '{each.name}' must be {_POSITIVE}")
-        _check_distinct("policy", (each.name for each in self.policies))
-        self.policies.sort(key=lambda each: each.aggregation_time.seconds())
-        for source, policy in pairwise(self.chain):
-            _check_link(source, policy)
+            if not policy.aggregation_time.is_period:
+                raise InvalidArgument(f"The aggregation time of the policy '{policy.name}' must be {_POSITIVE}")
+        for policy in self.chain:
+            if not (policy.retention_time.is_period or policy.retention_time.is_endless):
+                raise InvalidArgument(f"The retention time of the policy '{policy.name}' must be {_POSITIVE}")
+        _check_distinct("policy", (policy.name for policy in self.policies))
+        self.policies.sort(key=lambda rollup: rollup.aggregation_time.seconds())
+        for source, rollup in pairwise(self.chain):
+            _check_link(source, rollup)
+
+
+def _is_valid_policy_name(name: str) -> bool:
+    return (
+        bool(name.strip())
+        and ROLLUP_SEPARATOR not in name
+        and min(name) >= " "  # no control character
+        and len(name.encode()) < SERIES_NAME_SIZE_BYTES_MAX
+        and lower(name) != RAW_POLICY
+    )
 
 
 _POSITIVE: Final = "greater than zero, with the unit Second or Month"
@@ -167,8 +172,8 @@ class Configuration(msgspec.Struct, rename="pascal"):
     def check(self) -> None:
         """Validate the policies of all collections, and sort them. Raises InvalidArgument, LimitExceeded."""
         _check_distinct("collection", self.collections)
-        for each in self.collections.values():
-            each.check()
+        for policies in self.collections.values():
+            policies.check()
 
     def policies_of(self, collection: str) -> CollectionPolicies:
         return self.collections.get(spelling_in(self.collections, collection)) or CollectionPolicies()
@@ -184,7 +189,7 @@ def spelling_in(table: Mapping[str, object], name: str) -> str:
     if not table:
         return name
     lowered = lower(name)
-    return next((each for each in table if lower(each) == lowered), name)
+    return next((key for key in table if lower(key) == lowered), name)
 
 
 def converted(given: Any, shape: type[Shape]) -> Shape:
@@ -197,5 +202,5 @@ def converted(given: Any, shape: type[Shape]) -> Shape:
 
 def _without_nulls(value: Any) -> Any:
     if isinstance(value, dict):
-        return {name: _without_nulls(each) for name, each in value.items() if each is not None}
+        return {name: _without_nulls(member) for name, member in value.items() if member is not None}
     return list(map(_without_nulls, value)) if isinstance(value, list) else value

@@ -47,16 +47,17 @@ def with_departures(
     its new item reports the change.
     """
     items, last_etag = batch
-    found: list[StreamItem | Departure] = []
+    departures: list[StreamItem | Departure] = []
     wanted = {key_of(name) for name in collections}
-    for name, _, _, changed_etag in snapshot.collections() if wanted else ():
+    stored_collections = snapshot.collections() if wanted else ()
+    for name, _, _, changed_etag in stored_collections:
         if changed_etag <= etag or key_of(name) not in wanted:
             continue
         departed = snapshot.departed_since(name, etag, count=count)
-        if len(departed) == count:
+        if len(departed) == count:  # There may be more, so the batch is complete only up to the last one read.
             last_etag = min(last_etag, departed[-1][0])
-        for left_etag, id, _ in departed:
+        for departure_etag, id, _ in departed:
             if (newest := snapshot.newest(id)) is not None and newest.collection != name:
-                found.append(Departure(left_etag, id, name, newest.change_vector))
-    ordered = sorted((*found, *items), key=lambda each: each.etag) if found else items
-    return [each for each in ordered if each.etag <= last_etag], last_etag
+                departures.append(Departure(departure_etag, id, name, newest.change_vector))
+    ordered = sorted((*departures, *items), key=lambda item: item.etag) if departures else items
+    return [item for item in ordered if item.etag <= last_etag], last_etag

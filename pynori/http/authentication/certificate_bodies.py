@@ -36,11 +36,11 @@ DOTNET_PERMISSIONS = re.compile(rb',"Permissions":\{(?:%b,?)+\}\}$' % DOTNET_PAI
 
 def definition_of(request: Request) -> dict[str, Any]:
     """Return the request's body with its types checked. Names are case-insensitive, and duplicates are refused."""
-    request.body = DOTNET_PERMISSIONS.sub(lambda found: DOTNET_PAIR.sub(rb"\1:\2", found[0]), request.body)
-    given = request.json_object()
+    request.body = DOTNET_PERMISSIONS.sub(lambda match: DOTNET_PAIR.sub(rb"\1:\2", match[0]), request.body)
+    body = request.json_object()
     json.loads(request.body, object_pairs_hook=_refuse_repeated)  # msgspec silently keeps the last duplicate
     spellings = {name.lower(): name for name in (*FIELD_TYPES, *MISSING_FEATURES)}
-    definition = typed({spellings.get(name.lower(), name): value for name, value in given.items()}, **FIELD_TYPES)
+    definition = typed({spellings.get(name.lower(), name): value for name, value in body.items()}, **FIELD_TYPES)
     for name, feature in MISSING_FEATURES.items():
         if definition.get(name):
             raise not_supported(name, feature)
@@ -48,6 +48,7 @@ def definition_of(request: Request) -> dict[str, Any]:
 
 
 def given_rights(definition: dict[str, Any]) -> Rights:
+    """Validate the name, the clearance and the permissions in a definition, and return them."""
     name = (definition.get("Name") or "").strip()
     if not name or not name.isprintable() or len(name) > limits.CERTIFICATE_NAME_SIZE_MAX:
         most = f"CERTIFICATE_NAME_SIZE_MAX ({limits.CERTIFICATE_NAME_SIZE_MAX})"
@@ -100,6 +101,7 @@ def shape(certificate: Certificate, rights: Rights, metadata_only: bool = False)
 
 
 def _one_of(words: Collection[str], given: str | None, what: str) -> str:
+    """Return the word that `given` spells, case-insensitively, or raise an error that names `what`."""
     for word in words:
         if word.lower() == (given or "").strip().lower():
             return word

@@ -37,13 +37,17 @@ class BulkBody:
         """
         await self._fill()
         data, start = self._data, self._offset
+        # `end` is the offset in `data` at which the piece ends, or 0 if it takes all the rest.
         if self.is_marked and not is_between:
             end = data.find(b"}", start) + 1
-        elif (found := (self._tail + data[start : start + len(MARK)]).find(MARK)) >= 0:
-            end, self.is_marked = start + found + len(MARK) - len(self._tail), True
+        elif (mark_offset := (self._tail + data[start : start + len(MARK)]).find(MARK)) >= 0:
+            # The mark is at the start of this piece, or has begun in the one before.
+            end = start + mark_offset + len(MARK) - len(self._tail)
+            self.is_marked = True
         else:
-            found = data.find(MARK, start)
-            end, self.is_marked = (found + len(MARK), True) if found >= 0 else (0, False)
+            mark_offset = data.find(MARK, start)
+            self.is_marked = mark_offset >= 0
+            end = mark_offset + len(MARK) if self.is_marked else 0
         self._offset = end or len(data)
         piece = data[start : self._offset]
         self._tail = (self._tail + piece[-len(MARK) :])[1 - len(MARK) :]

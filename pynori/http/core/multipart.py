@@ -44,8 +44,8 @@ class Parts:
                 pass
             return False
         self._fields = await self._head(LINE_END * 2)
-        found = CODING.search(self._fields.lower())
-        self._coding = b"" if found is None or found[1] == b"identity" else found[1]
+        coding_match = CODING.search(self._fields.lower())
+        self._coding = b"" if coding_match is None or coding_match[1] == b"identity" else coding_match[1]
         return True
 
     def disposition(self, key: str) -> str:
@@ -64,12 +64,13 @@ class Parts:
             )
         decoder = GzipDecoder() if self._coding == GZIP else ZstdDecoder(is_streamed=True)
         async for piece in self._until(self._delimiter):
-            for made in decoder.steps(piece):
-                yield made
+            for decoded in decoder.steps(piece):
+                yield decoded
                 await asyncio.sleep(0)  # other connections have their turn between two steps
         decoder.check_ended()
 
     async def _head(self, end: bytes) -> bytes:
+        """Read and return the bytes before `end`, which may be at most as many as a request's head has."""
         head = b""
         async for piece in self._until(end):
             head += piece

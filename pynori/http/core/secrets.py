@@ -30,9 +30,9 @@ def shown_to(request: Asker, value: Any) -> Any:
 def without_secrets(value: Any) -> Any:
     """A copy with null for each secret, and without the user and password of each URL."""
     if isinstance(value, dict):
-        return {name: None if _is_secret(name, each) else _shown(name, each) for name, each in value.items()}
+        return {name: None if _is_secret(name, member) else _shown(name, member) for name, member in value.items()}
     if isinstance(value, list):
-        return [without_secrets(each) for each in value]
+        return [without_secrets(member) for member in value]
     return without_users(value) if isinstance(value, str) else value
 
 

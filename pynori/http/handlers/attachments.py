@@ -116,8 +116,8 @@ def expected(request: Request) -> str | None:
     if not needs_version(request):
         return request.etag(b"if-match")
     with closing(request.open_database().database.snapshot()) as snapshot:
-        found = find_attachment(snapshot, request.required("id"), request.required("name"))
-    return expected_version(request, "" if found is None else found.change_vector)
+        attachment = find_attachment(snapshot, request.required("id"), request.required("name"))
+    return expected_version(request, "" if attachment is None else attachment.change_vector)
 
 
 def get(request: Request) -> Reply:
@@ -183,7 +183,7 @@ def find_many(snapshot: DocumentSnapshot, named: Sequence[NamedAttachment]) -> t
 
 def delete_many(request: Request) -> Reply:
     """Delete the named attachments in one transaction."""
-    commands = [delete_attachment(each.document_id, each.name) for each in named_attachments(request)]
+    commands = [delete_attachment(attachment.document_id, attachment.name) for attachment in named_attachments(request)]
     return Deferred(request.open_database().database.extend(*commands), lambda results: Response(200))
 
 
@@ -201,8 +201,8 @@ def described(id: str, attachment: Attachment) -> dict[str, object]:
 
 def download(request: Request, find: Finder) -> Reply:
     database = request.open_database().database
-    found = None if database.cold_reads.are_likely else small_download(request, database, find)
-    return found or slow_download(request, database, find)
+    response = None if database.cold_reads.are_likely else small_download(request, database, find)
+    return response or slow_download(request, database, find)
 
 
 def small_download(request: Request, database: Database, find: Finder) -> Response | None:
@@ -266,10 +266,10 @@ def encode_file_name(name: str) -> bytes:
 
 def wanted_range(request: Request, attachment: Attachment) -> tuple[int, int] | None:
     """Start and end of the one range that a request asks for; None: it gets everything, as RFC 9110 allows."""
-    found = RANGE.fullmatch(request.fields[b"range"])
-    if found is None or request.etag(b"if-range") not in (None, attachment.change_vector):
+    match = RANGE.fullmatch(request.fields[b"range"])
+    if match is None or request.etag(b"if-range") not in (None, attachment.change_vector):
         return None
-    (first, last), size_bytes = found.groups(), attachment.content.size_bytes
+    (first, last), size_bytes = match.groups(), attachment.content.size_bytes
     if not first:
         return (max(0, size_bytes - int(last)), size_bytes) if last else None
     if not last:
@@ -295,6 +295,6 @@ async def stream(contents: Contents, beginning: bytes, spans: Sequence[Span]) ->
                     async for chunk in chunks:
                         yield chunk
 
-    begun = pieces()
-    await anext(begun)  # Run up to the first `yield`, which pins the contents and checks that they exist.
-    return StreamResponse(begun, size_bytes=len(beginning) + sum(end - start for _, start, end in spans))
+    started = pieces()
+    await anext(started)  # Run up to the first `yield`, which pins the contents and checks that they exist.
+    return StreamResponse(started, size_bytes=len(beginning) + sum(end - start for _, start, end in spans))

@@ -47,18 +47,18 @@ def get_sorters(request: Request) -> Response:
 
 
 def listed(request: Request, kind: str) -> Response:
-    found = request.server.state.definitions.registered(kind, request.database_name or None)
-    return json_response({kind: [{"Name": name, "Code": code} for name, code in sorted(found.items())]})
+    code_by_name = request.server.state.definitions.registered(kind, request.database_name or None)
+    return json_response({kind: [{"Name": name, "Code": code} for name, code in sorted(code_by_name.items())]})
 
 
 async def put(request: Request, kind: str, check: Callable[[Request, Definition], None]) -> Response:
-    given = request.json_object().get(kind)
-    if not isinstance(given, list) or not given:
+    sent = request.json_object().get(kind)
+    if not isinstance(sent, list) or not sent:
         raise InvalidArgument(f"the body must have '{kind}', a list of definitions")
-    definitions = [definition_of(each) for each in given]
-    request.note(names=[each["Name"] for each in definitions])
-    for each in definitions:
-        await asyncio.to_thread(check, request, each)
+    definitions = [definition_of(definition) for definition in sent]
+    request.note(names=[definition["Name"] for definition in definitions])
+    for definition in definitions:
+        await asyncio.to_thread(check, request, definition)
     await request.server.state.definitions.register(kind, existing_database(request), definitions)
     await follow(request)
     return Response(201)
@@ -67,8 +67,8 @@ async def put(request: Request, kind: str, check: Callable[[Request, Definition]
 async def remove(request: Request, kind: str) -> Response:
     """Unregister an analyzer or a sorter. As in RavenDB, it succeeds even if there is nothing to remove."""
     name = request.required("name")
-    _, found = await request.server.state.definitions.unregister(kind, existing_database(request), name)
-    if found:
+    _, was_registered = await request.server.state.definitions.unregister(kind, existing_database(request), name)
+    if was_registered:
         await follow(request)
     return Response(204)
 
@@ -83,8 +83,9 @@ def existing_database(request: Request) -> str | None:
 async def follow(request: Request) -> None:
     """Rebuild the indexes whose analyzers have changed."""
     databases = request.server.databases
-    for each in [databases.find(request.database_name)] if request.database_name else databases.open_databases():
-        await each.indexes.reconcile()
+    affected = [databases.find(request.database_name)] if request.database_name else databases.open_databases()
+    for opened in affected:
+        await opened.indexes.reconcile()
 
 
 def check_analyzer(request: Request, given: Definition) -> None:

@@ -50,14 +50,15 @@ async def agreed_values(request: Request) -> Response | StreamResponse:
 
 
 def values(request: Request) -> Response | StreamResponse:
+    """Respond with the requested values as this node has them now."""
     state, name = request.server.state, request.database_name
     database = request.open_database().database
     keys = request.texts("key")
     if keys:
-        found = [(key, state.compare_exchange.get(name, key)) for key in dict.fromkeys(keys)]
-        if len(found) == 1 and found[0][1] is None:
+        entries = [(key, state.compare_exchange.get(name, key)) for key in dict.fromkeys(keys)]
+        if len(entries) == 1 and entries[0][1] is None:
             return Response(404)
-        return json_response({"Results": [shape(database, key, stored) for key, stored in found]})
+        return json_response({"Results": [shape(database, key, stored) for key, stored in entries]})
     prefix = request.text("startswith") if "startswith" in request.query else ""
     start = request.number("start", 0)
     size = request.number("pagesize", COMPARE_EXCHANGE_PAGE_SIZE)
@@ -69,14 +70,16 @@ def listed(database: Database, read: Callable[[int, int, str], list[bytes]], ski
     yield b'{"Results":['
     separator, after = b"", ""
     while size > 0:
-        found = read_cells(read(skip, min(size, LISTED_VALUES_STEP), after))
-        if found:
-            shown = [ShownValue(cell.key, cell.index, shown_value(database, cell.key, cell.value)) for cell in found]
+        cells = read_cells(read(skip, min(size, LISTED_VALUES_STEP), after))
+        if cells:
+            shown = [ShownValue(cell.key, cell.index, shown_value(database, cell.key, cell.value)) for cell in cells]
             yield separator + encode_json(shown)[1:-1]
             separator = b","
-        if len(found) < LISTED_VALUES_STEP:
+        if len(cells) < LISTED_VALUES_STEP:
             break
-        skip, size, after = 0, size - len(found), found[-1].key
+        skip = 0
+        size -= len(cells)
+        after = cells[-1].key
     yield b"]}"
 
 

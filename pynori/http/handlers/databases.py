@@ -100,11 +100,11 @@ def _differs(old: Any, new: Any) -> bool:
     Each client drops properties that it does not know and adds its own, so such differences are ignored.
     """
     if isinstance(old, dict) and isinstance(new, dict):
-        known = _folded(old)
-        if any(_adds(known.get(name.upper()), new.get(name)) for name in ADDABLE):
+        old_folded = _folded(old)
+        if any(_adds(old_folded.get(name.upper()), new.get(name)) for name in ADDABLE):
             return True
-        given = _folded(new)
-        return any(_differs(value, new.get(name, given.get(name.upper()))) for name, value in old.items())
+        new_folded = _folded(new)
+        return any(_differs(value, new.get(name, new_folded.get(name.upper()))) for name, value in old.items())
     if isinstance(old, list) and isinstance(new, list):
         return len(old) != len(new) or any(map(_differs, old, new))
     return new is not None and bool(old or new) and old != new
@@ -113,8 +113,8 @@ def _differs(old: Any, new: Any) -> bool:
 def _adds(old: Any, new: Any) -> bool:
     """Return whether `new` is set where `old` is not, or has an object or a table under a name that `old` lacks."""
     if isinstance(old, dict) and isinstance(new, dict):
-        known = _folded(old)
-        return any(name not in known and isinstance(value, dict) for name, value in _folded(new).items())
+        old_folded = _folded(old)
+        return any(name not in old_folded and isinstance(value, dict) for name, value in _folded(new).items())
     return bool(new) and not old
 
 
@@ -134,12 +134,12 @@ DEFINITIONS = (
 async def _choose_replication_factor(request: Request) -> int:
     """Return the replication factor of a new database. With more than there are nodes, it gets a copy on each."""
     state = request.server.state
-    asked = request.number("replicationfactor", 1, 0, 1_000)
+    requested = request.number("replicationfactor", 1, 0, 1_000)
     if not state.is_passive and not state.topology_id:
         await state.driver.read_barrier()  # this node has just joined, and knows only itself
-    if asked > len(topology.nodes(state.topology)):
+    if requested > len(topology.nodes(state.topology)):
         await request.server.databases.catch_up("")
-    return min(asked, len(topology.nodes(state.topology)))
+    return min(requested, len(topology.nodes(state.topology)))
 
 
 async def create(request: Request) -> Response:
@@ -153,22 +153,22 @@ async def create(request: Request) -> Response:
     if isinstance(record.get("Topology"), dict):
         record["Topology"] = request.with_tags(record["Topology"], *LISTS_OF_NODES)
     records, etag = request.server.state.records, (request.etag(b"etag") or "")[:20]
-    if etag.isdecimal() and int(etag) and (found := record_for_clients(request, name)):
+    if etag.isdecimal() and int(etag) and (existing := record_for_clients(request, name)):
         disabled = typed(record, Disabled=SWITCH).get("Disabled")
-        shown = {field: found[field] for field in ("Topology", "Sharding")}
+        shown = {field: existing[field] for field in ("Topology", "Sharding")}
         change = partial(_update_as_shown, shown, record, int(etag))
         index = await records.update(request.server.state.sharded.record_name(name), change)
-        if disabled is not None and disabled != bool(found["Disabled"]):
+        if disabled is not None and disabled != bool(existing["Disabled"]):
             request.note(disabled=disabled)
             index = await request.server.databases.set_disabled(name, disabled)
-        updated = {"RaftCommandIndex": index, "Name": name, "Topology": found["Topology"], "NodesAddedTo": []}
+        updated = {"RaftCommandIndex": index, "Name": name, "Topology": existing["Topology"], "NodesAddedTo": []}
         return json_response(updated, status=201)
     copies = await _choose_replication_factor(request)
     record = with_default_shards(record, request.server.settings.default_shard_count)
     if not records.has(name):
         state, network = request.server.state, request.server.sharding.network
-        if kept := await kept_shards(state, network, name):
-            record, copies = with_shards(record, kept), 1
+        if earlier_shards := await kept_shards(state, network, name):
+            record, copies = with_shards(record, earlier_shards), 1
         elif asks_for_shards(record):
             await refuse_unsharded_folder(state, network, name)
     if asks_for_shards(record):
@@ -247,27 +247,27 @@ def name_list(body: dict[str, Any]) -> list[str]:
 
 def record(request: Request) -> Response:
     """Return the record of a database."""
-    found = record_for_clients(request, request.named_database())
-    return Response(404) if found is None else json_response(with_deployments(found))
+    shown = record_for_clients(request, request.named_database())
+    return Response(404) if shown is None else json_response(with_deployments(shown))
 
 
 def record_for_clients(request: Request, name: str) -> Record | None:
     """Return the record of a database. That of a sharded one is made from the records of its shards."""
     state = request.server.state
-    found = state.records.get(state.sharded.record_name(name))
+    stored = state.records.get(state.sharded.record_name(name))
     shard_map = state.sharded.get(name)
-    if found is None:
+    if stored is None:
         return None
     if shard_map is not None:
-        return shown_record(shard_map, found)
-    return {**found, "Topology": Topology.of_record(found).for_clients()}
+        return shown_record(shard_map, stored)
+    return {**stored, "Topology": Topology.of_record(stored).for_clients()}
 
 
 def record_of_path(request: Request) -> Response:
     """Return the record of the database."""
     name = plain_name(request.database_name) if request.is_routed else request.database_name
-    found = with_deployments(record_for_clients(request, name) or record_of(request))
-    return json_response(shown_to(request, found) | {name: found[name] for name in DEFINITIONS if name in found})
+    shown = with_deployments(record_for_clients(request, name) or record_of(request))
+    return json_response(shown_to(request, shown) | {name: shown[name] for name in DEFINITIONS if name in shown})
 
 
 def with_deployments(record: dict[str, Any]) -> dict[str, Any]:
@@ -282,10 +282,10 @@ def with_deployments(record: dict[str, Any]) -> dict[str, Any]:
 
 def record_of(request: Request) -> dict[str, Any]:
     """The record of the database in the path, also when it has no instance here. Raises: DatabaseDoesNotExist."""
-    found = request.server.state.records.get(request.database_name)
-    if found is None:
+    stored = request.server.state.records.get(request.database_name)
+    if stored is None:
         raise DatabaseDoesNotExist(request.database_name)
-    return found
+    return stored
 
 
 def list_all(request: Request) -> Reply:
@@ -295,16 +295,16 @@ def list_all(request: Request) -> Reply:
     if name:
         if state.sharded.get(name) is not None and request.may(Permission.READ, name):
             return _one_sharded(request, name)
-        found = state.records.get(name)
-        if found is None or not request.may(Permission.READ, name):
+        stored = state.records.get(name)
+        if stored is None or not request.may(Permission.READ, name):
             missing = DatabaseDoesNotExist(name)
             fields = "".join(f"{key}: {value}\r\n" for key, value in missing.headers().items())
             return Response(404, fields=fields.encode("ascii"))
-        return json_response(database_info(request, found["DatabaseName"]))
+        return json_response(database_info(request, stored["DatabaseName"]))
     start = request.number("start", 0)
     lists_shards = request.flag("shards")
-    known = state.records.names() if lists_shards else request.server.databases.names()
-    readable = [each for each in known if request.may(Permission.READ, each)]
+    all_names = state.records.names() if lists_shards else request.server.databases.names()
+    readable = [listed_name for listed_name in all_names if request.may(Permission.READ, listed_name)]
     names = readable[start:][: request.number("pagesize", 2**31 - 1)]
     if request.flag("namesonly"):
         return json_response({"Databases": names})
@@ -329,8 +329,8 @@ async def _sharded_info(request: Request, name: str) -> dict[str, Any]:
     shard_map = request.server.state.sharded.find(name)
     info = database_info(request, shard_map.record_name)
     last_backup = request.server.backups.last_success(shard_map.name)
-    for own in ("DocumentsCount", "TotalSize", "LoadError"):
-        info.pop(own, None)
+    for field_of_one_shard in ("DocumentsCount", "TotalSize", "LoadError"):
+        info.pop(field_of_one_shard, None)
     info |= {
         "Name": shard_map.name,
         "IsSharded": True,
@@ -348,15 +348,15 @@ async def _sharded_info(request: Request, name: str) -> dict[str, Any]:
 def database_info(request: Request, name: str) -> dict[str, Any]:
     """The entry of a database in lists, whether it is open or not, on this node or on others."""
     state = request.server.state
-    found = state.records.get(name)
-    if found is None:
+    stored = state.records.get(name)
+    if stored is None:
         raise DatabaseDoesNotExist(name)
     info: dict[str, Any] = {
         "Name": name,
-        "Disabled": bool(found["Disabled"]),
+        "Disabled": bool(stored["Disabled"]),
         "IsEncrypted": state.records.is_encrypted(name),
-        "LockMode": found["LockMode"],
-        "NodesTopology": nodes_topology(request, Topology.of_record(found)),
+        "LockMode": stored["LockMode"],
+        "NodesTopology": nodes_topology(request, Topology.of_record(stored)),
         "DeletionInProgress": dict.fromkeys(state.files.deletions(name), "HardDelete"),
         "IsHere": state.records.is_here(name),
     }
@@ -429,7 +429,7 @@ async def set_disabled(request: Request, disabled: bool) -> Response:
         except PynoriError as error:
             reason = error.message
         results.append({"Name": name, "Success": reason is None, "Reason": reason, "Disabled": disabled})
-    request.note(failed=[each["Name"] for each in results if not each["Success"]])
+    request.note(failed=[result["Name"] for result in results if not result["Success"]])
     return json_response({"Status": results})
 
 
@@ -480,10 +480,10 @@ def refuse_sharded(request: Request, name: str) -> None:
 def named_record(request: Request, name: str) -> dict[str, Any]:
     """The record of a database that a request to the server names. Raises: NamedDatabaseDoesNotExist."""
     refuse_sharded(request, name)
-    found = request.server.state.records.get(name)
-    if found is None:
+    stored = request.server.state.records.get(name)
+    if stored is None:
         raise NamedDatabaseDoesNotExist(name)
-    return found
+    return stored
 
 
 async def reorder(request: Request) -> Response:
@@ -521,12 +521,12 @@ async def add_node(request: Request) -> Response:
 async def promote(request: Request) -> Response:
     """Make a node a member of a database's topology at once, even if it has not caught up."""
     name, node = request.named_database(), request.named_node("node")
-    found = named_record(request, name)
-    if node not in Topology.of_record(found).instances:
-        raise InvalidArgument(f"Database {found['DatabaseName']} doesn't have a node '{node}' to promote")
+    stored = named_record(request, name)
+    if node not in Topology.of_record(stored).instances:
+        raise InvalidArgument(f"Database {stored['DatabaseName']} doesn't have a node '{node}' to promote")
     state = request.server.state
     raft_index = state.raft_index
-    if node not in Topology.of_record(found).members:
+    if node not in Topology.of_record(stored).members:
         raft_index = await state.records.change_topology(name, lambda known: database_topology.promote(known, node))
     return changed_topology(request, name, raft_index, [])
 
@@ -534,16 +534,16 @@ async def promote(request: Request) -> Response:
 async def modify_topology(request: Request) -> Response:
     """Replace the members, promotables and rehabs of a database, and their order."""
     name = request.named_database()
-    asked = checked_topology(request.with_tags(request.json_object(), *LISTS_OF_NODES))
+    requested = checked_topology(request.with_tags(request.json_object(), *LISTS_OF_NODES))
     before = Topology.of_record(named_record(request, name))
     state = request.server.state
     nodes = topology.nodes(state.topology)
-    wanted = database_topology.given(before, asked, nodes).instances
+    wanted = database_topology.given(before, requested, nodes).instances
     if dropped := [tag for tag in before.instances if tag not in wanted]:
         await request.server.databases.remove_instances(name, dropped, Terms(keeps_files=True))
     try:
         raft_index = await state.records.change_topology(
-            name, lambda known: database_topology.given(known, asked, nodes)
+            name, lambda known: database_topology.given(known, requested, nodes)
         )
     except PynoriError as error:
         if dropped:
@@ -566,12 +566,13 @@ async def set_dynamic_distribution(request: Request) -> Response:
 def changed_topology(
     request: Request, name: str, raft_index: int, added: list[str], status: int = 200
 ) -> Response:  # fmt: skip
-    found = named_record(request, name)
+    """Return the response to a change of a database's topology. `added` has the tags of its new nodes."""
+    stored = named_record(request, name)
     return json_response(
         {
             "RaftCommandIndex": raft_index,
-            "Name": found["DatabaseName"],
-            "Topology": Topology.of_record(found).for_clients(),
+            "Name": stored["DatabaseName"],
+            "Topology": Topology.of_record(stored).for_clients(),
             "NodesAddedTo": addresses(request, added),
         },
         status=status,
@@ -583,12 +584,12 @@ async def put_settings(request: Request) -> Response:
     settings = checked_settings(request.json_object())
     request.note(settings=list(settings), limits=stated_limits(settings))
 
-    def change(found: dict[str, Any]) -> None:
-        stored = found["Settings"]
+    def change(record: dict[str, Any]) -> None:
+        stored = record["Settings"]
         refuse_missing_settings(settings, stored)
         if not operators_settings(settings).items() <= operators_settings(stored).items():
             request.require(Permission.OPERATOR, "a change of the database's limits or of its shards' settings")
-        found["Settings"] = (
+        record["Settings"] = (
             settings if request.may(Permission.OPERATOR) else with_operators_settings_of(stored, settings)
         )
 
@@ -599,8 +600,8 @@ async def put_settings(request: Request) -> Response:
 def setting(**values: Any) -> Callable[[dict[str, Any]], None]:
     """A change of a record that sets these properties."""
 
-    def change(found: dict[str, Any]) -> None:
-        found.update(values)
+    def change(record: dict[str, Any]) -> None:
+        record.update(values)
 
     return change
 
@@ -611,6 +612,6 @@ async def load_sample(request: Request) -> Response:
         await fill_sample(request.open_database().database)
         return Response(204)
     kinds = {kind.strip().lower() for text in request.texts("operateontypes") for kind in text.split(",")}
-    wanted = (not kinds or each in kinds for each in ("indexes", "attachments", "revisiondocuments"))
+    wanted = (not kinds or kind_name in kinds for kind_name in ("indexes", "attachments", "revisiondocuments"))
     await load_shop(request.open_database(), *wanted)
     return Response(204)

@@ -50,12 +50,12 @@ async def put(request: Request) -> Response:
     if kind.string_type == "Olap":
         _set_parquet_format(request, kind, task)
     target = kind.target_class
-    string = kind.connection_string(record_of(request), task)
-    if string:  # otherwise `define` refuses it
-        target.admit(task, string)
-        check_channel(site, target, task, string)
+    connection_string = kind.connection_string(record_of(request), task)
+    if connection_string:  # otherwise `define` refuses it
+        target.admit(task, connection_string)
+        check_channel(site, target, task, connection_string)
         _admit_channel(request, task)
-        for path in target.paths(task, string):
+        for path in target.paths(task, connection_string):
             await asyncio.to_thread(site.folders.allowed, path)
     await asyncio.to_thread(kind.compile_scripts, site, task)
     return await define(request, kind, task, request.texts("reset"))
@@ -74,23 +74,25 @@ async def test(request: Request) -> Response:
     task = named(task_type(kind.name), options["Configuration"])
     if len(task["Transforms"]) != 1:
         raise InvalidArgument(f"a test must have one script in 'Transforms', got {len(task['Transforms'])}")
-    string = options.get("Connection") or kind.connection_string(record_of(request), task)
-    if kind.string_type == "Sql" and not string:
+    connection_string = options.get("Connection") or kind.connection_string(record_of(request), task)
+    if kind.string_type == "Sql" and not connection_string:
         raise InvalidArgument(f"there is no connection string '{task.get('ConnectionStringName')}' of type Sql")
     if options.get("PerformRolledBackTransaction") and kind.string_type == "Sql":
         if options.get("Connection"):
             request.require(Permission.OPERATOR, "a test with a connection string of its own")
-        check_channel(site, kind.target_class, task, string)
+        check_channel(site, kind.target_class, task, connection_string)
         _admit_channel(request, task)
-    return Response(200, encode(await asyncio.to_thread(kind.test_script, site, task, string, options)))
+    return Response(200, encode(await asyncio.to_thread(kind.test_script, site, task, connection_string, options)))
 
 
 def _outgoing_kind(etl_type: object) -> OutgoingKind:
     for kind in OUTGOING_KINDS:
         if kind.string_type.lower() == str(etl_type).lower():
             return kind
-    known = ", ".join(kind.string_type for kind in OUTGOING_KINDS)
-    raise InvalidArgument(f"ETL of the type '{str(etl_type)[:40]}' is not supported. 'EtlType' must be one of {known}.")
+    type_names = ", ".join(kind.string_type for kind in OUTGOING_KINDS)
+    raise InvalidArgument(
+        f"ETL of the type '{str(etl_type)[:40]}' is not supported. 'EtlType' must be one of {type_names}."
+    )
 
 
 def _site_of(request: Request) -> Site:
@@ -119,8 +121,8 @@ def _admit_channel(request: Request, task: dict[str, Any]) -> None:
 
 def definition_of(request: Request, kind: EtlKind, given: dict[str, Any]) -> dict[str, Any]:
     """The task that a request defines; `id` names the one that it replaces. Raises: InvalidArgument."""
-    own = {name: value for name, value in given.items() if name not in (*STEERING, FIRST_ID)}
-    return named(task_type(kind.name), own | {"TaskId": request.number("id", 0)})
+    client_fields = {name: value for name, value in given.items() if name not in (*STEERING, FIRST_ID)}
+    return named(task_type(kind.name), client_fields | {"TaskId": request.number("id", 0)})
 
 
 async def define(request: Request, kind: EtlKind, task: dict[str, Any], resets: Collection[str] = ()) -> Response:
@@ -135,9 +137,11 @@ async def define(request: Request, kind: EtlKind, task: dict[str, Any], resets: 
         if earlier:  # RavenDB's clients expect a higher id after an update
             record[kind.list_name].remove(earlier)
             task.update({"TaskId": 0, FIRST_ID: status_id(earlier)})
-        kept = _generations(kind, earlier) if earlier else {}
+        earlier_generations = _generations(kind, earlier) if earlier else {}
         task[GENERATIONS] = {
-            name: kept[name] if name in kept and name not in resets else _new_generation(record, kept.get(name, 0))
+            name: earlier_generations[name]
+            if name in earlier_generations and name not in resets
+            else _new_generation(record, earlier_generations.get(name, 0))
             for name in kind.pipeline_names(task)
         }
         task.update({field: earlier.get(field) or 0 for field in (RETRIES, DISCARDS)})
@@ -165,7 +169,7 @@ async def reset(request: Request) -> Response:
         for name in [script] if script else generations:
             generations[name] = _new_generation(record, generations[name])
 
-    return await _steer(request, change)
+    return await _change_task(request, change)
 
 
 async def retry(request: Request) -> Response:
@@ -189,7 +193,7 @@ async def retry(request: Request) -> Response:
         earlier = list((task.get(RETRIED_IDS) or {}).items())[-(_RETRIED_IDS_KEPT - 1) :]
         task[RETRIED_IDS] = dict([*earlier, (str(task[RETRIES]), document_id)])
 
-    return await _steer(request, change)
+    return await _change_task(request, change)
 
 
 def failures(request: Request) -> Response:
@@ -205,7 +209,7 @@ def failures(request: Request) -> Response:
     return json_response(shown_to(request, {"Results": results}))
 
 
-async def _steer(request: Request, change: Callable[[Record, EtlKind, dict[str, Any]], None]) -> Response:
+async def _change_task(request: Request, change: Callable[[Record, EtlKind, dict[str, Any]], None]) -> Response:
     """Apply a change to the definition of the task that the request names, and return the response."""
     name, task_id = request.required("configurationname"), 0
 
@@ -224,13 +228,14 @@ async def statistics(request: Request) -> Response:
 
     With `lag=false` the lag is not measured again, which takes some milliseconds for a large backlog.
     """
-    record, part = record_of(request), request.server.databases.find(request.database_name).etl
-    wanted, results = {name.lower() for name in request.texts("name")}, []
+    record, etl = record_of(request), request.server.databases.find(request.database_name).etl
+    wanted = {name.lower() for name in request.texts("name")}
+    results = []
     urls = request.node_urls()
     for kind, task in etl_tasks(record):
         if wanted and task.name.lower() not in wanted:
             continue
-        pipelines = [pipeline for pipeline in part.pipelines() if pipeline.id == task.id]
+        pipelines = [pipeline for pipeline in etl.pipelines() if pipeline.id == task.id]
         if request.flag("lag", True):
             for pipeline in pipelines:
                 await pipeline.measure_backlog()
@@ -241,6 +246,6 @@ async def statistics(request: Request) -> Response:
             "TaskType": kind.name,
             "Address": kind.address(kind.connection_string(record, task.stored)),
             "ResponsibleNode": {"NodeTag": node or None, "NodeUrl": urls.get(node)},
-            "Stats": [{"TransformationName": each.name, "Statistics": part.statistics(each)} for each in pipelines],
+            "Stats": [{"TransformationName": listed.name, "Statistics": etl.statistics(listed)} for listed in pipelines],
         })  # fmt: skip
     return json_response(shown_to(request, {"Results": results}))

@@ -61,10 +61,10 @@ async def _free_from(database: Database, prefix: str, first: int) -> int:
 
 async def _are_free(database: Database, prefix: str, numbers: range, beside: Container[bytes]) -> list[bool]:
     """Return for each number whether its id has no document, and is not about to get one."""
-    ids = await _sized(len(numbers), lambda: [f"{prefix}{number}" for number in numbers])
+    ids = await _run_by_size(len(numbers), lambda: [f"{prefix}{number}" for number in numbers])
     stored = await existing(database, ids)
     pairs = zip(ids, stored, strict=True)
-    return await _sized(len(ids), lambda: [not is_stored and key(id) not in beside for id, is_stored in pairs])
+    return await _run_by_size(len(ids), lambda: [not is_stored and key(id) not in beside for id, is_stored in pairs])
 
 
 async def resolve_identity(request: Request, database: Database, id: str, beside: Container[bytes] = ()) -> str:
@@ -88,7 +88,9 @@ async def resolve_identities(
 ) -> list[str]:
     """Return an id for each name, as `resolve_identity` would, but take the numbers from the cluster in ranges."""
     separator = database.id_separator
-    counts = await _sized(len(names), lambda: Counter(name for name in names))  # a generator lets other threads run
+    counts = await _run_by_size(
+        len(names), lambda: Counter(name for name in names)
+    )  # a generator lets other threads run
     spellings: dict[str, list[str]] = {}
     for name in counts:
         spellings.setdefault(lower(name), []).append(name)
@@ -100,26 +102,27 @@ async def resolve_identities(
     def ids() -> list[str]:
         return [f"{name.removesuffix(IDENTITY_SUFFIX)}{separator}{next(numbers[name])}" for name in names]
 
-    return await _sized(len(names), ids)
+    return await _run_by_size(len(names), ids)
 
 
 async def _take_many(
     request: Request, database: Database, name: str, count: int, beside: Container[bytes]
 ) -> list[int]:
+    """Take `count` numbers of an identity that have no documents."""
     identities = request.server.state.identities
     prefix = name.removesuffix(IDENTITY_SUFFIX) + database.id_separator
-    found: list[int] = []
+    free_numbers: list[int] = []
 
-    while wanted := min(count - len(found), limits.IDENTITY_COUNT_MAX):
+    while wanted := min(count - len(free_numbers), limits.IDENTITY_COUNT_MAX):
         first = await identities.take(request.database_name, name, wanted)
         numbers = range(first, first + wanted)
-        found += compress(numbers, await _are_free(database, prefix, numbers, beside))
-        if len(found) < count:  # `_take_one` skips a long run of existing documents in one step
-            found.append(await _take_one(request, database, name, beside))
-    return found
+        free_numbers += compress(numbers, await _are_free(database, prefix, numbers, beside))
+        if len(free_numbers) < count:  # `_take_one` skips a long run of existing documents in one step
+            free_numbers.append(await _take_one(request, database, name, beside))
+    return free_numbers
 
 
-async def _sized(count: int, work: Callable[[], Result]) -> Result:
+async def _run_by_size(count: int, work: Callable[[], Result]) -> Result:
     """Run `work` on `count` ids, in a thread if they are many."""
     return await gil.run(count > limits.GIL_STEP_ITEMS, work)
 
@@ -131,18 +134,19 @@ async def _take_one_repeatably(
 
     `place` is the position of the command in the request. Each attempt has a request id made from it.
     """
-    whole = request.raft_request_id()
+    batch_request_id = request.raft_request_id()
     identities = request.server.state.identities
     prefix = name.removesuffix(IDENTITY_SUFFIX) + database.id_separator
-    stem = f"{_stem_of(whole)}/{place}"
+    stem = f"{_stem_of(batch_request_id)}/{place}"
     for attempt in range(limits.IDENTITY_TRIES_MAX):
         value = await identities.take(request.database_name, name, request=f"{stem}/{attempt}")
         if identities.was_done(f"{stem}/{attempt + 1}"):
-            continue
+            continue  # This is a repetition, and the first request did not keep this number.
         free = await _free_from(database, prefix, value)
         while key(f"{prefix}{free}") in beside:
             free += 1
-        if free == value or identities.was_done(whole):
+        # If the batch is already done, the number has a document because the first request has stored it.
+        if free == value or identities.was_done(batch_request_id):
             return value
         await identities.seed(request.database_name, name, free - 1)
     raise too_fast(name)
@@ -173,27 +177,32 @@ async def _take_repeatably(
     The first number is taken alone, which skips any long run of existing documents. The others are taken as one range.
     If one of them is not free, its replacement is taken under a request id of its own, by which a repetition finds it.
     """
-    identities, whole = request.server.state.identities, request.raft_request_id()
+    identities, batch_request_id = request.server.state.identities, request.raft_request_id()
     prefix = name.removesuffix(IDENTITY_SUFFIX) + database.id_separator
-    stem, rest = _stem_of(whole), places[1:]
+    stem, other_places = _stem_of(batch_request_id), places[1:]
 
     async def take_one(place: int) -> int:
         return await _take_one_repeatably(request, database, name, place, beside)
 
     numbers = [await take_one(places[0])]
-    if not rest:
+    if not other_places:
         return numbers
-    first = await identities.take(request.database_name, name, len(rest), f"{stem}/{places[0]}+{len(rest)}")
-    for step in gil.in_steps(enumerate(rest, first)):
+    first = await identities.take(
+        request.database_name, name, len(other_places), f"{stem}/{places[0]}+{len(other_places)}"
+    )
+    for step in gil.in_steps(enumerate(other_places, first)):
         are_free = await _are_free(database, prefix, range(step[0][0], step[-1][0] + 1), beside)
         for (number, place), is_free in zip(step, are_free, strict=True):
-            is_replaced = identities.was_done(f"{stem}/{place}/0") or not (is_free or identities.was_done(whole))
+            is_replaced = identities.was_done(f"{stem}/{place}/0") or not (
+                is_free or identities.was_done(batch_request_id)
+            )
             numbers.append(await take_one(place) if is_replaced else number)
         await asyncio.sleep(0)
     return numbers
 
 
 def _stem_of(request_id: str) -> str:
+    """Return the common beginning of the request ids that are derived from a batch's request id."""
     return sha256(request_id.encode(errors="surrogatepass")).hexdigest()[:32]
 
 
@@ -213,9 +222,9 @@ async def write_identified(
             taken = list(compress(range(len(ids)), await existing(database, ids)))
             if not taken:
                 raise
-        others = await resolve_identities(request, database, [names[place] for place in taken], beside)
-        for place, id in zip(taken, others, strict=True):
-            ids[place] = id
+        replacements = await resolve_identities(request, database, [names[position] for position in taken], beside)
+        for position, id in zip(taken, replacements, strict=True):
+            ids[position] = id
     raise too_fast(names[0])
 
 
@@ -232,10 +241,10 @@ async def seed(request: Request) -> Response:
     if "value" not in request.query:
         raise InvalidArgument("Query string value 'value' is mandatory, but wasn't specified.")
     value = request.number("value", 0, minimum=-(2**63))
-    now = await request.server.state.identities.seed(
+    new_value = await request.server.state.identities.seed(
         request.database_name, name, value, request.flag("force"), request.raft_request_id()
     )
-    return json_response({"NewSeedValue": now})
+    return json_response({"NewSeedValue": new_value})
 
 
 def list_all(request: Request) -> Response:

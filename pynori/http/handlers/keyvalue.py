@@ -68,7 +68,7 @@ def get(request: Request) -> Deferred:
     namespace = _namespace(request, Permission.READ)
     key = _key(request)
     stale = may_be_stale(request.text("consistency"))
-    known = request.etag(b"if-none-match")
+    cached_etag = request.etag(b"if-none-match")
 
     def begin(host: Host, done: Done) -> None:
         if namespace:
@@ -80,7 +80,7 @@ def get(request: Request) -> Deferred:
         result: Result = outcome.results[0] if namespace else outcome
         if not result.found:
             return Response(404)
-        if known in (ANY_ETAG, f"{result.term}-{result.index}"):
+        if cached_etag in (ANY_ETAG, f"{result.term}-{result.index}"):
             return Response(304, b"", _etag(result) + _VALUE_FIELDS)
         return Response(200, result.value, _etag(result) + _VALUE_FIELDS, PACKED)
 
@@ -203,15 +203,15 @@ def _take_parameter(request: Request, name: str) -> bytes:
 
 def _required_version(request: Request) -> tuple[int, int] | None:
     """Return the version that If-Match or If-None-Match names. (0, 0) requires that the key is absent."""
-    wanted, unwanted = request.etag(b"if-match"), request.etag(b"if-none-match")
-    if unwanted is not None:
-        if unwanted != ANY_ETAG or wanted is not None:
+    if_match, if_none_match = request.etag(b"if-match"), request.etag(b"if-none-match")
+    if if_none_match is not None:
+        if if_none_match != ANY_ETAG or if_match is not None:
             raise InvalidArgument("If-None-Match must be * for a write of a key, and excludes If-Match")
         return (0, 0)
-    if wanted is None or wanted == ANY_ETAG:
+    if if_match is None or if_match == ANY_ETAG:
         return None
-    if (etag_match := _ETAG.fullmatch(wanted)) is None:
-        raise InvalidArgument(f"If-Match must be * or the ETag of a key, such as \"2-17\", got '{wanted[:60]}'")
+    if (etag_match := _ETAG.fullmatch(if_match)) is None:
+        raise InvalidArgument(f"If-Match must be * or the ETag of a key, such as \"2-17\", got '{if_match[:60]}'")
     return int(etag_match[1]), int(etag_match[2])
 
 

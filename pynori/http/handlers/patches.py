@@ -73,6 +73,7 @@ def json_command(request: Request) -> PatchCommand:
 
 
 def run_patch(request: Request, command_of: Callable[[Request], PatchCommand], is_debug: bool) -> Reply:
+    """Run the command that `command_of` parses from the request. Large bodies and documents are handled in a thread."""
     database = request.open_database().database
     if needs_version(request):
         again = partial(run_patch, command_of=command_of, is_debug=is_debug)
@@ -93,6 +94,7 @@ def run_patch(request: Request, command_of: Callable[[Request], PatchCommand], i
 
 
 def patch_answer(result: PatchResult, is_debug: bool, more: dict[str, Any] | None = None) -> Response:
+    """Return the response to a patch. `more` has further members for its body."""
     if result.status in (DOCUMENT_DOES_NOT_EXIST, SKIPPED):
         return Response(404 if result.status == DOCUMENT_DOES_NOT_EXIST else 304)
     members = {
@@ -112,12 +114,12 @@ def patch_answer(result: PatchResult, is_debug: bool, more: dict[str, Any] | Non
 
 def debug_shape(result: PatchResult) -> dict[str, Any]:
     """What a script printed, loaded and wrote."""
-    puts = [{"Id": one.id, "Data": one.body} for one in result.writes if one.kind == "put"]
+    puts = [{"Id": write.id, "Data": write.body} for write in result.writes if write.kind == "put"]
     return {
         "Info": list(result.output),
         "Actions": {
             "PutDocument": puts,
             "LoadDocument": list(result.loads),
-            "DeleteDocument": [one.id for one in result.writes if one.kind == "del"],
+            "DeleteDocument": [write.id for write in result.writes if write.kind == "del"],
         },
     }

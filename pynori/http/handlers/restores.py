@@ -29,8 +29,8 @@ MISSING = {
 async def points(request: Request) -> Response:
     """List the backups in a folder or a bucket, newest first."""
     body = typed(request.json_object(), FolderPath=TEXT)
-    found = await asyncio.to_thread(restore_points, _backups(request, request.text("type"), body, "FolderPath", body))
-    listed = [{**msgspec.to_builtins(each), "DateTime": wire_time(each.date_time)} for each in found]
+    backups = await asyncio.to_thread(restore_points, _backups(request, request.text("type"), body, "FolderPath", body))
+    listed = [{**msgspec.to_builtins(point), "DateTime": wire_time(point.date_time)} for point in backups]
     return json_response({"List": listed})
 
 
@@ -61,6 +61,7 @@ def start(request: Request) -> Response:
 def _backups(
     request: Request, kind: str | None, body: Mapping[str, Any], path_field: str, bucket: Mapping[str, Any]
 ) -> Destination:
+    """Return where the backups are: for the kind S3 in `bucket`, and otherwise in the folder `body[path_field]`."""
     kind = kind or "Local"
     if kind.lower() == "s3":
         return Bucket(bucket)

@@ -59,7 +59,7 @@ class Waits:
             replica_count=None if is_majority else request.number("numberofreplicastowaitfor", 1, 1, 1_000),
             needs_replicas=request.flag("throwontimeoutinwaitforreplicas", True),
             indexes_ms=timespan_ms(request.text(WAIT_FOR_INDEXES)) if WAIT_FOR_INDEXES in request.query else None,
-            index_names=[index_name(each) for each in request.texts("waitforspecificindex")],
+            index_names=[index_name(text) for text in request.texts("waitforspecificindex")],
             needs_indexes=request.flag("waitforindexthrow", True),
         )
 
@@ -93,6 +93,7 @@ class Waits:
             return
         shards = instance.shards
         ids = {result.id for result in results}
+        # All fields but the first two, from which the other shard builds its own `Waits` (`register_calls`).
         options = [getattr(self, field.name) for field in fields(self)[2:]]
 
         async def wait() -> None:
@@ -105,8 +106,8 @@ class Waits:
             concerned = {
                 shard.number: shard for shard in (shard_map.shards if is_anywhere else map(shard_map.shard_of, ids))
             }
-            own = concerned.pop(instance.shard.number, None)
-            waits = [] if own is None else [wait_here()]
+            own_shard = concerned.pop(instance.shard.number, None)
+            waits = [] if own_shard is None else [wait_here()]
             await together([*waits, *(shards.call(shard, WAIT_CALL, *options) for shard in concerned.values())])
 
         await shards.retrying(wait)
@@ -128,10 +129,10 @@ class Waits:
         if self.indexes_ms is None:
             return
         # The result of a patch names no collection, so after a patch the wait covers every index.
-        known = await gil.run(
+        collections = await gil.run(
             len(results) > GIL_STEP_ITEMS, lambda: {lower(getattr(result, "collection", "")) for result in results}
         )
-        await self.for_indexes(etag, None if "" in known else known)
+        await self.for_indexes(etag, None if "" in collections else collections)
 
     async def for_all_writes(self) -> None:
         """Wait for all that this instance has stored so far, whatever its collections."""
@@ -159,8 +160,8 @@ def register_calls(listener: RequestListener) -> None:
 
 def index_name(text: str) -> str:
     """The name of an index. One client sends it as the text of a bytes literal, `b'name'`."""
-    found = BYTES_LITERAL.fullmatch(text)
-    return text if found is None else found.group(2)
+    literal = BYTES_LITERAL.fullmatch(text)
+    return text if literal is None else literal.group(2)
 
 
 def is_unreplaced(database: Database, results: Sequence[Any]) -> bool:

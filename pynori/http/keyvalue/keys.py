@@ -89,6 +89,7 @@ class KeyMethods(UnaryMethods):
             self._not_begun("get", call, error, partial(self._get, call, request))
 
     def _got_page(self, call: Call, request: messages.GetRequest, page: Page | PynoriError) -> None:
+        """Finish a get that asked for a resume token, which the store returns as a page of at most one key."""
         if isinstance(page, PynoriError):
             self._failed("get", call, page)
         else:
@@ -133,30 +134,32 @@ class KeyMethods(UnaryMethods):
         try:
             _check_batch(request.puts)
             puts = [
-                Put(each.key, each.value, each.ttl_ms, version_pair(each.if_match), each.idempotency_key.encode())
-                for each in request.puts
+                Put(put.key, put.value, put.ttl_ms, version_pair(put.if_match), put.idempotency_key.encode())
+                for put in request.puts
             ]
             self._service.store.put_many(puts, partial(self._batch_put_done, call), time_left_ms(call))
         except PynoriError as error:
             self._not_begun("batch_put", call, error, partial(self._batch_put, call, request))
 
     def _batch_put_done(self, call: Call, outcomes: Outcomes) -> None:
-        response = messages.BatchPutResponse([_put_result(each) for each in outcomes])
+        response = messages.BatchPutResponse([_put_result(outcome) for outcome in outcomes])
         self._succeeded("batch_put", call, methods.BATCH_PUT.frame_response(response))
 
     def _with_room(self, operation: str, begin: Callable[[Call, Any], None], call: Call, request: Any) -> None:
         """Begin a call whose response may be large."""
-        again = partial(self._with_room, operation, begin, call, request)
+        retry = partial(self._with_room, operation, begin, call, request)
         try:
-            if call.session.reserve(call, limits.RPC_RESPONSE_SIZE_BYTES, again):
+            if call.session.reserve(call, limits.RPC_RESPONSE_SIZE_BYTES, retry):
                 begin(call, request)
         except PynoriError as error:
-            self._not_begun(operation, call, error, again)
+            self._not_begun(operation, call, error, retry)
 
     def _batch_get(self, call: Call, request: messages.BatchGetRequest) -> None:
+        """Read the keys in steps. The response ends early, with fewer entries, if it would get too large."""
         _check_batch(request.keys)
         store, stale = self._service.store, may_be_stale(request.consistency)
-        entries, size_bytes = list[KeyValue](), 0
+        entries: list[KeyValue] = []
+        size_bytes = 0
 
         def take(outcomes: Outcomes) -> None:
             nonlocal size_bytes
@@ -169,19 +172,19 @@ class KeyMethods(UnaryMethods):
                     break
                 entries.append(entry_message(key, result))
 
-        def go_on(outcomes: Outcomes) -> None:
+        def read_next_step(outcomes: Outcomes) -> None:
             try:
                 take(outcomes)
                 keys = request.keys[len(entries) : len(entries) + limits.RPC_BATCH_READ_STEP]
                 if keys and size_bytes <= limits.RPC_RESPONSE_SIZE_BYTES and not call.is_closed:
-                    store.get_many(keys, go_on, time_left_ms(call), stale)
+                    store.get_many(keys, read_next_step, time_left_ms(call), stale)
                 else:
                     frame = methods.BATCH_GET.frame_response(messages.BatchGetResponse(entries))
                     self._succeeded("batch_get", call, frame)
             except PynoriError as error:
                 self._failed("batch_get", call, error)
 
-        go_on([])
+        read_next_step([])
 
     def _scan(self, call: Call, request: messages.ScanRequest) -> None:
         self._service.store.scan(

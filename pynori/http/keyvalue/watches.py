@@ -42,6 +42,7 @@ class _Sender:
         self.watch = begin(self._deliver)
 
     def _deliver(self, delivery: list[Event] | PynoriError) -> None:
+        """Queue events or an error from the watch, and pause the watch while too much is queued."""
         self._deliveries.append(delivery)
         if isinstance(delivery, list):
             self._size_bytes += sum(map(_size_bytes, delivery))
@@ -104,6 +105,7 @@ class Watches:
             await self._serve(stream, request.watch or WatchRequest(), partial(host.namespaces.watch, namespace))
 
     async def _serve(self, stream: Stream, request: WatchRequest, watch: Callable[..., Watch]) -> None:
+        """Start a watch by calling `watch`, and send its events until the stream ends."""
         after_term, after_index = version_pair(request.after) or (0, None)
         begin = partial(
             watch,
@@ -148,16 +150,17 @@ class Watches:
         self._view_changed.clear()
 
     async def _watch_cluster(self, stream: Stream, known: ClusterView) -> None:
+        """Send the cluster's view, and then each newer one. A view is encoded once for all its watchers."""
         await self._service.wait_until_serving(limits.RPC_STARTING_WAIT_MS)
-        sent = None
+        sent_epoch = None
         while True:
             view = self._service.view()
-            if sent is not None and view.epoch <= sent:
+            if sent_epoch is not None and view.epoch <= sent_epoch:
                 await self._view_changed.wait()
                 continue
             if self._encoded[0] is not view:
                 self._encoded = (view, methods.WATCH_CLUSTER.frame_response(view))
-            sent = view.epoch
+            sent_epoch = view.epoch
             await stream.send_frame(self._encoded[1])
             await asyncio.sleep(limits.RPC_VIEW_STEP_MS / 1_000)
 

@@ -32,10 +32,10 @@ PROGRESS_CALL: Final = "query progress"
 
 
 async def page(orchestrator: Orchestrator) -> Answer:
-    asked = query_in_body(orchestrator.request)
-    if aggregates.handles(orchestrator, asked):
-        return await _page_of_aggregates(orchestrator, asked)
-    query = await _open(orchestrator, asked, PREVIEW_ROWS_MAX)
+    query_request = query_in_body(orchestrator.request)
+    if aggregates.handles(orchestrator, query_request):
+        return await _page_of_aggregates(orchestrator, query_request)
+    query = await _open(orchestrator, query_request, PREVIEW_ROWS_MAX)
     if query is None:
         return json_response(NEEDS_INDEX)
     results = []
@@ -60,10 +60,10 @@ async def _page_of_aggregates(orchestrator: Orchestrator, asked: QueryRequest) -
 async def values(orchestrator: Orchestrator) -> Answer:
     from pynori.documents.frequencies import Frequencies
 
-    asked = query_in_body(orchestrator.request)
-    if aggregates.handles(orchestrator, asked):
-        return await aggregates.respond(orchestrator, asked)
-    query = await _open(orchestrator, asked, FREQUENT_VALUES_DOCUMENTS_MAX)
+    query_request = query_in_body(orchestrator.request)
+    if aggregates.handles(orchestrator, query_request):
+        return await aggregates.respond(orchestrator, query_request)
+    query = await _open(orchestrator, query_request, FREQUENT_VALUES_DOCUMENTS_MAX)
     if query is None:
         return json_response(NEEDS_INDEX)
     frequencies = Frequencies()
@@ -96,8 +96,8 @@ async def _progress_of(orchestrator: Orchestrator, index_name: str) -> dict[str,
 
 async def preview(orchestrator: Orchestrator) -> Response:
     request = orchestrator.request
-    asked = studio.query_or_patch_in_body(request)
-    async with aclosing(await by_query.open_for_ids(request.server, orchestrator.shards, asked)) as query:
+    query_request = studio.query_or_patch_in_body(request)
+    async with aclosing(await by_query.open_for_ids(request.server, orchestrator.shards, query_request)) as query:
         studio.check_previewed(query.plan.query, query.finds_groups)
         return await studio.preview_of(by_query.id_batches(query, BY_QUERY_BATCH), query.facts.is_stale)
 

@@ -42,10 +42,12 @@ Row = tuple[Any, bytes]  # a key, by which a shard's rows ascend, and JSON
 
 
 def _newest_first(last_modified: str) -> int:
+    """Return a sort key that ascends as the time of the last change gets older."""
     return -moment_ticks(last_modified, "the time of a change")
 
 
 def _documents(snapshot: DocumentSnapshot, scan: SnapshotScan, form: str, by_id: bool) -> Iterator[Row]:
+    """Yield a row for each document of a scan. `form` is "whole", "metadata" or "preview"."""
     with scan:
         for head in iter(scan.next_head, None):
             json = snapshot.json(head.id, form == "metadata")
@@ -93,13 +95,13 @@ _SOURCES: Final[dict[str, Callable[..., Iterator[Row]]]] = {
 @with_our_errors
 def _step(rows: Iterator[Row]) -> tuple[list[Row], bool]:
     """Return the next rows, and whether they are the last."""
-    taken, size_bytes = [], 0
+    step_rows, size_bytes = [], 0
     for row in rows:
-        taken.append(row)
+        step_rows.append(row)
         size_bytes += len(row[1])
-        if len(taken) == STEP_ROWS or size_bytes > limits.MIB:
-            return taken, False
-    return taken, True
+        if len(step_rows) == STEP_ROWS or size_bytes > limits.MIB:
+            return step_rows, False
+    return step_rows, True
 
 
 async def serve(opened: OpenDatabase, source: str, count: int, *arguments: Any) -> Any:
@@ -107,15 +109,15 @@ async def serve(opened: OpenDatabase, source: str, count: int, *arguments: Any) 
     database = opened.database
     state = (database.change_vector, database.conflict_count)
     rows = islice(_SOURCES[source](database, count, *arguments), count)
-    first, is_last = await asyncio.to_thread(_step, rows)
+    first_rows, is_last = await asyncio.to_thread(_step, rows)
 
     async def rest() -> AsyncIterator[list[Row]]:
         is_last = False
         while not is_last:
-            taken, is_last = await asyncio.to_thread(_step, rows)
-            yield taken
+            step_rows, is_last = await asyncio.to_thread(_step, rows)
+            yield step_rows
 
-    return (*state, first) if is_last else Streamed((*state, first), rest())
+    return (*state, first_rows) if is_last else Streamed((*state, first_rows), rest())
 
 
 # ---------------------------------------------------------------- on the orchestrator
@@ -143,7 +145,7 @@ class _ShardRows:
             await close_items(rest)
 
 
-async def _merged(parts: Sequence[_ShardRows], start: int, end: int) -> AsyncGenerator[bytes, None]:
+async def _merge_rows(parts: Sequence[_ShardRows], start: int, end: int) -> AsyncGenerator[bytes, None]:
     """Merge the rows of the shards by key, and yield the JSON of those from position `start` to before `end`."""
     try:
         firsts = [(await part.next(), position) for position, part in enumerate(parts)]
@@ -164,7 +166,7 @@ async def _merged(parts: Sequence[_ShardRows], start: int, end: int) -> AsyncGen
 async def newest(orchestrator: Orchestrator, name: str, count: int) -> AsyncGenerator[bytes, None]:
     """Return the JSON of the newest documents of a collection, or for an empty name of all collections."""
     results = await orchestrator.shards.call_each(orchestrator.map.all_shards(), CALL, "recent", count, "whole", name)
-    return _merged([_ShardRows(result) for result in results], 0, count)
+    return _merge_rows([_ShardRows(result) for result in results], 0, count)
 
 
 async def _listing(
@@ -187,7 +189,7 @@ async def _listing(
     async def pieces() -> AsyncIterator[bytes]:
         separator = b""
         yield b"" if as_lines else b'{%b"Results":[' % total
-        async with aclosing(_merged(parts, start, end)) as rows:
+        async with aclosing(_merge_rows(parts, start, end)) as rows:
             async for json in rows:
                 yield json + b"\n" if as_lines else separator + json
                 separator = b","

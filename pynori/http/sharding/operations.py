@@ -28,7 +28,7 @@ from pynori.server.server import Server
 from pynori.sharding.shards import Instance, Network, together
 
 JOIN_CALL: Final = "join operations"
-LOOK_S: Final = 0.05
+POLL_INTERVAL_S: Final = 0.05
 
 Started = tuple[Instance, int]  # an operation's instance and id
 
@@ -61,6 +61,7 @@ def _with_shared_rate(orchestrator: Orchestrator) -> dict[str, Any]:
 
 
 async def _start(orchestrator: Orchestrator, kind: str, options: dict[str, Any], errors_max: int = 0) -> Response:
+    """Start a part on each shard and the operation that follows them. On an error, cancel the started parts."""
     request, shards = orchestrator.request, orchestrator.shards
     await orchestrator.from_each(method="GET", path="/healthcheck", query="", body=b"")  # none starts if one is down
     parts: list[Started] = []
@@ -83,6 +84,7 @@ def register(server: Server) -> None:
 def _serve_join(
     server: Server, opened: OpenDatabase, kind: str, sent_parts: Any, id: int, owner: str, errors_max: int
 ) -> tuple[int, str]:
+    """Start the operation that follows the parts, on this shard. Return its id and this node's tag."""
     operation = opened.operations.start(id or opened.operations.next_id(), kind, kind, owner)
     parts = msgspec.convert(sent_parts, list[Started])
     server.tasks.start(f"{kind} of {opened.name}", _follow(server.sharding.network, operation, parts, errors_max))
@@ -90,17 +92,18 @@ def _serve_join(
 
 
 async def _follow(network: Network, operation: Operation, parts: Sequence[Started], errors_max: int) -> None:
+    """Poll the parts until all have a result, and keep the progress and the outcome of `operation` up to date."""
     results: dict[Started, Any] = {}
     try:
         while running := [part for part in parts if part not in results]:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
             operation.check_killed()
             states = await together(_state(network, part) for part in running)
             results |= {part: state["Result"] for part, state in zip(running, states, strict=True) if state["Result"]}
             progresses = [state["Progress"] for state in states if state["Progress"] and not state["Result"]]
             if progresses:
-                operation.progress = _joined([*progresses, *results.values()], errors_max)
-        operation.complete(_joined(list(results.values()), errors_max))
+                operation.progress = _combine_results([*progresses, *results.values()], errors_max)
+        operation.complete(_combine_results(list(results.values()), errors_max))
     except PynoriError as error:
         await _kill(network, parts)
         operation.fail(error)
@@ -110,16 +113,16 @@ async def _state(network: Network, part: Started) -> Any:
     """Return the state of a part that is running or complete. Raise an error if it has failed or is gone."""
     instance, id = part
     try:
-        found = await network.send(instance, OPERATION_CALL, (id, False))
+        reply = await network.send(instance, OPERATION_CALL, (id, False))
     except Unavailable as error:
         raise ShardUnavailable(
             f"the operation has ended on '{instance.name}' (node {instance.node}: {error})"
         ) from None
-    if found is None:
+    if reply is None:
         raise OperationFailed(
             f"the operation has ended on '{instance.name}', because node {instance.node} has restarted"
         )
-    state = msgspec.json.decode(found[1])
+    state = msgspec.json.decode(reply[1])
     if state["Status"] not in ("InProgress", "Completed"):
         raise OperationFailed(f"the operation has failed on '{instance.name}': {state['Result']['Message']}")
     return state
@@ -131,7 +134,8 @@ async def _kill(network: Network, parts: Sequence[Started]) -> None:
             await network.send(instance, OPERATION_CALL, (id, True))
 
 
-def _joined(results: Sequence[Any], errors_max: int) -> dict[str, Any]:
+def _combine_results(results: Sequence[Any], errors_max: int) -> dict[str, Any]:
+    """Add up the results or the progress of the parts, and keep at most `errors_max` of their errors."""
     joined: dict[str, Any] = summed(results)
     del joined["$type"]
     if "Errors" in joined:
