@@ -81,10 +81,11 @@ def is_part(path: str) -> bool:
 
 def backup_file(path: str) -> BackupFile | None:
     """Parse the name of a backup file, or return None if it is not one."""
-    found = _FILE.fullmatch(path.rpartition("/")[2])
-    if found is None or found[1].startswith("."):
+    match = _FILE.fullmatch(path.rpartition("/")[2])
+    if match is None or match[1].startswith("."):
         return None
-    return BackupFile(time_of(found[1]), path, _KINDS[found[4]], bool(found[3]), found[2] == "ravendb")
+    stem, product, encrypted, ending = match.groups()
+    return BackupFile(time_of(stem), path, _KINDS[ending], bool(encrypted), product == "ravendb")
 
 
 def chains(paths: Iterable[str], *, foreign: bool = False) -> list[Chain]:
@@ -108,18 +109,19 @@ def chains(paths: Iterable[str], *, foreign: bool = False) -> list[Chain]:
 
 def owner_of(folder: str) -> tuple[str, str]:
     """Return the database and the node tag in the name of a chain's folder, or two empty strings."""
-    found = _FOLDER.fullmatch(folder.rstrip("/").rpartition("/")[2])
-    return (found[1], found[2]) if found else ("", "")
+    match = _FOLDER.fullmatch(folder.rstrip("/").rpartition("/")[2])
+    return (match[1], match[2]) if match else ("", "")
 
 
 def time_of(name: str) -> datetime:
     """Return the time with which a name begins, or UNKNOWN_TIME."""
-    found = re.match(_TIME + "(?![0-9])", name)
-    if found is None:
+    match = re.match(_TIME + "(?![0-9])", name)
+    if match is None:
         return UNKNOWN_TIME
-    year, month, day, hour, minute, second, *_ = *map(int, found[1].split("-")), 0
+    year, month, day, hour, minute, second, *_ = *map(int, match[1].split("-")), 0  # The seconds are optional.
+    microsecond = int((match[2] or "").ljust(6, "0")[:6])
     try:
-        return datetime(year, month, day, hour, minute, second, int((found[2] or "").ljust(6, "0")[:6]), UTC)
+        return datetime(year, month, day, hour, minute, second, microsecond, UTC)
     except ValueError:
         return UNKNOWN_TIME
 

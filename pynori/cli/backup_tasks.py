@@ -43,15 +43,17 @@ class WithSubcommands(click.Command):
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Subcommands for scheduled backups"):
-            formatter.write_dl([(name, each.get_short_help_str(100)) for name, each in subcommands.commands.items()])
+            formatter.write_dl(
+                [(name, command.get_short_help_str(100)) for name, command in subcommands.commands.items()]
+            )
 
 
 def duration(text: str) -> str:
     """Convert a duration such as `90min` or `14d` to the TimeSpan string that the server expects."""
-    found = re.fullmatch(r"([0-9]{1,8}) ?([a-z]+)", text.strip().lower())
-    if found is None or found[2] not in UNITS_MS:
+    match = re.fullmatch(r"([0-9]{1,8}) ?([a-z]+)", text.strip().lower())
+    if match is None or match[2] not in UNITS_MS:
         raise click.BadParameter(f"a duration must be an integer with a unit ({', '.join(UNITS_MS)}), got {text!r}")
-    return timespan_text(int(found[1]) * UNITS_MS[found[2]])
+    return timespan_text(int(match[1]) * UNITS_MS[match[2]])
 
 
 @subcommands.command()
@@ -78,7 +80,7 @@ def schedule(
     pynori backup schedule Shop /var/backups/shop --incremental '*/5 * * * *' --keep-for 14d
     pynori backup schedule '*' s3://backups/all --full @daily --keep-last 7        all databases, also future ones
     """
-    url, database = _located(url, database)
+    url, database = _locate(url, database)
     with ending_on_errors():
         key, place = key_in(backup_key_file), place_of(backups)
     if isinstance(place, dict) and place["AwsSessionToken"]:
@@ -91,14 +93,14 @@ def schedule(
         **({"LocalSettings": {"FolderPath": place}} if isinstance(place, str) else {"S3Settings": place}),
     }  # fmt: skip
     with server_at(url) as client:
-        earlier = next((each for each in _tasks(client, database) if each["TaskName"] == name), {})
+        earlier = next((existing for existing in _tasks(client, database) if existing["TaskName"] == name), {})
         if database == ALL:
             client.call("PUT", f"{SERVER_WIDE}/backup", task | {"ExcludedDatabases": earlier.get("ExcludedDatabases")})
             was_encrypted, is_encrypted = earlier.get("BackupEncryptionSettings"), key is not None
         else:
             path = database_path(database, "/admin/periodic-backup")
-            made = client.call("POST", path, task | {"TaskId": earlier.get("TaskId")})
-            stored = _task(client, database, str(made["TaskId"]))
+            saved = client.call("POST", path, task | {"TaskId": earlier.get("TaskId")})
+            stored = _task(client, database, str(saved["TaskId"]))
             was_encrypted, is_encrypted = earlier.get("IsEncrypted"), stored["IsEncrypted"]
             show(*_lines(database, stored))
     say(f"The task '{name}' was {'replaced' if earlier else 'defined'}")
@@ -116,14 +118,18 @@ def status(url: str, database: str, as_json: bool, check: bool) -> None:
     url, database = served_at(database) or (url, database)  # every node knows the status, also of a dead one
     with server_at(url) as client:
         names = client.get_json("/databases?namesOnly=true")["Databases"] if database == ALL else [database]
-        found = {name: _tasks(client, name) for name in names}
+        tasks_by_database = {name: _tasks(client, name) for name in names}
     if as_json:
-        print_json(databases=found)
+        print_json(databases=tasks_by_database)
     else:
-        for name, tasks in found.items():
+        for name, tasks in tasks_by_database.items():
             show(*[line for task in tasks for line in _lines(name, task)] or [f"{name}: no backup task"])
-    if check and (missing := [f"{name}: {lack}" for name, tasks in found.items() for lack in _lacks(tasks)]):
-        end(exit_codes.PROBLEMS_FOUND, "; ".join(missing))
+    if check and (
+        problems := [
+            f"{name}: {problem}" for name, tasks in tasks_by_database.items() for problem in _problems_of(tasks)
+        ]
+    ):
+        end(exit_codes.PROBLEMS_FOUND, "; ".join(problems))
 
 
 @subcommands.command()
@@ -133,7 +139,7 @@ def status(url: str, database: str, as_json: bool, check: bool) -> None:
 @click.option("--incremental", is_flag=True, help="Continue the task's chain, if it has one.")
 def now(url: str, database: str, name: str | None, incremental: bool) -> None:
     """Run the backup task of DATABASE now and wait for it."""
-    url, database = _located(url, database, one=True)
+    url, database = _locate(url, database, one=True)
     with server_at(url) as client:
         path, task_id = database_path(database, "/admin/backup/database"), _task(client, database, name)["TaskId"]
         started = _start_when_idle(client, with_query(path, taskId=task_id, isFullBackup=str(not incremental).lower()))
@@ -166,7 +172,7 @@ def _start_when_idle(client: HttpClient, path: str) -> Any:
 @TASK
 def delay(url: str, database: str, time: str, name: str | None) -> None:
     """Stop the running backup of DATABASE and postpone the task by TIME, such as 2h."""
-    url, database = _located(url, database, one=True)
+    url, database = _locate(url, database, one=True)
     with server_at(url) as client:
         task = _task(client, database, name)
         query = {"database": database, "taskId": task["TaskId"], "duration": time}
@@ -200,14 +206,14 @@ def enable(url: str, database: str, name: str | None) -> None:
 def unschedule(url: str, database: str, name: str | None, dry_run: bool) -> None:
     """Delete the backup task of DATABASE. Its backups are kept."""
     if dry_run:
-        url, database = _located(url, database)
+        url, database = _locate(url, database)
         with server_at(url) as client:
             show_dry_run(f"delete the task '{_task(client, database, name)['TaskName']}', and keep its backups")
         return
     say(f"The task '{_change(url, database, name, 'DELETE')}' was deleted; its backups are kept")
 
 
-def _located(url: str, database: str, one: bool = False) -> tuple[str, str]:
+def _locate(url: str, database: str, one: bool = False) -> tuple[str, str]:
     """Return the URL of the node to ask, and the database's name. `database` may itself be a URL.
 
     If `one` is true, refuse the argument that stands for all databases.
@@ -220,25 +226,26 @@ def _located(url: str, database: str, one: bool = False) -> tuple[str, str]:
 
 def _tasks(client: HttpClient, database: str) -> list[dict[str, Any]]:
     if database == ALL:
-        return [each | {"TaskName": each["Name"]} for each in client.get_json(f"{SERVER_WIDE}/tasks")["Results"]]
+        return [task | {"TaskName": task["Name"]} for task in client.get_json(f"{SERVER_WIDE}/tasks")["Results"]]
     tasks = client.get_json(database_path(database, "/tasks"))["OngoingTasks"]
-    return [each for each in tasks if each["TaskType"] == "Backup"]
+    return [task for task in tasks if task["TaskType"] == "Backup"]
 
 
 def _task(client: HttpClient, database: str, name: str | None) -> dict[str, Any]:
+    """Return the backup task with this name or id, or for None the only one. Otherwise end the program."""
     tasks = _tasks(client, database)
-    found = [each for each in tasks if name in (None, each["TaskName"], str(each["TaskId"]))]
+    matching = [task for task in tasks if name in (None, task["TaskName"], str(task["TaskId"]))]
     if not tasks:
         end(exit_codes.NOT_FOUND, f"{database} has no backup task. Create one with: pynori backup schedule")
-    if len(found) != 1:
-        known = ", ".join(f"'{each['TaskName']}' ({each['TaskId']})" for each in tasks)
-        end(exit_codes.WRONG_USAGE if found else exit_codes.NOT_FOUND, f"--name must be one of {known}")
-    return found[0]
+    if len(matching) != 1:
+        choices = ", ".join(f"'{task['TaskName']}' ({task['TaskId']})" for task in tasks)
+        end(exit_codes.WRONG_USAGE if matching else exit_codes.NOT_FOUND, f"--name must be one of {choices}")
+    return matching[0]
 
 
 def _change(url: str, database: str, name: str | None, method: str, **query: str) -> str:
     """Enable or disable a backup task (`method` is POST), or remove it (DELETE). Return the task's name."""
-    url, database = _located(url, database)
+    url, database = _locate(url, database)
     with server_at(url) as client:
         task = _task(client, database, name)
         if database == ALL:
@@ -259,10 +266,10 @@ def _lines(database: str, task: dict[str, Any]) -> Iterator[str]:
         if expression or last:
             planned = f"'{expression}' {task['TimeZone'] or 'UTC'}" if expression else "not scheduled"
             yield f"  {kind.lower():12} {planned}; last: {_time(last) if last else 'none'}"
-    for each in task["DestinationStatus"].values():
-        if each["FileName"]:
-            yield f"  {'file':12} {each['BackupDirectory']}/{each['FileName']}"
-            yield f"  {'size':12} {each['SizeInBytes']:,} bytes; its chain: {each['ChainSizeInBytes']:,} bytes"
+    for destination in task["DestinationStatus"].values():
+        if destination["FileName"]:
+            yield f"  {'file':12} {destination['BackupDirectory']}/{destination['FileName']}"
+            yield f"  {'size':12} {destination['SizeInBytes']:,} bytes; its chain: {destination['ChainSizeInBytes']:,} bytes"
     if running := task["OnGoingBackup"]:
         written = f"{running['Documents']['ReadCount']:,} items, {running['SizeInBytes']:,} bytes"
         yield f"  {'running':12} since {_time(running['StartTime'])}: {written}"
@@ -272,7 +279,8 @@ def _lines(database: str, task: dict[str, Any]) -> Iterator[str]:
         yield f"  {'error':12} {task['Error']}"
 
 
-def _lacks(tasks: list[dict[str, Any]]) -> Iterator[str]:
+def _problems_of(tasks: list[dict[str, Any]]) -> Iterator[str]:
+    """Yield the reasons why `status --check` fails for a database with these tasks."""
     enabled = [task for task in tasks if task["TaskState"] == "Enabled"]
     if not enabled:
         yield "no backup is scheduled"

@@ -18,7 +18,7 @@ from pynori.runtime.sharding.shard_names import describe_group
 from pynori.runtime.time.clock import SystemClock
 
 Json = dict[str, Any]
-Result = tuple[str, str]
+Result = tuple[str, str]  # one of STATUSES, and a sentence
 DONE, MISSING, UNKNOWN = STATUSES = ("done", "missing", "cannot tell")
 REQUESTS, LATENCY, COMPACTIONS, LEADERS, DISK = METRICS = (
     "kv_requests_total", "kv_request_duration_ms_bucket", "lsm_compaction_duration_ms_count",
@@ -72,7 +72,7 @@ class Evidence:
 
 
 def _worst(*statuses: str) -> str:
-    return next((each for each in (MISSING, UNKNOWN) if each in statuses), DONE)
+    return next((status for status in (MISSING, UNKNOWN) if status in statuses), DONE)
 
 
 def _status(is_done: bool) -> str:
@@ -80,7 +80,9 @@ def _status(is_done: bool) -> str:
 
 
 def _both(first: Result, second: Result) -> Result:
-    return _worst(first[0], second[0]), f"{first[1]}; {second[1]}"
+    first_status, first_text = first
+    second_status, second_text = second
+    return _worst(first_status, second_status), f"{first_text}; {second_text}"
 
 
 def _some(names: list[str]) -> str:
@@ -118,8 +120,8 @@ _scraped = partial(_visited, "Scrapes", "/metrics")
 def _compaction_settings(evidence: Evidence) -> Result:
     if evidence.facts["Shards"] is None:
         return DONE, NO_SHARDS
-    stores = [each["Lsm"] for each in evidence.nodes if each["Lsm"]]
-    is_uniform = all(each["Settings"] == stores[0]["Settings"] for each in stores)
+    stores = [node["Lsm"] for node in evidence.nodes if node["Lsm"]]
+    is_uniform = all(store["Settings"] == stores[0]["Settings"] for store in stores)
 
     def check(node: Json) -> Result:
         if (lsm := node["Lsm"]) is None:
@@ -139,7 +141,7 @@ def _compaction_settings(evidence: Evidence) -> Result:
 def _raft_timeouts(evidence: Evidence) -> Result:
     if len(evidence.facts["Nodes"]) == 1:
         return DONE, "a single node holds no elections"
-    is_uniform = len({each["ElectionTimeoutMs"] for each in evidence.nodes}) == 1
+    is_uniform = len({node["ElectionTimeoutMs"] for node in evidence.nodes}) == 1
 
     def check(node: Json) -> Result:
         timeout_ms, trip_ms = node["ElectionTimeoutMs"], node["RoundTripMs"]
@@ -194,6 +196,8 @@ def _alerted(metric: str, evidence: Evidence) -> Result:
 
 
 def _growth(evidence: Evidence) -> Result:
+    """Check that free space is watched, and that at its present trend no disk fills up within FULL_HOURS_MIN."""
+
     def check(node: Json) -> Result:
         if (disk := node["Disk"]) is None:
             return MISSING, "runs in memory"
@@ -232,17 +236,19 @@ def _replication_factor(evidence: Evidence) -> Result:
 
 
 def _zones(evidence: Evidence) -> Result:
+    """Check that losing any one zone leaves a majority of the voters, and a copy of each database."""
     status, text = evidence.of_each_node(lambda node: (DONE, node["Zone"]) if node["Zone"] else (MISSING, "no Zone"))
     if status != DONE:
         return status, text
-    zones, voters = {each["Tag"]: each["Zone"] for each in evidence.nodes}, evidence.facts["Voters"]
+    zones = {node["Tag"]: node["Zone"] for node in evidence.nodes}
+    voters = evidence.facts["Voters"]
     zone, count = Counter(zones.get(tag) for tag in voters).most_common(1)[0]
     if 2 * count >= len(voters):
         return MISSING, f"{text}; without zone {zone} there is no majority"
     confined = [
-        describe_group(each["Name"])
-        for each in evidence.facts["Databases"]
-        if len(set(map(zones.get, each["Nodes"]))) < 2
+        describe_group(database["Name"])
+        for database in evidence.facts["Databases"]
+        if len(set(map(zones.get, database["Nodes"]))) < 2
     ]
     return (MISSING, f"{text}; in a single zone: {_some(confined)}") if confined else (DONE, text)
 

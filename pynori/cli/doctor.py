@@ -52,11 +52,14 @@ def command(data_dir: Path, seconds: float, syncs_min: int, as_json: bool) -> No
         folder = folder.parent
     findings = [*_of_disk(folder, seconds, syncs_min), *_of_resources(), _of_clock()]
     if as_json:
-        print_json(folder=str(folder), findings=[asdict(each) for each in findings])
+        print_json(folder=str(folder), findings=[asdict(finding) for finding in findings])
     else:
-        for each in findings:
-            show(f"{each.status:8} {each.subject}: {each.found}", *([f"{'':8} {each.advice}"] if each.advice else []))
-    if problems := [each.subject for each in findings if each.status == "problem"]:
+        for finding in findings:
+            show(
+                f"{finding.status:8} {finding.subject}: {finding.found}",
+                *([f"{'':8} {finding.advice}"] if finding.advice else []),
+            )
+    if problems := [finding.subject for finding in findings if finding.status == "problem"]:
         end(exit_codes.PROBLEMS_FOUND, f"this machine has problems with: {', '.join(problems)}")
 
 
@@ -64,12 +67,12 @@ def _of_disk(folder: Path, seconds: float, syncs_min: int) -> Iterator[Finding]:
     yield _of_file_system(folder)
     usage = shutil.disk_usage(folder)
     percent = 100 * usage.free / max(1, usage.total)
-    found = f"{size(usage.free)} of {size(usage.total)} ({percent:.0f} %)"
+    measured = f"{size(usage.free)} of {size(usage.total)} ({percent:.0f} %)"
     if percent < limits.DISK_FREE_WARN_PERCENT or usage.free < 2 * limits.DISK_FREE_REFUSE_BYTES:
         advice = "Free space or enlarge the disk. By default, writes are refused below 5 % or 512 MB."
-        yield Finding("free space", "problem", found, advice, usage.free)
+        yield Finding("free space", "problem", measured, advice, usage.free)
     else:
-        yield Finding("free space", "ok", found, value=usage.free)
+        yield Finding("free space", "ok", measured, value=usage.free)
     try:
         rate, times_ms = machine.measure_disk(folder, seconds)
     except OSError as error:
@@ -83,28 +86,32 @@ def _of_disk(folder: Path, seconds: float, syncs_min: int) -> Iterator[Finding]:
 
 def _of_file_system(folder: Path) -> Finding:
     kind, options = machine.file_system(folder)
-    found = f"{kind or 'unknown'} at {folder}"
+    description = f"{kind or 'unknown'} at {folder}"
     if kind in ("tmpfs", "ramfs"):
-        return Finding("file system", "problem", found, "It is memory, which a reboot empties. Use a disk.")
+        return Finding("file system", "problem", description, "It is memory, which a reboot empties. Use a disk.")
     if kind.startswith(REMOTE):
-        return Finding("file system", "problem", found, "Its syncs and locks are not safe. Use a local file system.")
+        return Finding(
+            "file system", "problem", description, "Its syncs and locks are not safe. Use a local file system."
+        )
     if {"nobarrier", "barrier=0", "volatile"} & options:
-        return Finding("file system", "problem", found, "It is mounted without barriers, so syncs are not durable.")
+        return Finding(
+            "file system", "problem", description, "It is mounted without barriers, so syncs are not durable."
+        )
     if kind == "overlay":
-        return Finding("file system", "note", found, "It belongs to a container, and goes with it. Use a volume.")
-    return Finding("file system", "ok", found)
+        return Finding("file system", "note", description, "It belongs to a container, and goes with it. Use a volume.")
+    return Finding("file system", "ok", description)
 
 
 def _of_syncs(times_ms: list[float], syncs_min: int) -> Finding:
     rate, ordered = 1_000 * len(times_ms) / sum(times_ms), sorted(times_ms)
     median_ms, p99_ms = ordered[len(ordered) // 2], ordered[len(ordered) * 99 // 100]
-    found = f"{rate:,.0f} per second, median {median_ms:.2f} ms, p99 {p99_ms:.2f} ms"
+    measured = f"{rate:,.0f} per second, median {median_ms:.2f} ms, p99 {p99_ms:.2f} ms"
     expectation = f"One client gets at most {rate:,.0f} writes per second; concurrent writes and batches share a sync."
     if rate < syncs_min:
-        return Finding("syncs", "problem", found, f"{expectation} Use an SSD, or a volume with more IOPS.", rate)
+        return Finding("syncs", "problem", measured, f"{expectation} Use an SSD, or a volume with more IOPS.", rate)
     if rate > SYNCS_SUSPECT:
-        return Finding("syncs", "note", found, "No disk is that fast. Check that the device honours syncs.", rate)
-    return Finding("syncs", "ok", found, expectation, rate)
+        return Finding("syncs", "note", measured, "No disk is that fast. Check that the device honours syncs.", rate)
+    return Finding("syncs", "ok", measured, expectation, rate)
 
 
 def _of_resources() -> Iterator[Finding]:

@@ -79,17 +79,20 @@ def create(
     source = _text_of(script)
     with remote_at(database) as remote:
         stored = remote.call("GET", "/admin/connection-strings")
-        known = [
-            each for strings in stored.values() for each in strings.values() if each.get("Name") == (connection or name)
+        same_name = [
+            candidate
+            for strings in stored.values()
+            for candidate in strings.values()
+            if candidate.get("Name") == (connection or name)
         ]
-        if connection and len(known) != 1:
-            end(exit_codes.NOT_FOUND, f"expected one connection string '{connection}', found {len(known)}")
+        if connection and len(same_name) != 1:
+            end(exit_codes.NOT_FOUND, f"expected one connection string '{connection}', found {len(same_name)}")
         if remote.call("GET", "/etl/stats", name=name)["Results"]:
             end(exit_codes.CONFLICT, f"an ETL task named '{name}' already exists. Change it with: pynori etl update")
-        if known and not connection:
+        if same_name and not connection:
             option = format_options(connection=name)
             end(exit_codes.CONFLICT, f"a connection string '{name}' already exists. Use it with: {option}")
-        string = known[0] if connection else connection_string(str(url)) | {"Name": name}
+        target = same_name[0] if connection else connection_string(str(url)) | {"Name": name}
         transform = {
             "Name": SCRIPT_NAME,
             "Collections": collections,
@@ -97,19 +100,19 @@ def create(
             "Script": source,
         }
         task = {
-            "Name": name, "ConnectionStringName": string["Name"], "Transforms": [transform], "MentorNode": node,
+            "Name": name, "ConnectionStringName": target["Name"], "Transforms": [transform], "MentorNode": node,
             "Disabled": disabled, "MaxFailedDocuments": max_failures,
             "AllowEtlOnNonEncryptedChannel": allow_unencrypted,
-            **kind_fields(string, source, tables, insert_only, schedule),
+            **kind_fields(target, source, tables, insert_only, schedule),
         }  # fmt: skip
         task |= parquet_fields(task, columns, format_version)
         if not connection:
-            remote.call("PUT", "/admin/connection-strings", string)
+            remote.call("PUT", "/admin/connection-strings", target)
         try:
             remote.call("PUT", "/admin/etl", task)
         except RequestFailed:
             if not connection:
-                remote.call("DELETE", "/admin/connection-strings", connectionString=name, type=string["Type"])
+                remote.call("DELETE", "/admin/connection-strings", connectionString=name, type=target["Type"])
             raise
     say(f"created {name}. Watch it with: {format_command('etl list', database)}")
 
@@ -169,7 +172,7 @@ def test(
             _set_script(task, _text_of(script))
         options = {"DocumentId": id, "IsDelete": delete, "PerformRolledBackTransaction": execute, "IncludeRows": True}
         path, results = f"/admin/etl/{task['EtlType'].lower()}/test", []
-        for transform in _reading(remote, task["Transforms"], id):
+        for transform in _scripts_reading(remote, task["Transforms"], id):
             results.append(remote.call("POST", path, options | {"Configuration": task | {"Transforms": [transform]}}))
     if as_json:
         print_json(results=results)
@@ -180,7 +183,7 @@ def test(
             end(exit_codes.FAILED, f"document '{id}' would fail: {error['Error']}")
 
 
-def _reading(remote: Remote, transforms: list[dict[str, Any]], id: str) -> list[dict[str, Any]]:
+def _scripts_reading(remote: Remote, transforms: list[dict[str, Any]], id: str) -> list[dict[str, Any]]:
     """Return the scripts that read a document's collection.
 
     If none does, return the first script, so that the server reports why it does not apply.
@@ -189,10 +192,12 @@ def _reading(remote: Remote, transforms: list[dict[str, Any]], id: str) -> list[
         return transforms
     metadata = remote.call("GET", "/docs", id=id, metadataOnly="true")["Results"][0]["@metadata"]
     collection = metadata.get("@collection", "@empty").lower()
-    found = [
-        each for each in transforms if each["ApplyToAllDocuments"] or collection in map(str.lower, each["Collections"])
+    matching = [
+        transform
+        for transform in transforms
+        if transform["ApplyToAllDocuments"] or collection in map(str.lower, transform["Collections"])
     ]
-    return found or transforms[:1]
+    return matching or transforms[:1]
 
 
 def _test_lines(result: dict[str, Any]) -> Iterator[str]:
@@ -200,20 +205,20 @@ def _test_lines(result: dict[str, Any]) -> Iterator[str]:
         return msgspec.json.format(msgspec.json.encode(value), indent=0).decode()
 
     yield from (f"output: {line}" for line in result["DebugOutput"])
-    for each in result.get("Commands", ()):
-        detail = each.get("Document") or each.get("Counters") or each.get("TimeSeries") or each.get("Name")
-        id = each["Id"] + ("*" if each.get("IdPrefixed") else "")
-        yield " ".join(filter(None, (each["Type"], id, detail and text(detail))))
-    for each in result.get("Summary", ()):
-        texts = [command["CommandText"] for command in each.get("Commands", ())]
-        yield from (f"DELETE from {each['TableName']}" for statement in texts if statement.startswith("DELETE"))
-        yield from (f"INSERT into {each['TableName']} {text(row)}" for row in each.get("Rows", ()))
-        for message in each.get("Messages", ()):
-            yield " ".join(filter(None, ("SEND to", each["QueueName"], message["RoutingKey"], message["Body"])))
-    for each in result.get("ItemsByPartition", ()):
-        names = [column["Name"] for column in each["Columns"]]
-        for row in zip(*(column["Values"] for column in each["Columns"]), strict=True):
-            yield f"APPEND to {each['Key']} {text(dict(zip(names, row, strict=True)))}"
+    for entry in result.get("Commands", ()):
+        detail = entry.get("Document") or entry.get("Counters") or entry.get("TimeSeries") or entry.get("Name")
+        id = entry["Id"] + ("*" if entry.get("IdPrefixed") else "")
+        yield " ".join(filter(None, (entry["Type"], id, detail and text(detail))))
+    for entry in result.get("Summary", ()):
+        texts = [command["CommandText"] for command in entry.get("Commands", ())]
+        yield from (f"DELETE from {entry['TableName']}" for statement in texts if statement.startswith("DELETE"))
+        yield from (f"INSERT into {entry['TableName']} {text(row)}" for row in entry.get("Rows", ()))
+        for message in entry.get("Messages", ()):
+            yield " ".join(filter(None, ("SEND to", entry["QueueName"], message["RoutingKey"], message["Body"])))
+    for entry in result.get("ItemsByPartition", ()):
+        names = [column["Name"] for column in entry["Columns"]]
+        for row in zip(*(column["Values"] for column in entry["Columns"]), strict=True):
+            yield f"APPEND to {entry['Key']} {text(dict(zip(names, row, strict=True)))}"
 
 
 @command.command("list")
@@ -223,7 +228,7 @@ def _test_lines(result: dict[str, Any]) -> Iterator[str]:
 def list_all(database: str, as_json: bool) -> None:
     """Show each task with its state, lag, last success, failed documents and what it holds back."""
     with remote_at(database) as remote:
-        tasks = [_from_its_node(remote, each) for each in remote.call("GET", "/etl/stats")["Results"]]
+        tasks = [_from_its_node(remote, listed) for listed in remote.call("GET", "/etl/stats")["Results"]]
     if as_json:
         print_json(tasks=tasks)
         return
@@ -244,7 +249,7 @@ def _from_its_node(remote: Remote, task: Task) -> Task:
     If that node cannot be reached, return `task` as it is.
     """
     url = task["ResponsibleNode"]["NodeUrl"]
-    if url and any(each["Statistics"]["State"] == "NotOnThisNode" for each in task["Stats"]):
+    if url and any(script["Statistics"]["State"] == "NotOnThisNode" for script in task["Stats"]):
         with (
             suppress(RequestFailed, ServerNotReachable),
             HttpClient(url, limits.CHANNEL_OPEN_MS, remote.client.tls) as client,
@@ -255,23 +260,23 @@ def _from_its_node(remote: Remote, task: Task) -> Task:
     return task
 
 
-def _cells(task: Task, found: dict[str, Any]) -> tuple[str, ...]:
+def _cells(task: Task, stats: dict[str, Any]) -> tuple[str, ...]:
     states = {"Reconnect": "failing", "NotActive": "paused", "NotOnThisNode": "unknown"}
     lag = (
         "-"
-        if found.get("LagDocuments") is None
-        else f"{found['LagDocuments']:,}{'' if found.get('IsLagExact', True) else '+'}"
+        if stats.get("LagDocuments") is None
+        else f"{stats['LagDocuments']:,}{'' if stats.get('IsLagExact', True) else '+'}"
     )
     holds = [
-        f"{found[field]:,} {unit}"
+        f"{stats[field]:,} {unit}"
         for field, unit in (("HeldTombstones", "tombstones"), ("HeldWalBytes", "bytes of WAL"), ("Orphans", "orphans"))
-        if found.get(field)
+        if stats.get(field)
     ]
     return (
-        states.get(found["State"], found["State"].lower()), name_of(task["ResponsibleNode"]["NodeTag"] or "-"),
-        lag + (f" ({found['LagSeconds']:,.0f} s)" if found.get("LagSeconds") else ""),
-        f"{time[:19].replace('T', ' ')}Z" if (time := found["LastSuccessTime"]) else "never",
-        f"{len(found['FailedDocuments']):,}", ", ".join(holds) or "-",
+        states.get(stats["State"], stats["State"].lower()), name_of(task["ResponsibleNode"]["NodeTag"] or "-"),
+        lag + (f" ({stats['LagSeconds']:,.0f} s)" if stats.get("LagSeconds") else ""),
+        f"{time[:19].replace('T', ' ')}Z" if (time := stats["LastSuccessTime"]) else "never",
+        f"{len(stats['FailedDocuments']):,}", ", ".join(holds) or "-",
     )  # fmt: skip
 
 
@@ -283,11 +288,13 @@ def _cells(task: Task, found: dict[str, Any]) -> tuple[str, ...]:
 def failures(database: str, name: str, as_json: bool) -> None:
     """List the documents that a task has left out, each with the reason."""
     with remote_at(database) as remote:
-        found = [each for script in remote.task(name)["Stats"] for each in script["Statistics"]["FailedDocuments"]]
+        failed = [
+            failure for script in remote.task(name)["Stats"] for failure in script["Statistics"]["FailedDocuments"]
+        ]
     if as_json:
-        print_json(failures=found)
+        print_json(failures=failed)
     else:
-        show(*(f"{each['DocumentId']}  {each['Step'].lower()}  {each['Error']}" for each in found))
+        show(*(f"{failure['DocumentId']}  {failure['Step'].lower()}  {failure['Error']}" for failure in failed))
 
 
 @command.command()
@@ -368,13 +375,13 @@ def _set_script(task: dict[str, Any], source: str, tables: tuple[str, ...] = ())
     if (count := len(task.get("Transforms") or ())) != 1:
         end(exit_codes.FAILED, f"--script needs a task with one script, but '{task['Name']}' has {count}")
     task["Transforms"][0]["Script"] = source
-    if known := task.get("SqlTables"):
-        names = {each["TableName"].lower() for each in known}
+    if existing := task.get("SqlTables"):
+        names = {entry["TableName"].lower() for entry in existing}
         for table in tables:
             if table.partition(":")[0].lower() in names:
                 raise click.UsageError(f"--table must name a table that the task does not have yet, got '{table}'")
-        listed = sql_tables(source, tables, all(each["InsertOnlyMode"] for each in known))
-        known += [each for each in listed if each["TableName"].lower() not in names]
+        listed = sql_tables(source, tables, all(entry["InsertOnlyMode"] for entry in existing))
+        existing += [entry for entry in listed if entry["TableName"].lower() not in names]
 
 
 def _text_of(file: IO[bytes] | None) -> str:

@@ -73,15 +73,17 @@ def command(
         raise click.UsageError(str(error)) from None
     if not database:
         raise click.UsageError("DATABASE must be a URL that ends with the name of a database")
-    string = {"Name": name, "Type": "Sql", "FactoryName": "Npgsql", "ConnectionString": source}
-    schemas = sorted({"public", *(each.partition(".")[0] for each in (*roots, *embedded) if "." in each)})
+    connection = {"Name": name, "Type": "Sql", "FactoryName": "Npgsql", "ConnectionString": source}
+    schemas = sorted(
+        {"public", *(table_name.partition(".")[0] for table_name in (*roots, *embedded) if "." in table_name)}
+    )
     with ending_on_errors(), server_at(node_with(str(address), database)) as client:
         path = database_path(database, "/admin/cdc-sink")
-        found = client.call("POST", f"{path}/schema", {"Connection": string, "Schemas": schemas})
-        if found["Errors"]:
-            end(exit_codes.FAILED, found["Errors"][0])
-        task = {"Name": name, "ConnectionStringName": name, "Tables": _tables(found["Tables"], roots, embedded, joins)}
-        check = client.call("POST", f"{path}/dry-run", {"Connection": string, "Configuration": task})
+        schema = client.call("POST", f"{path}/schema", {"Connection": connection, "Schemas": schemas})
+        if schema["Errors"]:
+            end(exit_codes.FAILED, schema["Errors"][0])
+        task = {"Name": name, "ConnectionStringName": name, "Tables": _tables(schema["Tables"], roots, embedded, joins)}
+        check = client.call("POST", f"{path}/dry-run", {"Connection": connection, "Configuration": task})
         if dry_run:
             show(*msgspec.json.format(msgspec.json.encode(task)).decode().split("\n"))
             if not check["Success"]:
@@ -90,9 +92,9 @@ def command(
                 say(f"{statement};")
             return
         strings = database_path(database, "/admin/connection-strings")
-        if client.get_json(strings)["SqlConnectionStrings"].get(name, string) != string:
+        if client.get_json(strings)["SqlConnectionStrings"].get(name, connection) != connection:
             end(exit_codes.FAILED, f"a different connection string named '{name}' already exists")
-        client.call("PUT", strings, string)
+        client.call("PUT", strings, connection)
         client.call("PUT", path, task)
     say(f"The CDC sink '{name}' is created. `pynori etl list` shows its progress.")
     if not check["Success"]:
@@ -100,23 +102,29 @@ def command(
 
 
 def _tables(known: list[Json], roots: Sequence[str], embedded: Sequence[str], joins: Sequence[str]) -> list[Json]:
-    given = _parse_joins(known, embedded, joins)
-    made = [_mapped(each := _find(known, name)) | {"CollectionName": each["SourceTableName"]} for name in roots]
-    parents = list(made)
+    """Return the `Tables` of the task: the mapping of each root, with its embedded tables nested in it. `known` has the
+    tables of the source.
+    """
+    explicit_keys = _parse_joins(known, embedded, joins)
+    root_tables = [_find(known, name) for name in roots]
+    root_mappings = [_table_mapping(root) | {"CollectionName": root["SourceTableName"]} for root in root_tables]
+    parents = list(root_mappings)
     for name in embedded:
         table = _find(known, name)
-        keys = [given[_title(table)]] if _title(table) in given else table["ForeignKeys"]
+        keys = [explicit_keys[_title(table)]] if _title(table) in explicit_keys else table["ForeignKeys"]
         candidates = ((parent, columns) for parent in parents if (columns := _join_columns(keys, parent)))
         if (join := next(candidates, None)) is None:
-            if _title(table) in given:
+            if _title(table) in explicit_keys:
                 raise click.UsageError(f"the parent of '{name}' must be a --table, or an --embed before it")
             raise click.UsageError(
                 f"'{name}' has no foreign key to the primary key of a table before it. Name its parent with --join."
             )
-        own = {"PropertyName": table["SourceTableName"], "JoinColumns": join[1], "CaseSensitiveKeys": True}
-        parents.append(_mapped(table) | own)
-        join[0].setdefault("EmbeddedTables", []).append(parents[-1])
-    return made
+        parent_mapping, join_columns = join
+        embedding = {"PropertyName": table["SourceTableName"], "JoinColumns": join_columns, "CaseSensitiveKeys": True}
+        mapping = _table_mapping(table) | embedding
+        parents.append(mapping)
+        parent_mapping.setdefault("EmbeddedTables", []).append(mapping)
+    return root_mappings
 
 
 def _parse_joins(known: list[Json], embedded: Sequence[str], joins: Sequence[str]) -> dict[str, Json]:
@@ -156,25 +164,26 @@ def _find(known: list[Json], name: str) -> Json:
     raise click.UsageError(f"the source has no table '{name}'. Names are case-sensitive.")
 
 
-def _mapped(table: Json) -> Json:
+def _table_mapping(table: Json) -> Json:
     columns = [
         {
-            "Column": each["Name"],
-            "Name": each["Name"],
-            "Type": "Default" if each["IsPrimaryKey"] else each["SuggestedType"],
+            "Column": column["Name"],
+            "Name": column["Name"],
+            "Type": "Default" if column["IsPrimaryKey"] else column["SuggestedType"],
         }
-        for each in table["Columns"]
+        for column in table["Columns"]
     ]
     names = ("SourceTableSchema", "SourceTableName", "PrimaryKeyColumns")
     return {name: table[name] for name in names} | {"Columns": columns}
 
 
 def _join_columns(foreign_keys: list[Json], parent: Json) -> list[str]:
+    """Return the columns of a foreign key to the parent's primary key, in that key's order, or [] if there is none."""
     for key in foreign_keys:
-        own = dict(zip(key["ReferencedColumns"], key["Columns"], strict=True))
+        by_referenced_column = dict(zip(key["ReferencedColumns"], key["Columns"], strict=True))
         is_to_parent = (key["ReferencedSchema"], key["ReferencedTable"]) == (
             parent["SourceTableSchema"], parent["SourceTableName"],
         )  # fmt: skip
-        if is_to_parent and set(own) == set(parent["PrimaryKeyColumns"]):
-            return [own[column] for column in parent["PrimaryKeyColumns"]]
+        if is_to_parent and set(by_referenced_column) == set(parent["PrimaryKeyColumns"]):
+            return [by_referenced_column[column] for column in parent["PrimaryKeyColumns"]]
     return []

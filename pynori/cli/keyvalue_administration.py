@@ -48,21 +48,21 @@ def command() -> None:
 def status(url: str, shows_all: bool, as_json: bool) -> None:
     """Show the nodes with their zones, replicas and leads, and the shards that are moving."""
     with server_at(url) as client:
-        found = client.get_json(f"{SHARDS}?votes=true")
+        placement = client.get_json(f"{SHARDS}?votes=true")
     if as_json:
-        print_json(**found)
+        print_json(**placement)
         return
     show(
-        f"{len(found['Shards'])} of {found['TotalShards']} shards in use, replication factor "
-        f"{found['ReplicationFactor']}, {found['ShardsToMove']} to move",
+        f"{len(placement['Shards'])} of {placement['TotalShards']} shards in use, replication factor "
+        f"{placement['ReplicationFactor']}, {placement['ShardsToMove']} to move",
         f"{'node':16} {'tag':4} {'address':24} {'zone':12} {'state':8} {'replicas':>8} {'leads':>6}",
     )
-    for node in found["Nodes"]:
+    for node in placement["Nodes"]:
         state = "leaving" if node["IsLeaving"] else node["State"]
         where = f"{node['Name']:16} {node['Tag']:4} {node['Address']:24} {node['Zone'] or '-':12}"
         doubt = f"  {node['CannotVote']} replicas are old or lost, and cannot vote" if node.get("CannotVote") else ""
         show(f"{where} {state:8} {node['Replicas']:8} {node['Leads']:6}{doubt}")
-    for shard in found["Shards"]:
+    for shard in placement["Shards"]:
         if shows_all or shard["MovingTo"]:
             moving = f", moving to {' '.join(shard['MovingTo'])}" if shard["MovingTo"] else ""
             show(f"shard {shard['Id']} on {' '.join(shard['Replicas'])}, led by {shard['Leader'] or '-'}{moving}")
@@ -86,9 +86,9 @@ def transfer(url: str, shard: int, nodes: tuple[str, ...], leader: str | None) -
 @KEY
 def snapshot(url: str, place: str, shard: int | None, backup_key_file: Path | None) -> None:
     """Write a snapshot to PLACE while the service keeps running."""
-    made = _run(url, "snapshot", {"Shard": shard, **_settings(place, backup_key_file)})
-    show(made["File"])
-    say(f"{made['Shards']} shards in {made['SizeBytes']:,} bytes")
+    result = _run(url, "snapshot", {"Shard": shard, **_settings(place, backup_key_file)})
+    show(result["File"])
+    say(f"{result['Shards']} shards in {result['SizeBytes']:,} bytes")
 
 
 @command.command()
@@ -97,11 +97,11 @@ def snapshot(url: str, place: str, shard: int | None, backup_key_file: Path | No
 def snapshots(url: str, place: str) -> None:
     """List the snapshots in PLACE, oldest first."""
     with server_at(url) as client:
-        found = client.call("POST", f"{SHARDS}/snapshots", _settings(place, None))
-    for each in found["Snapshots"]:
-        show(f"{each['SizeBytes']:15,} {found['Location'].rstrip('/')}/{each['Name']}")
-    if not found["Snapshots"]:
-        say(f"there is no snapshot in {found['Location']}")
+        listing = client.call("POST", f"{SHARDS}/snapshots", _settings(place, None))
+    for file in listing["Snapshots"]:
+        show(f"{file['SizeBytes']:15,} {listing['Location'].rstrip('/')}/{file['Name']}")
+    if not listing["Snapshots"]:
+        say(f"there is no snapshot in {listing['Location']}")
 
 
 @command.command()
@@ -151,8 +151,8 @@ def schedule(
     }  # fmt: skip
     with server_at(url) as client:
         client.call("PUT", f"{SHARDS}/schedules", task | _settings(place, backup_key_file))
-        found = client.get_json(f"{SHARDS}/schedules")["Schedules"]
-    show(*(line for each in found if each["Name"] == name for line in _lines(each)))
+        stored = client.get_json(f"{SHARDS}/schedules")["Schedules"]
+    show(*(line for entry in stored if entry["Name"] == name for line in _lines(entry)))
 
 
 @command.command()
@@ -162,14 +162,14 @@ def schedule(
 def schedules(url: str, as_json: bool, check: bool) -> None:
     """Show the schedules with their last and next snapshots."""
     with server_at(url) as client:
-        found = client.get_json(f"{SHARDS}/schedules")["Schedules"]
+        stored = client.get_json(f"{SHARDS}/schedules")["Schedules"]
     if as_json:
-        print_json(schedules=found)
+        print_json(schedules=stored)
     else:
-        show(*[line for each in found for line in _lines(each)] or ["no snapshot schedule"])
-    failing = [each["Name"] for each in found if each.get("Error") or not each.get("LastSuccessAt")]
-    if check and (failing or not found):
-        end(exit_codes.PROBLEMS_FOUND, f"{', '.join(failing)} has not succeeded" if found else "there is no schedule")
+        show(*[line for entry in stored for line in _lines(entry)] or ["no snapshot schedule"])
+    failing = [entry["Name"] for entry in stored if entry.get("Error") or not entry.get("LastSuccessAt")]
+    if check and (failing or not stored):
+        end(exit_codes.PROBLEMS_FOUND, f"{', '.join(failing)} has not succeeded" if stored else "there is no schedule")
 
 
 @command.command()

@@ -36,7 +36,9 @@ def page() -> str:
     lines += [f"| {code} | {meaning} |" for code, meaning in exit_codes.MEANINGS.items()]
     commands = _children(cli)
     lines += ["", "## Common options", "", *COMMON_ROWS, "", "### TLS options", ""]
-    lines += [_row(each) for each in commands["query"].params if isinstance(each, click.Option) and _is_tls(each)]
+    lines += [
+        _row(option) for option in commands["query"].params if isinstance(option, click.Option) and _is_tls(option)
+    ]
     for name, command in commands.items():
         lines += _section(f"pynori {name}", command, "##")
     return "\n".join(lines) + "\n"
@@ -52,16 +54,16 @@ def _children(command: click.Command) -> dict[str, click.Command]:
 
 def _section(path: str, command: click.Command, level: str) -> Iterator[str]:
     usage = " ".join(command.collect_usage_pieces(click.Context(command)))
-    options = [each for each in command.params if isinstance(each, click.Option) and not each.hidden]
-    common = [f"`{each.opts[0]}`" for each in options if _row(each) in COMMON_ROWS]
+    options = [option for option in command.params if isinstance(option, click.Option) and not option.hidden]
+    common = [f"`{option.opts[0]}`" for option in options if _row(option) in COMMON_ROWS]
     common += ["the TLS options"] if any(map(_is_tls, options)) else []
-    also = f" ([common options](#common-options): {', '.join(common)})" if common else ""
+    common_note = f" ([common options](#common-options): {', '.join(common)})" if common else ""
     first, *paragraphs = inspect.cleandoc(command.help or "").split("\n\n")
-    yield from ("", f"{level} {path}", "", f"`{f'{path} {usage}'.rstrip()}`{also}. {_joined(first)}")
+    yield from ("", f"{level} {path}", "", f"`{f'{path} {usage}'.rstrip()}`{common_note}. {_joined(first)}")
     for paragraph in paragraphs:
         is_verbatim = paragraph.startswith("\b\n")
         yield from ("", "```text", paragraph[2:], "```") if is_verbatim else ("", _joined(paragraph))
-    if rows := [_row(each) for each in options if not _is_tls(each) and _row(each) not in COMMON_ROWS]:
+    if rows := [_row(option) for option in options if not _is_tls(option) and _row(option) not in COMMON_ROWS]:
         yield from ("", *rows)
     for name, child in _children(command).items():
         yield from _section(f"{path} {name}", child, "###")

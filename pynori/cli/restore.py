@@ -60,11 +60,11 @@ def command(
     served = served_at(target) if target else None
     moment = None if before is None else moment_of(before, SystemClock().now())
     with ending_on_errors():
-        points = _chosen(_points(backups, served[0] if served else url), database, moment)
+        points = _filter_points(_points(backups, served[0] if served else url), database, moment)
         if not target:
             _list(points, as_json)
             return
-        if len(names := sorted({each.database_name for each in points})) > 1:
+        if len(names := sorted({candidate.database_name for candidate in points})) > 1:
             raise InvalidArgument(f"{backups} contains backups of {', '.join(names)}. Choose one with --database.")
         point = points[0] if backup_file(backups) else first_undoubted(points)
         if skipped := points[: points.index(point)]:
@@ -91,11 +91,11 @@ def _report_tasks(tasks: list[dict[str, Any]]) -> None:
 
 def moment_of(text: str, now: datetime) -> datetime:
     """A time as somebody types it. Without a zone it is local, and without a day it is today's."""
-    found = TIME.fullmatch(text.strip().upper())
+    match = TIME.fullmatch(text.strip().upper())
     try:
-        if found is None or not found[0].strip("T"):
+        if match is None or not match[0].strip("T"):
             raise ValueError("write it as 10:42, 2026-03-09 10:42 or 2026-03-09T09:42Z")
-        day, hour, rest, zone = found.groups("")
+        day, hour, rest, zone = match.groups("")
         clock = f"{hour:0>2}{rest or ':00'}{zone.replace('UTC', 'Z')}"
         moment = datetime.fromisoformat(f"{day or now.date()}T{clock}")
         if not day:
@@ -128,14 +128,15 @@ def _points(backups: str, url: str | None) -> list[RestorePoint]:
     return msgspec.convert(listed, list[RestorePoint])
 
 
-def _chosen(points: list[RestorePoint], database: str | None, before: datetime | None) -> list[RestorePoint]:
-    named = [each for each in points if database is None or each.database_name.lower() == database.lower()]
+def _filter_points(points: list[RestorePoint], database: str | None, before: datetime | None) -> list[RestorePoint]:
+    """Return the restore points of `database` that are earlier than `before`. Raises BackupDoesNotExist if none are."""
+    named = [point for point in points if database is None or point.database_name.lower() == database.lower()]
     if not named:
-        there = ", ".join(sorted({each.database_name for each in points}))
-        raise BackupDoesNotExist(f"there are backups of {there}, but none of {database}")
+        database_names = ", ".join(sorted({point.database_name for point in points}))
+        raise BackupDoesNotExist(f"there are backups of {database_names}, but none of {database}")
     if before is None:
         return named
-    if not (early := [each for each in named if UNKNOWN_TIME < each.date_time < before]):
+    if not (early := [point for point in named if UNKNOWN_TIME < point.date_time < before]):
         first = _shown(named[-1].date_time)
         raise BackupDoesNotExist(f"no backup was made before {_shown(before)}; the first is from {first}")
     return early
@@ -149,13 +150,13 @@ def _list(points: list[RestorePoint], as_json: bool) -> None:
     if as_json:
         print_json(backups=points)
         return
-    for each in reversed(points):
-        documents = "" if each.documents is None else f"{each.documents:,} documents"
-        show(f"{_shown(each.date_time)}  {each.database_name}  {documents:>21}  {each.file_name}")
-        if each.error:
-            show(f"  cannot be restored: {each.error}")
-        if each.doubt:
-            show(f"  in doubt: {each.doubt}")
+    for point in reversed(points):
+        documents = "" if point.documents is None else f"{point.documents:,} documents"
+        show(f"{_shown(point.date_time)}  {point.database_name}  {documents:>21}  {point.file_name}")
+        if point.error:
+            show(f"  cannot be restored: {point.error}")
+        if point.doubt:
+            show(f"  in doubt: {point.doubt}")
 
 
 def _to_folder(directory: Path, order: RestoreOrder) -> dict[str, Any]:

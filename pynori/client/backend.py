@@ -380,9 +380,8 @@ class ServerBackend(Backend):
         for number, amount in enumerate(amounts):
             values |= zip((f"name{number}", f"by{number}", f"first{number}"), amount, strict=True)
             script.append(f"var held{number} = this[$name{number}] ?? $first{number};")
-            script.append(
-                f"if (typeof held{number} !== 'number' || !(Math.abs(held{number}) + Math.abs($by{number}) < 9e15)) return;"
-            )
+            is_exact = f"Math.abs(held{number}) + Math.abs($by{number}) < 9e15"
+            script.append(f"if (typeof held{number} !== 'number' || !({is_exact})) return;")
         script += [f"this[$name{number}] = held{number} + $by{number};" for number in range(len(amounts))]
         # Without a write id, replication would take equal sums on two nodes for one write.
         script.append(f"this['@metadata']['{WRITE_ID}'] = $write;")

@@ -34,19 +34,19 @@ class Documents(Workload):
         return [self._stories.run, *(client.run for client in self._clients)]
 
     def checks(self, round: Round) -> Iterator[Check]:
-        history = [each for client in self._clients for each in client.history]
+        history = [operation for client in self._clients for operation in client.history]
         yield Check("compare-exchange operations are linearizable", len(history), violations(history))
         unequal = self.nodes.settle(partial(self._unequal, round))
         yield Check("replicas are equal, item by item", len(self.nodes.holders), unequal)
-        writes = [each for client in self._clients for each in client.writes if not round.is_forgotten(each)]
+        writes = [write for client in self._clients for write in client.writes if not round.is_forgotten(write)]
         versions = self._versions(1, round)
         # A document without a version was deleted. That loses no write: a deletion that had not seen the write would
         # have caused a conflict.
         lost = [
-            f"{each} is in none of {covering}"
-            for each in writes
-            if (covering := [vector for vector, _ in versions[each.id]])
-            and not any(compare_vectors(vector, each.value) in ("newer", "equal") for vector in covering)
+            f"{write} is in none of {covering}"
+            for write in writes
+            if (covering := [vector for vector, _ in versions[write.id]])
+            and not any(compare_vectors(vector, write.value) in ("newer", "equal") for vector in covering)
         ]
         yield Check("no acknowledged write is lost", len(writes), lost)
         assert self._stories is not None
@@ -55,10 +55,10 @@ class Documents(Workload):
     def _unequal(self, round: Round) -> list[str]:
         """Return the differences between the replicas; the list is empty if they are equal."""
         states = [self._versions(node, round) for node in self.nodes.holders]
-        if any(each != states[0] for each in states):
+        if any(state != states[0] for state in states):
             return [f"the instances differ: {states}"]
         verification = self.nodes.ask(1, "POST", f"/admin/databases/verify?name={DATABASE}", timeout_s=120)
-        return [str(each) for each in (*verification["Differences"], *verification["NotCompared"].items())]
+        return [str(difference) for difference in (*verification["Differences"], *verification["NotCompared"].items())]
 
     def _versions(self, node: int, round: Round) -> dict[str, list[tuple[str, Any]]]:
         """Return, by id, the change vector and value of each version that a node has. A conflict has several."""
@@ -114,19 +114,19 @@ class _Client:
         self.history.append(Operation(self._number, "read", key, begin, time.monotonic(), value, index=index))
 
     def _write(self, node: int, value: str) -> None:
+        """Try a compare-exchange from the index that this client saw last, and record the outcome."""
         key, begin = self._key(), time.monotonic()
         expected = self._known.pop(key, 0)
         try:
-            done = self._ask(node, "PUT", f"{PATH}/cmpxchg?key={key}&index={expected}", {"Object": value})
+            result = self._ask(node, "PUT", f"{PATH}/cmpxchg?key={key}&index={expected}", {"Object": value})
         except FAILURES as failure:
-            if not (
-                isinstance(failure, RequestFailed) and failure.status == 503
-            ):  # a 503 promises that the write had no effect
+            had_no_effect = isinstance(failure, RequestFailed) and failure.status == 503  # A 503 promises that.
+            if not had_no_effect:
                 self.history.append(Operation(self._number, "write", key, begin, NEVER, value, expected))
             return
-        self._known[key] = index = done["Index"]
+        self._known[key] = index = result["Index"]
         self.history.append(
-            Operation(self._number, "write", key, begin, time.monotonic(), value, expected, index, done["Successful"])
+            Operation(self._number, "write", key, begin, time.monotonic(), value, expected, index, result["Successful"])
         )
 
     def _document(self, node: int, value: str) -> None:

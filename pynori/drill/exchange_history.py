@@ -45,8 +45,14 @@ def violations(history: Iterable[Operation]) -> list[str]:
 
 
 def _violations_of(key: str, operations: list[Operation]) -> Iterator[str]:
-    writes = [each for each in operations if each.kind == "write" and each.succeeded and each.end != NEVER]
-    unknown = {each.value: each for each in operations if each.kind == "write" and each.end == NEVER}
+    writes = [
+        operation
+        for operation in operations
+        if operation.kind == "write" and operation.succeeded and operation.end != NEVER
+    ]
+    unanswered = {
+        operation.value: operation for operation in operations if operation.kind == "write" and operation.end == NEVER
+    }
     by_index: dict[int, Operation] = {}
     for write in writes:
         if write.index in by_index:
@@ -55,45 +61,49 @@ def _violations_of(key: str, operations: list[Operation]) -> Iterator[str]:
     # A write without an answer that somebody has read did happen, under the index that was read.
     for read in operations:
         if read.kind == "read" and read.end != NEVER and read.index and read.index not in by_index:
-            found = unknown.get(read.value)
-            if found is None:
+            unanswered_write = unanswered.get(read.value)
+            if unanswered_write is None:
                 yield f"{key}: nobody wrote what was read by {read}"
             else:
-                by_index[read.index] = found
+                by_index[read.index] = unanswered_write
     for read in operations:
         if read.kind == "read" and read.end != NEVER and read.index in by_index:
-            wrote = by_index[read.index]
-            if wrote.value != read.value:
-                yield f"{key}: index {read.index} has two values, of {wrote} and {read}"
-            if wrote.begin > read.end:
-                yield f"{key}: {read} ended before {wrote} began"
-    yield from _broken_chain(key, by_index, unknown)
-    yield from _out_of_time(key, operations)
+            writer = by_index[read.index]
+            if writer.value != read.value:
+                yield f"{key}: index {read.index} has two values, of {writer} and {read}"
+            if writer.begin > read.end:
+                yield f"{key}: {read} ended before {writer} began"
+    yield from _chain_violations(key, by_index, unanswered)
+    yield from _real_time_violations(key, operations)
 
 
-def _broken_chain(key: str, by_index: dict[int, Operation], unknown: dict[object, Operation]) -> Iterator[str]:
+def _chain_violations(key: str, by_index: dict[int, Operation], unknown: dict[object, Operation]) -> Iterator[str]:
     """Check that each write expected the index of the write before it.
 
     A gap is allowed if it may hold a write that got no response and that nobody has read.
     """
-    before = 0
+    previous_index = 0
     for index in sorted(by_index):
         write = by_index[index]
-        unseen = any(each.begin < write.end and each not in by_index.values() for each in unknown.values())
-        if write.expected != before and not (unseen and write.expected > before):
-            yield f"{key}: {write} was made from index {write.expected}, but {before} was there"
-        before = index
+        may_have_gap = any(
+            unanswered.begin < write.end and unanswered not in by_index.values() for unanswered in unknown.values()
+        )
+        if write.expected != previous_index and not (may_have_gap and write.expected > previous_index):
+            yield f"{key}: {write} was made from index {write.expected}, but {previous_index} was there"
+        previous_index = index
 
 
-def _out_of_time(key: str, operations: list[Operation]) -> Iterator[str]:
+def _real_time_violations(key: str, operations: list[Operation]) -> Iterator[str]:
     """Check that no operation sees a lower index than one that ended before it began."""
-    answered = [each for each in operations if each.end != NEVER]
-    ends = sorted(answered, key=lambda each: each.end)
-    position, newest, witness = 0, 0, None
-    for operation in sorted(answered, key=lambda each: each.begin):
-        while position < len(ends) and ends[position].end < operation.begin:
-            if ends[position].index > newest:
-                newest, witness = ends[position].index, ends[position]
+    answered = [operation for operation in operations if operation.end != NEVER]
+    by_end = sorted(answered, key=lambda operation: operation.end)
+    position = 0  # in `ends`: all before it ended before the present operation began
+    newest = 0  # the highest index among those
+    witness = None  # the operation that had it
+    for operation in sorted(answered, key=lambda operation: operation.begin):
+        while position < len(by_end) and by_end[position].end < operation.begin:
+            if by_end[position].index > newest:
+                newest, witness = by_end[position].index, by_end[position]
             position += 1
         if operation.index < newest:
             yield f"{key}: {operation} saw index {operation.index}, though {witness} had seen {newest} before it began"

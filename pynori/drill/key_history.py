@@ -73,23 +73,28 @@ def _search(calls: list[Call], indexes: dict[bytes | None, int]) -> str:
     search is a bit mask of the calls that are ordered so far (`done`), and the key's state after them. The next call
     must have begun before `due` ends, which is the remaining call that ends first.
     """
-    count = sum(call.end != NEVER for call in calls)
+    answered_count = sum(call.end != NEVER for call in calls)
     start: tuple[int, State] = (0, (None, 0))
-    seen, stack, furthest = {start}, [start], (-1, start[1], calls[0])
+    seen = {start}
+    stack = [start]
+    # For the complaint: the most calls with a response that any order has had, its state, and the call that was due.
+    furthest = (-1, start[1], calls[0])
     while stack:
         done, state = stack.pop()
         first = (~done & (done + 1)).bit_length() - 1  # The lowest bit that is not set.
-        if first >= count:
+        if first >= answered_count:
             return ""
         ready, due = [], calls[first]
-        for position in range(first, count):
+        for position in range(first, answered_count):
             if calls[position].begin > due.end:
                 break
             if not done >> position & 1:
                 ready.append(position)
                 due = min(due, calls[position], key=lambda call: call.end)
-        furthest = max(furthest, ((done & ~(-1 << count)).bit_count(), state, due), key=lambda each: each[0])
-        ready += [position for position in range(count, len(calls)) if not done >> position & 1]
+        ordered_count = (done & ~(-1 << answered_count)).bit_count()
+        if ordered_count > furthest[0]:
+            furthest = (ordered_count, state, due)
+        ready += [position for position in range(answered_count, len(calls)) if not done >> position & 1]
         steps = [
             (done | 1 << position, after)
             for position in ready
@@ -97,7 +102,7 @@ def _search(calls: list[Call], indexes: dict[bytes | None, int]) -> str:
         ]
         # If a call with a response fits here and leaves the state unchanged, placing it now rules out no order. So no
         # alternative needs to be tried.
-        steps = [step for step in steps if step[1] == state and step[0] ^ done < 1 << count][:1] or steps
+        steps = [step for step in steps if step[1] == state and step[0] ^ done < 1 << answered_count][:1] or steps
         stack += [step for step in reversed(steps) if step not in seen]
         seen.update(steps)
         if len(seen) > STATES_MAX:
@@ -108,12 +113,12 @@ def _search(calls: list[Call], indexes: dict[bytes | None, int]) -> str:
 def _after(call: Call, state: State, indexes: dict[bytes | None, int]) -> State | None:
     """Return the state after a call, or None if the call cannot have had its outcome in this state."""
     value, highest = state
-    holds = call.expected is None or call.expected == indexes.get(value)
+    condition_holds = call.expected is None or call.expected == indexes.get(value)
     if call.kind == "get":
         return state if call.value == value else None
     if call.outcome == "refused":
-        return None if holds else state
-    if not holds or (call.kind == "delete" and (value is None) != (call.outcome == "missed")):
+        return None if condition_holds else state
+    if not condition_holds or (call.kind == "delete" and (value is None) != (call.outcome == "missed")):
         return None
     if call.outcome == "missed":
         return state

@@ -56,11 +56,13 @@ class Keys(Workload):
         """Take a snapshot of all shards through a node, and add its contents to the history as reads."""
         begin, body = time.monotonic(), {"LocalSettings": {"FolderPath": str(self.nodes.folder / "snapshots")}}
         ask = partial(self.nodes.ask, node, timeout_s=TIMEOUT_S)
-        path = f"/operations/state?id={ask('POST', '/admin/shards/snapshot', body)['OperationId']}"
+        operation_id = ask("POST", "/admin/shards/snapshot", body)["OperationId"]
+        path = f"/operations/state?id={operation_id}"
         while (state := ask("GET", path))["Status"] == "InProgress" and not round.stop.wait(0.1):
             pass
         if state["Status"] == "Completed":
-            self._clients.note_snapshot(begin, file := Path(state["Result"]["File"]))
+            file = Path(state["Result"]["File"])
+            self._clients.note_snapshot(begin, file)
             file.unlink()
 
     def checks(self, round: Round) -> Iterator[Check]:

@@ -41,17 +41,18 @@ class Relays:
             )
 
     def close(self) -> None:
-        for each in self._servers.values():
-            each.close()
+        for server in self._servers.values():
+            server.close()
 
     async def _relay(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, node: int, target: Address
     ) -> None:
+        """Find out from its first bytes who is calling, connect to the node, and copy both directions."""
         head = await reader.read(_PIECE_SIZE_BYTES)
         while head.startswith(_CHANNEL) and b"\r\n\r\n" not in head and (more := await reader.read(_PIECE_SIZE_BYTES)):
             head += more
-        caller = int(found[1]) if (found := _CALLER.search(head)) else 0
-        await self._passes(caller, node)
+        caller = int(match[1]) if (match := _CALLER.search(head)) else 0
+        await self._wait_until_passable(caller, node)
         far_reader, connected = asyncio.StreamReader(), asyncio.Queue[asyncio.StreamWriter]()
         await dial(
             target,
@@ -66,12 +67,12 @@ class Relays:
         with contextlib.closing(writer):
             with contextlib.suppress(OSError):
                 while data := await reader.read(_PIECE_SIZE_BYTES):
-                    await self._passes(source, target)
+                    await self._wait_until_passable(source, target)
                     writer.write(data)
                     await writer.drain()
-            await self._passes(source, target)
+            await self._wait_until_passable(source, target)
 
-    async def _passes(self, source: int, target: int) -> None:
+    async def _wait_until_passable(self, source: int, target: int) -> None:
         """Wait until data may pass from one node to another: for the link's delay, and for as long as it is cut."""
         if source and target and (delay_s := self.delays.get(source) or self.delays.get(target)):
             await asyncio.sleep(delay_s)

@@ -44,7 +44,8 @@ class Stories:
             story = self._random.choice((self._race, self._lease, self._pay))
             node, *others = self._random.sample(self._nodes.holders, len(self._nodes.holders))
             with contextlib.suppress(*FAILURES, OSError):
-                story(f"{story.__name__[1:]}/{self._random.getrandbits(64):x}", node, (*others, node)[0])
+                id = f"{story.__name__[1:]}/{self._random.getrandbits(64):x}"
+                story(id, node, others[0] if others else node)
 
     def _ask(self, node: int, method: str, path: str, body: object = None, timeout_s: float = TIMEOUT_S) -> Any:
         return self._nodes.ask(node, method, f"/databases/{DATABASE}{path}", body, timeout_s)
@@ -65,7 +66,8 @@ class Stories:
             with contextlib.suppress(*FAILURES):
                 self._ask(other, *request)
 
-        (racer := threading.Thread(target=extend)).start()
+        racer = threading.Thread(target=extend)
+        racer.start()
         try:
             self._ask(node, "PUT" if value else "DELETE", f"/docs?id={id}", value and {"n": value})
         finally:
@@ -86,15 +88,17 @@ class Stories:
             if status != 200 or not b"".join(connection.pieces()):
                 return
             path = f"/bulk_docs?requestId={fields['pynori-request-ticket']}{self._random.getrandbits(128):032x}"
-            self._payments.append(observation := Observation(id, node, begin, begin, False))
+            observation = Observation(id, node, begin, begin, False)
+            self._payments.append(observation)
             body = msgspec.json.encode(batch)
             head = f"POST /databases/{DATABASE}{path} HTTP/1.1\r\nHost: {address.host}\r\nContent-Length: {len(body)}"
             connected.sendall(head.encode() + b"\r\n\r\n" + body)
             time.sleep(self._random.choice((0, 0.002, 0.05)))
+            # With a linger time of 0, closing the socket resets the connection.
             connected.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        for each in (other, node):
+        for retry_node in (other, node):
             with contextlib.suppress(*FAILURES):
-                self._ask(each, "POST", path, batch)
+                self._ask(retry_node, "POST", path, batch)
                 observation.end, observation.value = time.monotonic(), True
 
     def checks(self) -> Iterator[Check]:
@@ -103,14 +107,14 @@ class Stories:
             ("an edit survives a concurrent counter or attachment", self._edits),
             ("a document does not expire early", self._leases),
         ):
-            kept = [each for each in observations if not self._round.is_forgotten(each)]
-            wrong = [f"{each}: found {actual}" for each in kept if (actual := self._field(each.id)) != each.value]
-            yield Check(claim, len(kept), wrong)
+            checked = [case for case in observations if not self._round.is_forgotten(case)]
+            wrong = [f"{case}: found {actual}" for case in checked if (actual := self._field(case.id)) != case.value]
+            yield Check(claim, len(checked), wrong)
         wrong = []
         for observation in self._payments:
             paid = sum(
-                each["TotalValue"]
-                for each in self._ask(1, "GET", f"/counters?docId={observation.id}", None, 20)["Counters"]
+                counter["TotalValue"]
+                for counter in self._ask(1, "GET", f"/counters?docId={observation.id}", None, 20)["Counters"]
             )
             if paid > 1 or (observation.value and not paid and not self._round.is_forgotten(observation)):
                 wrong.append(f"{observation} was applied {paid} times")

@@ -30,8 +30,8 @@ class Subscriptions(Workload):
         nodes.create(DATABASE)
         nodes.ask(1, "POST", f"/admin/replication/conflicts/solver?name={DATABASE}", {"ResolveToLatest": True})
         shared = {"Name": "shared", "Query": "from Tasks", "IncludeDeletions": True}
-        for each in (shared, {"Name": "single", "Query": "from Tasks where n >= 0"}):
-            nodes.ask(1, "PUT", f"{PATH}/subscriptions", each)
+        for definition in (shared, {"Name": "single", "Query": "from Tasks where n >= 0"}):
+            nodes.ask(1, "PUT", f"{PATH}/subscriptions", definition)
         self._workers = [self._start(name) for name in WORKERS]
 
     def _start(self, name: str) -> subprocess.Popen[bytes]:
@@ -51,10 +51,8 @@ class Subscriptions(Workload):
         random, number = round.random_for("tasks"), 0
         while not round.stop.wait(0.03):
             number += 1
-            node, path = (
-                random.choice(self.nodes.holders),
-                f"{PATH}/docs?id=tasks/{round.number}/{random.randrange(DOCUMENTS)}",
-            )
+            node = random.choice(self.nodes.holders)
+            path = f"{PATH}/docs?id=tasks/{round.number}/{random.randrange(DOCUMENTS)}"
             task = None if random.random() < 0.1 else {"n": number, "@metadata": {"@collection": "Tasks"}}
             with contextlib.suppress(*FAILURES):
                 self.nodes.ask(node, "PUT" if task else "DELETE", path, task, TIMEOUT_S)
@@ -62,10 +60,12 @@ class Subscriptions(Workload):
     def _kill_workers(self, round: Round) -> None:
         random = round.random_for("workers")
         while not round.stop.wait(random.uniform(5, 20)):
-            if (worker := self._workers[place := random.randrange(len(WORKERS))]).poll() is None:
+            position = random.randrange(len(WORKERS))
+            worker = self._workers[position]
+            if worker.poll() is None:
                 worker.kill()
                 worker.wait()
-                self._workers[place] = self._start(WORKERS[place])
+                self._workers[position] = self._start(WORKERS[position])
 
     def checks(self, round: Round) -> Iterator[Check]:
         def unequal() -> list[str]:
@@ -73,29 +73,34 @@ class Subscriptions(Workload):
                 self.nodes.ask(node, "GET", f"{PATH}/stats")["CountOfConflicts"] for node in self.nodes.holders
             )
             first, *others = (self._stored(node, round) for node in self.nodes.holders)
-            return ["the instances differ, or have conflicts"] * (conflicts or any(each != first for each in others))
+            if conflicts or any(other != first for other in others):
+                return ["the instances differ, or have conflicts"]
+            return []
 
         yield Check("conflicts are resolved alike on every node", len(self.nodes.holders), self.nodes.settle(unequal))
-        last = self._stored(1, round)
-        ended = [f"a worker has ended with exit code {code}" for each in self._workers if (code := each.poll())]
+        last_values = self._stored(1, round)
+        ended = [f"a worker has ended with exit code {code}" for worker in self._workers if (code := worker.poll())]
         missed = ended or self.nodes.settle(
-            lambda: [each for name in set(WORKERS) for each in self._missed(name, last, round)]
+            lambda: [complaint for name in set(WORKERS) for complaint in self._missed(name, last_values, round)]
         )
-        yield Check("every last version is processed", 2 * len(last), missed)
+        yield Check("every last version is processed", 2 * len(last_values), missed)
 
     def _stored(self, node: int, round: Round) -> dict[str, str]:
+        """Return the value of each of this round's documents on a node, by id."""
         response = self.nodes.ask(node, "GET", f"{PATH}/docs?startsWith=tasks/{round.number}/&pageSize={DOCUMENTS}")
         return {document["@metadata"]["@id"]: str(document["n"]) for document in response["Results"]}
 
     def _missed(self, name: str, last: dict[str, str], round: Round) -> list[str]:
         """Describe the last versions, and the deletions, that the workers of a subscription have not processed."""
         lines = map(str.split, self._file(name).read_text().split("\n"))
-        done = {
+        processed = {
             (words[0], words[1]) for words in lines if len(words) == 3 and words[0].startswith(f"tasks/{round.number}/")
         }
         # A document that an old copy has forgotten is gone without a deletion.
-        gone = {(id, GONE) for id, _ in done if id not in last and name == "shared" and not round.forgotten}
-        return [f"subscription '{name}' has missed {each}" for each in sorted({*last.items(), *gone} - done)]
+        deletions = {(id, GONE) for id, _ in processed if id not in last and name == "shared" and not round.forgotten}
+        return [
+            f"subscription '{name}' has missed {version}" for version in sorted({*last.items(), *deletions} - processed)
+        ]
 
     def close(self) -> None:
         for worker in self._workers:
@@ -112,7 +117,7 @@ def work(name: str, file: Path, urls: list[str]) -> None:
     while os.getppid() == parent:
         with contextlib.suppress(Unavailable), pynori.open(urls, create=False) as db, file.open("ab", 0) as notes:
             for batch in db.subscribe(name, batch_size=7, strategy="concurrent" if name == "shared" else "wait"):
-                lines = [f"\n{each.id} {GONE if each.value is None else each.value['n']} ." for each in batch.items]
+                lines = [f"\n{item.id} {GONE if item.value is None else item.value['n']} ." for item in batch.items]
                 time.sleep(0.01)
                 notes.write("".join(lines).encode())
         time.sleep(0.2)

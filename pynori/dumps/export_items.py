@@ -86,12 +86,12 @@ class ItemExport:
         # The marks are words that a document's JSON contains if it may need special treatment. A document without any
         # of them is written as it is. With a script, the mark is b"", which every document contains.
         words = {"@attachments", EXPORT_TYPE, "Artificial, ", *self._unlisted}
-        asked = {
+        optional_words = {
             "@hilo": self._ranges,
             "@expires": not options.include_expired,
             "Archived": not options.include_archived,
         }
-        words.update(filter(asked.get, asked))
+        words.update(word for word, matters in optional_words.items() if matters)
         self._marks = [b""] if options.script else [word.encode() for word in words]
 
     def sections(self) -> dict[str, Iterator[bytes]]:
@@ -103,7 +103,8 @@ class ItemExport:
         """Yield the section `Docs`: the stored documents, and then the HiLo documents (`hilo.py`)."""
         snapshot, options = self._snapshot, self._options
         chosen = (snapshot.of_collection(name) for name, *_ in snapshot.collections() if options.has_collection(name))
-        for scan in chosen if options.collections else [snapshot.documents_since(0)]:
+        scans = chosen if options.collections else [snapshot.documents_since(0)]
+        for scan in scans:
             while lines := write_scan(scan, limits.DUMP_PIECE_SIZE_BYTES, b"\n", b""):
                 self._result.count("Documents", lines.count(b"\n"), len(lines))
                 marks = [mark for mark in self._marks if mark in lines]
@@ -132,6 +133,7 @@ class ItemExport:
                 yield from self._with_contents("Documents", metadata, json)
 
     def _skip(self, id: str) -> None:
+        """Count a document as skipped, and set the bit of its etag, so that its extensions are skipped too."""
         self._result.skip("Documents")
         if (head := self._snapshot.head(id)) is not None:
             self._skipped[head.etag // _BITMAP_ETAGS] |= 1 << head.etag % _BITMAP_ETAGS
@@ -141,16 +143,18 @@ class ItemExport:
 
     def _with_contents(self, kind: str, metadata: Metadata, json: bytes) -> Iterator[bytes]:
         """Yield the contents of a document's attachments that have not been written yet, and then the document."""
-        for each in (metadata.attachments or ()) if "Attachments" in self._options.types else ():
-            self._result.count_attachment(kind, each.size)
-            content = each.content
+        attachments = metadata.attachments if "Attachments" in self._options.types else None
+        for listed in attachments or ():
+            self._result.count_attachment(kind, listed.size)
+            content = listed.content
             if content in self._written:
                 continue
             if len(self._written) >= limits.DUMP_CONTENTS_KNOWN_MAX:
                 self._written.clear()  # Bound the memory. It does no harm if a content is written twice.
             self._written.add(content)
-            tag = f"{lower(metadata.id)}|d|{lower(each.name)}|{content.hash}|{lower(each.content_type or '')}"
-            yield element({"@metadata": {EXPORT_TYPE: "Attachment"}, "Hash": each.hash, "Size": each.size, "Tag": tag})
+            tag = f"{lower(metadata.id)}|d|{lower(listed.name)}|{content.hash}|{lower(listed.content_type or '')}"
+            header = {"@metadata": {EXPORT_TYPE: "Attachment"}, "Hash": listed.hash, "Size": listed.size, "Tag": tag}
+            yield element(header)
             yield from map(partial(read_chunk, self._snapshot, content), range(content.chunk_count))
         if metadata.export_type is not None:
             self._result.leave_out(kind, f"'{EXPORT_TYPE}' of '{metadata.id}'", "this name is reserved in dumps")
@@ -168,13 +172,15 @@ class ItemExport:
                     if not self._options.has_collection(row.collection):
                         yield b""
                         continue
-                    self._result.count("RevisionDocuments", 1, len(json := row.json))
+                    json = row.json
+                    self._result.count("RevisionDocuments", 1, len(json))
                     if "HasAttachments" in row.flags or CONTENT_MARK in json:
                         yield from self._with_contents("RevisionDocuments", metadata_of(json), json)
                     else:
                         yield b"," + json
 
     def _pages(self, kind: Kind, id: str, count: int) -> Iterator[list[StreamItem]]:
+        """Yield a document's extension rows of one kind, `count` at a time."""
         read = self._snapshot.extensions
         rows = read(kind, id, count=count)
         while rows:
@@ -234,10 +240,10 @@ class ItemExport:
         return self._of_owners(Kind.SEGMENT, self._series_of)
 
     def _series_of(self, owner: StreamItem) -> Iterator[bytes]:
-        found = stored_series(self._snapshot, owner.id)
-        expired = {each.name: time_text(until - 1) for each in found if (until := each.expired_until())}
+        all_series = stored_series(self._snapshot, owner.id)
+        expired = {stored.name: time_text(until - 1) for stored in all_series if (until := stored.expired_until())}
         vector = self._own_vector(self._snapshot.counts()[2])
-        for series in found:
+        for series in all_series:
             for baseline, segment in self._segments(series):
                 place = SegmentPlace(owner.id, series.name, time_text(baseline), vector, owner.collection, expired)
                 expired = {}

@@ -19,7 +19,7 @@ from pynori.indexes.auto import AutoField, AutoGroup, AutoIndexDefinition, count
 
 _AGGREGATIONS = ("None", "Count", "Sum")  # by their numbers in a dump
 _AUTO_VERSION = 72004
-_MADE_ANEW = "a dump contains only simple automatic indexes; the next query creates this one again"
+_NOT_SIMPLE = "a dump contains only simple automatic indexes; the next query creates this one again"
 
 
 class _Index(Element):
@@ -53,21 +53,25 @@ def definition_of(text: bytes) -> dict[str, Any] | AutoIndexDefinition:
     index = decoded(text, _Index)
     if not index.type.startswith("Auto"):
         return decoded(index.index_definition, dict[str, Any])
-    given = decoded(index.index_definition, _Automatic)
-    groups = [AutoGroup(each.name, each.group_by_array_behavior == "ByContent") for each in given.group_by_fields]
-    fields = [_field_of(each, [group.path for group in groups]) for each in given.map_fields]
-    whole = AutoIndexDefinition.of(given.collections[0], fields, groups)
-    if whole.name == given.name:
-        return whole
+    automatic = decoded(index.index_definition, _Automatic)
+    groups = [
+        AutoGroup(field.name, field.group_by_array_behavior == "ByContent") for field in automatic.group_by_fields
+    ]
+    fields = [_field_of(field, [group.path for group in groups]) for field in automatic.map_fields]
+    definition = AutoIndexDefinition.of(automatic.collections[0], fields, groups)
+    if definition.name == automatic.name:
+        return definition
     # The names differ because RavenDB also indexes the plain values of a searched field, without saying so in the
     # index's name. Leave those values out.
-    narrow = (replace(each, plain=not (each.search or each.exact or each.highlighting)) for each in fields)
-    return AutoIndexDefinition.of(given.collections[0], narrow, groups)
+    narrowed_fields = (
+        replace(field, plain=not (field.search or field.exact or field.highlighting)) for field in fields
+    )
+    return AutoIndexDefinition.of(automatic.collections[0], narrowed_fields, groups)
 
 
 def _field_of(given: _Field, keys: list[str]) -> AutoField:
     if given.spatial or given.vector or given.has_quoted_name or given.aggregation not in range(len(_AGGREGATIONS)):
-        raise InvalidArgument(_MADE_ANEW)
+        raise InvalidArgument(_NOT_SIMPLE)
     aggregation = _AGGREGATIONS[given.aggregation]
     if aggregation == "Count":
         return AutoField(count_field(keys), aggregation=aggregation)
@@ -80,27 +84,30 @@ def _field_of(given: _Field, keys: list[str]) -> AutoField:
 def without_analyzers(definition: Mapping[str, Any]) -> dict[str, Any]:
     fields = definition.get("Fields")
     if isinstance(fields, dict):
-        fields = {name: each | {"Analyzer": None} if isinstance(each, dict) else each for name, each in fields.items()}
+        fields = {
+            name: options | {"Analyzer": None} if isinstance(options, dict) else options
+            for name, options in fields.items()
+        }
     return {**definition, "Fields": fields}
 
 
 def automatic_element(definition: AutoIndexDefinition) -> dict[str, Any]:
     """Return the element for an automatic index. Raises InvalidArgument if a dump has no form for it."""
     fields = []
-    for each in definition.fields.values():
-        if each.spatial or each.vectors or each.aggregation not in _AGGREGATIONS or "(" in each.name:
-            raise InvalidArgument(_MADE_ANEW)
-        indexing = ", ".join(sorted({"Default", *each.to_json()["Indexings"]}))
-        aggregation = _AGGREGATIONS.index(each.aggregation)
-        fields.append(_Field(each.name, indexing, aggregation, has_suggestions=each.suggestions))
+    for field in definition.fields.values():
+        if field.spatial or field.vectors or field.aggregation not in _AGGREGATIONS or "(" in field.name:
+            raise InvalidArgument(_NOT_SIMPLE)
+        indexing = ", ".join(sorted({"Default", *field.to_json()["Indexings"]}))
+        aggregation = _AGGREGATIONS.index(field.aggregation)
+        fields.append(_Field(field.name, indexing, aggregation, has_suggestions=field.suggestions))
     shape = {
         "Name": definition.name, "Version": _AUTO_VERSION, "Collections": [definition.collection], "LockMode": 0,
         "Priority": 1, "State": 0, "MapFields": fields,
     }  # fmt: skip
     if definition.group_by:
         shape["GroupByFields"] = [
-            _Field(each.path, group_by_array_behavior=each.to_json()["GroupByArrayBehavior"])
-            for each in definition.group_by
+            _Field(field.path, group_by_array_behavior=field.to_json()["GroupByArrayBehavior"])
+            for field in definition.group_by
         ]
-        shape["GroupByFieldNames"] = [each.path for each in definition.group_by]
+        shape["GroupByFieldNames"] = [field.path for field in definition.group_by]
     return {"Type": "AutoMapReduce" if definition.group_by else "AutoMap", "IndexDefinition": shape}

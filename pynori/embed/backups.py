@@ -111,21 +111,17 @@ class _StoppedSource(_FolderSource):
 
     @contextmanager
     def moment(self) -> Iterator[Moment]:
-        with closing(self._state.dump()) as cluster_state, closing(self.snapshot()) as snapshot:
+        with closing(self._state.dump()) as state, closing(self.snapshot()) as snapshot:
             if self._record is None:  # The database was deleted from the server, but its files were kept.
                 yield Moment(snapshot, SystemClock().now(), {})
                 return
             group, applied_index = group_id(self._record), self._held.store.position(POSITION)
-            transactions = (read_transaction(stored) for _, stored in cluster_state.scan(TRANSACTIONS, f"{group}/"))
+            transactions = (read_transaction(stored) for _, stored in state.scan(TRANSACTIONS, f"{group}/"))
             if RESTORING_ON in self._record or any(transaction.index > applied_index for transaction in transactions):
                 raise OperationFailed(f"the server has unfinished work on {self.name}. Start it first.")
-            identities = {
-                name.decode(): int(last) for name, last in cluster_state.scan("identities", f"{self.name.lower()}/")
-            }
-            record = with_subscriptions(
-                backed_up(complete(self._record)), cluster_state.scan(TABLE, key_of(self.name, ""))
-            )
+            identities = {name.decode(): int(last) for name, last in state.scan("identities", f"{self.name.lower()}/")}
+            record = with_subscriptions(backed_up(complete(self._record)), state.scan(TABLE, key_of(self.name, "")))
             yield Moment(
                 snapshot, SystemClock().now(), record, identities,
-                cluster_state.scan(VALUES, f"{group}/"), cluster_state.index, self._tables["cluster_transactions"].get(group, 0),
+                state.scan(VALUES, f"{group}/"), state.index, self._tables["cluster_transactions"].get(group, 0),
             )  # fmt: skip

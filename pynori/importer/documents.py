@@ -54,16 +54,18 @@ class DocumentMaker:
         if row.key is not None:
             return self._of_sql(row, row.key)
         try:
-            found = self._decode_essentials(text)
+            essentials = self._decode_essentials(text)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            found = None
-        if found is None or found.metadata or self._options.collection is None or _DOLLAR in text:
+            essentials = None
+        if essentials is None or essentials.metadata or self._options.collection is None or _DOLLAR in text:
             members = self._members(text)
             id, body = self._apply_metadata(members), _encode(members)
         else:  # the usual row needs nothing but its metadata appended
-            id = self._id_from_field(found.id, self.prefix) if found.id or self._options.id_field else ""
-            opened = text.rstrip()[:-1].rstrip()
-            body = opened + (self._ending[1:] if opened[-1] == _OPENING_BRACE else self._ending)
+            id = self._id_from_field(essentials.id, self.prefix) if essentials.id or self._options.id_field else ""
+            without_closing_brace = text.rstrip()[:-1].rstrip()
+            body = without_closing_brace + (
+                self._ending[1:] if without_closing_brace[-1] == _OPENING_BRACE else self._ending
+            )
         if id:
             _check_id(id)
         return id, body
@@ -73,9 +75,11 @@ class DocumentMaker:
         if key:
             if _CONTROL.search(key):
                 raise Rejected(f"the id {excerpt(key)} contains a control character")
-            _check_id(id := self.prefix + key)
+            id = self.prefix + key
+            _check_id(id)
         elif self._options.id_field is not None:
-            _check_id(id := self._id_from_field(_decode_members(row.text).get(self._id_name), self.prefix))
+            id = self._id_from_field(_decode_members(row.text).get(self._id_name), self.prefix)
+            _check_id(id)
         else:
             id = ""
         return id, row.text[:-1] + self._ending
@@ -96,8 +100,8 @@ class DocumentMaker:
                 members = _decode_members(without_wrappers(text))
                 self._has_unwrapped = True
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            if self._options.nulls and (mended := with_nulls(text, self._options.nulls)) != text:
-                return self._members(mended)
+            if self._options.nulls and (repaired := with_nulls(text, self._options.nulls)) != text:
+                return self._members(repaired)
             raise Rejected(explain(text, error)) from None
         return members
 
@@ -123,6 +127,7 @@ class DocumentMaker:
         return id
 
     def _id_from_field(self, field: msgspec.Raw | None, prefix: str) -> str:
+        """Return the id from a row's id field, or "" if it needs a new one. A value with a slash gets no prefix."""
         name = self._options.id_field
         if name is None:
             if self._options.new_ids or not (value := _id_text(field)):
@@ -178,7 +183,7 @@ def without_wrappers(text: bytes) -> bytes:
 
 def _plain(value: Any) -> Any:
     if type(value) is list:
-        return [_plain(each) for each in value]
+        return [_plain(member) for member in value]
     if type(value) is not dict:
         return value
     if len(value) == 1:
@@ -192,7 +197,7 @@ def _plain(value: Any) -> Any:
                 return _moment(moment) or value
             case "$undefined", True:
                 return None
-    return {name: _plain(each) for name, each in value.items()}
+    return {name: _plain(member) for name, member in value.items()}
 
 
 def _moment(value: Any) -> str | None:
@@ -228,8 +233,8 @@ def explain(text: bytes, error: Exception) -> str:
     """The reason for rejecting a row that the parser has refused with `error`."""
     outside = _STRINGS.sub(b'""', text).decode(errors="replace")
     for pattern, reason in _FAULTS:
-        if found := re.search(pattern, outside):
-            return "not a JSON object: " + reason.format(found[0])
+        if match := re.search(pattern, outside):
+            return "not a JSON object: " + reason.format(match[0])
     if any(min(string) < 0x20 for string in _STRINGS.findall(text)):
         return "not a JSON object: a string contains a raw tab, line break or control character; write it as \\t or \\n"
     return f"not a JSON object: {error}"

@@ -110,8 +110,8 @@ class _Run:
             self._observer.progress(self._counts)
         for text in self._maker.notes():
             note(text)
-        if not self._confirmed_count and (kept := known_count - ledger.unclaimed_count):
-            note(f"{kept} rows are known from an earlier run, and have kept their ids. See --start-over.")
+        if not self._confirmed_count and (reused_count := known_count - ledger.unclaimed_count):
+            note(f"{reused_count} rows are known from an earlier run, and have kept their ids. See --start-over.")
         if ledger.unclaimed_count:
             note(
                 f"{ledger.unclaimed_count} rows of an earlier run are changed or gone in this file. "
@@ -124,14 +124,15 @@ class _Run:
                 note(f"Some rows replaced existing documents. The database has grown by {growth} documents.")
 
     def _store_segment(self, rows: Sequence[Row]) -> None:
+        """Store one segment of rows, report its rejected ones, update the counts and save the state."""
         counts, state = self._counts, self._state
-        first = counts.rows
+        first_index = counts.rows
         with_id: list[_Document] = []
         without_id: list[_Document] = []
         reasons: dict[int, str] = {}
         extensions: list[tuple[int, bytes, bytes]] = []
         make = self._maker.make
-        for index, row in enumerate(rows, first):
+        for index, row in enumerate(rows, first_index):
             if kind := extension_kind(row.text):
                 extensions.append((index, kind, row.text))
                 continue
@@ -144,27 +145,29 @@ class _Run:
                     with_id.append(_Document(index, id, body))
                 elif index >= state.rows_without_ledger:
                     without_id.append(_Document(index, id, body))
-        is_keyed = bool(with_id and rows[with_id[0].index - first].key)
+        is_keyed = bool(with_id and rows[with_id[0].index - first_index].key)
         if is_keyed:
             reasons |= self._collisions(with_id)
             with_id = [document for document in with_id if document.index not in reasons]
         # Rows with an id go first, so that new ids avoid theirs.
         self._send(with_id)
         self._note_refusals(with_id)
-        self._give_ids(without_id, [fingerprint(rows[each.index - first]) for each in without_id])
+        self._give_ids(without_id, [fingerprint(rows[stored.index - first_index]) for stored in without_id])
         self._send(without_id)
         reasons |= self._send_extensions(extensions)
-        reasons |= {index: reason for index, reason in state.refused.items() if first <= index < first + len(rows)}
+        reasons |= {
+            index: reason for index, reason in state.refused.items() if first_index <= index < first_index + len(rows)
+        }
         if with_id:
             self._has_own_ids = True
         if with_id and not is_keyed:
-            self._remember([each.id for each in with_id if each.index not in reasons])
+            self._remember([stored.id for stored in with_id if stored.index not in reasons])
         for index, reason in sorted(reasons.items()):
             if reason == EMPTY:
                 counts.empty += 1
             else:
                 counts.rejected += 1
-                row = rows[index - first]
+                row = rows[index - first_index]
                 self._observer.reject(rejection(row, reason, self._reader.layout_of(row)))
         counts.rows += len(rows)
         counts.stored += len(rows) - len(reasons)
@@ -178,7 +181,7 @@ class _Run:
         if ledger.unclaimed_count or self._confirmed_count:
             for document, mark in zip(documents, marks, strict=True):
                 document.id = ledger.claim(mark)
-            is_new = [not each.id and each.index >= self._confirmed_count for each in documents]
+            is_new = [not unsent.id and unsent.index >= self._confirmed_count for unsent in documents]
             documents, marks = list(compress(documents, is_new)), list(compress(marks, is_new))
         if documents:
             ids = self._resume.reserved_ids(self._maker.prefix, len(documents))
@@ -189,11 +192,11 @@ class _Run:
 
     def _send(self, documents: list[_Document]) -> None:
         """Store the unconfirmed documents. If the target refuses them, bisect to find the faulty ones."""
-        documents = [each for each in documents if each.index >= self._confirmed_count]
+        documents = [document for document in documents if document.index >= self._confirmed_count]
         if not documents:
             return
         try:
-            self._target.store([(each.id, each.body) for each in documents])
+            self._target.store([(document.id, document.body) for document in documents])
         except Refused as error:
             reason = str(error)
         else:
@@ -216,6 +219,7 @@ class _Run:
                 self._refused_ids.discard(lower(document.id))
 
     def _send_extensions(self, rows: list[tuple[int, bytes, bytes]]) -> dict[int, str]:
+        """Store rows of extensions, given as (index, kind, text). Return the reasons for rejections by index."""
         options = self._reader.options
         if options.new_ids or options.id_field is not None:
             return {index: "it refers to a document by id, but this import assigns new ids" for index, *_ in rows}
@@ -254,6 +258,7 @@ class _Run:
         self._scratch.execute("insert into ids select value from json_each(?)", [keys])
 
     def _count_replaced(self) -> None:
+        """Find the ids that several rows had, and count all but one row of each as replaced instead of stored."""
         for ids in self._resume.ledger.ids():  # a late row may bring the id that an early one has got
             self._remember(ids)
         query = "select sum(n - 1), min(id) from (select id, count(*) as n from ids group by id having n > 1)"

@@ -87,6 +87,7 @@ class Source:
         return self._kept
 
     def _read(self, size: int) -> bytes:
+        """Return the next original bytes: from the file or the kept part of the pipe, and then from the pipe."""
         data = self._kept.read(size)
         if not data and self._pipe is not None and self.size_bytes is None:
             data = self._pipe.read(size)
@@ -136,11 +137,11 @@ class _XzStreams:
                 data = b""
             elif not (data := self._file.read1(limits.IMPORT_PIECE_SIZE_BYTES)):
                 raise EOFError("it ends in the middle of a stream")
-            made = self._stream.decompress(data, size)
+            decompressed = self._stream.decompress(data, size)
             if self._stream.eof:
                 self._rest, self._stream = self._stream.unused_data, None
-            if made:
-                return made
+            if decompressed:
+                return decompressed
 
 
 def _zstd_options() -> dict[int, int]:

@@ -56,9 +56,9 @@ class Cover(msgspec.Struct, frozen=True):
 
 def terms_of(shape: Shape, bounds: Bounds = WORLD) -> list[str]:
     """The cells that stand for a document's shape."""
-    place = as_point(shape)
-    if place is not None:
-        return [engine.cell(*place, bounds, LEVELS)]
+    point = as_point(shape)
+    if point is not None:
+        return [engine.cell(*point, bounds, LEVELS)]
     points = [member for member in map(as_point, members(shape)) if member is not None]
     if points and len(points) == len(members(shape)) and len(points) <= COVER_CELLS_MAX:
         return sorted({engine.cell(*member, bounds, LEVELS) for member in points})
@@ -79,7 +79,7 @@ def ranges(names: Iterable[str]) -> list[CellRange]:
 # ---------------------------------------------------------------- covering
 
 # A part of a shape that still matters in a cell: the part, its edges that may touch the cell, and whether it is a box.
-_Alive: TypeAlias = tuple[Figure | Circle, Sequence[Edge], bool]
+_RelevantPart: TypeAlias = tuple[Figure | Circle, Sequence[Edge], bool]
 
 
 def cover(shape: Shape, bounds: Bounds, cells_max: int) -> Cover:
@@ -88,26 +88,27 @@ def cover(shape: Shape, bounds: Bounds, cells_max: int) -> Cover:
     if simple is not None:
         return Cover(*engine.cover(simple, shape.bounds, bounds, bounds != WORLD, FOREVER, cells_max))
     inside: list[str] = []
-    done: list[str] = []
-    waiting: deque[tuple[str, Bounds, list[_Alive]]] = deque()
-    name, square = _around(shape, bounds)
-    touch, alive = _look(square, bounds, _parts(shape, bounds))
+    smallest: list[str] = []
+    border_cells: deque[tuple[str, Bounds, list[_RelevantPart]]] = deque()
+    name, square = _enclosing_cell(shape, bounds)
+    touch, relevant = _classify(square, bounds, _parts(shape, bounds))
     if touch is Touch.INSIDE:
         inside.append(name)
     elif touch is Touch.BORDER:
-        waiting.append((name, square, alive))
-    while waiting and len(inside) + len(done) + len(waiting) + 3 <= cells_max:
-        name, cell, alive = waiting.popleft()
+        border_cells.append((name, square, relevant))
+    # Quartering a cell adds at most three more.
+    while border_cells and len(inside) + len(smallest) + len(border_cells) + 3 <= cells_max:
+        name, cell, relevant = border_cells.popleft()
         if len(name) == LEVELS:
-            done.append(name)
+            smallest.append(name)
             continue
         for quarter, square in zip(QUARTERS, _quarters(cell), strict=True):
-            touch, left = _look(square, bounds, alive)
+            touch, still_relevant = _classify(square, bounds, relevant)
             if touch is Touch.INSIDE:
                 inside.append(name + quarter)
             elif touch is Touch.BORDER:
-                waiting.append((name + quarter, square, left))
-    return Cover(tuple(inside), (*done, *(name for name, _, _ in waiting)))
+                border_cells.append((name + quarter, square, still_relevant))
+    return Cover(tuple(inside), (*smallest, *(name for name, _, _ in border_cells)))
 
 
 def _simple_parts(shape: Shape, bounds: Bounds) -> list[engine.Part] | None:
@@ -121,13 +122,13 @@ def _simple_parts(shape: Shape, bounds: Bounds) -> list[engine.Part] | None:
         else:
             x_low, y_low, x_high, y_high = part.bounds
             for shift in (0.0, 360.0, -360.0) if part.geographic else (0.0,):
-                laid = (x_low + shift, y_low, x_high + shift, y_high)
-                if not part.geographic or bounds_meet(laid, bounds):
-                    parts.append(laid)
+                shifted = (x_low + shift, y_low, x_high + shift, y_high)
+                if not part.geographic or bounds_meet(shifted, bounds):
+                    parts.append(shifted)
     return parts if len(parts) <= SIMPLE_PARTS_MAX else None
 
 
-def _around(shape: Shape, bounds: Bounds) -> tuple[str, Bounds]:
+def _enclosing_cell(shape: Shape, bounds: Bounds) -> tuple[str, Bounds]:
     """The smallest cell around the whole shape, which must lie in one piece within the bounds."""
     x_low, y_low, x_high, y_high = shape.bounds
     if not (bounds[0] < x_low <= x_high < bounds[2] and bounds[1] < y_low <= y_high < bounds[3]):
@@ -141,20 +142,20 @@ def _around(shape: Shape, bounds: Bounds) -> tuple[str, Bounds]:
     return name, square
 
 
-def _parts(shape: Shape, bounds: Bounds) -> list[_Alive]:
+def _parts(shape: Shape, bounds: Bounds) -> list[_RelevantPart]:
     """Return the parts of a shape to test cells against.
 
     On the sphere, copies shifted by 360 degrees are included if they overlap the bounds.
     """
-    parts: list[_Alive] = []
+    parts: list[_RelevantPart] = []
     for part in members(shape):
         if isinstance(part, Circle):
             parts.append((part, (), False))
             continue
         for shift in (0.0, 360.0, -360.0) if part.geographic else (0.0,):
-            laid = part.shifted(shift)
-            if not part.geographic or bounds_meet(laid.bounds, bounds):
-                parts.append((laid, laid.edges, is_box(laid)))
+            shifted = part.shifted(shift)
+            if not part.geographic or bounds_meet(shifted.bounds, bounds):
+                parts.append((shifted, shifted.edges, is_box(shifted)))
     return parts
 
 
@@ -164,26 +165,26 @@ def _quarters(cell: Bounds) -> tuple[Bounds, Bounds, Bounds, Bounds]:
     return (x_low, y_low, x, y), (x, y_low, x_high, y), (x_low, y, x, y_high), (x, y, x_high, y_high)
 
 
-def _look(cell: Bounds, bounds: Bounds, parts: Iterable[_Alive]) -> tuple[Touch, list[_Alive]]:
+def _classify(cell: Bounds, bounds: Bounds, parts: Iterable[_RelevantPart]) -> tuple[Touch, list[_RelevantPart]]:
     """Classify a cell against the whole shape, and return the parts of the shape that still matter within it."""
-    left: list[_Alive] = []
-    square = _endless(cell, bounds)
-    for part, edges, boxed in parts:
-        near = edges
+    relevant: list[_RelevantPart] = []
+    square = _extend_outer_sides(cell, bounds)
+    for part, edges, is_a_box in parts:
+        nearby_edges = edges
         if isinstance(part, Circle):
             touch = _circle_touch(part, square)
-        elif boxed:
+        elif is_a_box:
             touch = _box_touch(part.bounds, square)
         else:
-            touch, near = _figure_touch(part, edges, square)
+            touch, nearby_edges = _figure_touch(part, edges, square)
         if touch is Touch.INSIDE:
             return Touch.INSIDE, []
         if touch is Touch.BORDER:
-            left.append((part, near, boxed))
-    return (Touch.BORDER if left else Touch.OUTSIDE), left
+            relevant.append((part, nearby_edges, is_a_box))
+    return (Touch.BORDER if relevant else Touch.OUTSIDE), relevant
 
 
-def _endless(cell: Bounds, bounds: Bounds) -> Bounds:
+def _extend_outer_sides(cell: Bounds, bounds: Bounds) -> Bounds:
     """On a plane, extend those sides of a cell that lie on the bounds to FOREVER. On the sphere, change nothing."""
     if bounds == WORLD:
         return cell
@@ -196,13 +197,16 @@ def _endless(cell: Bounds, bounds: Bounds) -> Bounds:
 
 
 def _box_touch(box: Bounds, cell: Bounds) -> Touch:
-    if box[0] > cell[2] or cell[0] > box[2] or box[1] > cell[3] or cell[1] > box[3]:
+    box_x_low, box_y_low, box_x_high, box_y_high = box
+    x_low, y_low, x_high, y_high = cell
+    if box_x_low > x_high or x_low > box_x_high or box_y_low > y_high or y_low > box_y_high:
         return Touch.OUTSIDE
-    fits = box[0] <= cell[0] and cell[2] <= box[2] and box[1] <= cell[1] and cell[3] <= box[3]
+    fits = box_x_low <= x_low and x_high <= box_x_high and box_y_low <= y_low and y_high <= box_y_high
     return Touch.INSIDE if fits else Touch.BORDER
 
 
 def _figure_touch(figure: Figure, edges: Sequence[Edge], cell: Bounds) -> tuple[Touch, Sequence[Edge]]:
+    """Classify a cell against a figure, and return those of `edges` that touch the cell."""
     if not bounds_meet(figure.bounds, cell):
         return Touch.OUTSIDE, ()
     if figure.kind is Kind.POINT:
@@ -224,6 +228,7 @@ def _edge_meets(edge: Edge, cell: Bounds) -> bool:
     if (y_one < y_low and y_other < y_low) or (y_one > y_high and y_other > y_high):
         return False
     across, up = x_other - x_one, y_other - y_one
+    # The edge's line passes through the cell unless all four corners are on one side of it.
     sides = [across * (y - y_one) - (x - x_one) * up for x in (x_low, x_high) for y in (y_low, y_high)]
     return min(sides) <= 0 <= max(sides)
 
@@ -233,18 +238,18 @@ def _circle_touch(circle: Circle, cell: Bounds) -> Touch:
     if not circle.geographic:
         return _plane_circle_touch(circle, cell)
     x_low, y_low, x_high, y_high = cell
-    turn = (circle.x - x_low) % 360  # of the middle from the cell's west side, eastwards
+    degrees_east = (circle.x - x_low) % 360  # of the middle from the cell's west side, eastwards
     width = x_high - x_low
-    if turn <= width:
+    if degrees_east <= width:
         up = max(y_low - circle.y, 0.0, circle.y - y_high)
         nearest = haversine_km(circle.y, circle.x, circle.y + up if circle.y < y_low else circle.y - up, circle.x)
     else:
-        side = x_low if 360 - turn < turn - width else x_high
+        side = x_low if 360 - degrees_east < degrees_east - width else x_high
         nearest = _meridian_distance(circle, side, y_low, y_high)
     if nearest > circle.radius * (1 + 1e-9) + 1e-9:
         return Touch.OUTSIDE
-    farther = max(abs(_turn(circle.x, x_low)), abs(_turn(circle.x, x_high)))
-    if width > 90 or farther > 90:
+    widest_degrees = max(abs(_turn(circle.x, x_low)), abs(_turn(circle.x, x_high)))
+    if width > 90 or widest_degrees > 90:
         return Touch.BORDER
     farthest = max(haversine_km(circle.y, circle.x, y, x) for x in (x_low, x_high) for y in (y_low, y_high))
     return Touch.INSIDE if farthest < circle.radius * (1 - 1e-9) else Touch.BORDER

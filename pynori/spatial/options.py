@@ -63,22 +63,22 @@ class SpatialOptions(msgspec.Struct, frozen=True):
         if isinstance(value, Mapping):
             return self._read_object(value)
         if isinstance(value, list | tuple):
-            if len(value) == 2 and all(each is None or _is_coordinate(each) for each in value):
+            if len(value) == 2 and all(item is None or _is_coordinate(item) for item in value):
                 return None if None in value else self.point(float(value[0]), float(value[1]))
             shapes = [shape for shape in map(self._read, value) if shape is not None]
             return many(shapes) if shapes else None
         raise InvalidArgument(f"expected a location or a shape, got {str(value)[:40]!r}")
 
     def _read_object(self, value: Mapping[str, Any]) -> Shape | None:
-        keys = {str(key).lower(): each for key, each in value.items()}
-        if keys.get("type") == "Feature" and "geometry" in keys:
-            return self._read(keys["geometry"])
-        if keys.get("type") == "FeatureCollection" and "features" in keys:
-            return self._read(keys["features"])
-        if "type" in keys and ("coordinates" in keys or "geometries" in keys):
-            return self.shape(geojson_text(keys))
-        latitude = next((keys[name] for name in _LATITUDE if name in keys), None)
-        longitude = next((keys[name] for name in _LONGITUDE if name in keys), None)
+        members = {str(key).lower(): member for key, member in value.items()}
+        if members.get("type") == "Feature" and "geometry" in members:
+            return self._read(members["geometry"])
+        if members.get("type") == "FeatureCollection" and "features" in members:
+            return self._read(members["features"])
+        if "type" in members and ("coordinates" in members or "geometries" in members):
+            return self.shape(geojson_text(members))
+        latitude = next((members[name] for name in _LATITUDE if name in members), None)
+        longitude = next((members[name] for name in _LONGITUDE if name in members), None)
         if latitude is None or longitude is None:
             return None
         if not (_is_coordinate(latitude) and _is_coordinate(longitude)):
@@ -88,17 +88,19 @@ class SpatialOptions(msgspec.Struct, frozen=True):
 
 def options_from(definition: Mapping[str, Any] | None) -> SpatialOptions:
     """The options of a field of an index definition; None gives the default. Raises InvalidArgument."""
-    keys = {str(key).lower(): value for key, value in (definition or {}).items() if value is not None}
-    kind = str(keys.get("type", "Geography")).lower()
+    settings = {str(key).lower(): value for key, value in (definition or {}).items() if value is not None}
+    kind = str(settings.get("type", "Geography")).lower()
     if kind not in ("geography", "cartesian"):
         raise InvalidArgument(f"the type of a spatial field must be Geography or Cartesian, got '{kind[:40]}'")
     geographic = kind == "geography"
-    strategy = STRATEGIES.get(str(keys.get("strategy", "GeohashPrefixTree")).lower())
+    strategy = STRATEGIES.get(str(settings.get("strategy", "GeohashPrefixTree")).lower())
     if strategy is None:
-        known = ", ".join(STRATEGIES.values())
-        raise InvalidArgument(f"a spatial strategy must be one of {known}, got '{str(keys['strategy'])[:40]}'")
-    bounds = WORLD if geographic else _plane_bounds(keys)
-    return SpatialOptions(geographic, strategy, bounds, units_of(keys.get("units")))
+        strategy_names = ", ".join(STRATEGIES.values())
+        raise InvalidArgument(
+            f"a spatial strategy must be one of {strategy_names}, got '{str(settings['strategy'])[:40]}'"
+        )
+    bounds = WORLD if geographic else _plane_bounds(settings)
+    return SpatialOptions(geographic, strategy, bounds, units_of(settings.get("units")))
 
 
 def _plane_bounds(keys: Mapping[str, Any]) -> Bounds:
@@ -107,9 +109,11 @@ def _plane_bounds(keys: Mapping[str, Any]) -> Bounds:
     if not all(_is_number(number) for number in corners):
         return PLANE
     x_low, y_low, x_high, y_high = (float(number) for number in corners if number is not None)
-    usable = all(math.isfinite(number) and abs(number) <= PLANE[2] for number in (x_low, y_low, x_high, y_high))
-    world = (x_low, y_low, x_high, y_high) == WORLD
-    return (x_low, y_low, x_high, y_high) if usable and not world and x_low < x_high and y_low < y_high else PLANE
+    is_in_range = all(math.isfinite(number) and abs(number) <= PLANE[2] for number in (x_low, y_low, x_high, y_high))
+    is_world = (x_low, y_low, x_high, y_high) == WORLD
+    return (
+        (x_low, y_low, x_high, y_high) if is_in_range and not is_world and x_low < x_high and y_low < y_high else PLANE
+    )
 
 
 def _is_number(value: Any) -> bool:
@@ -131,7 +135,7 @@ def geojson_text(geometry: Mapping[str, Any]) -> str:
     kind = str(geometry["type"]).upper()
     if kind == "GEOMETRYCOLLECTION":
         inner = geometry.get("geometries")
-        if not isinstance(inner, list) or not all(isinstance(each, Mapping) and "type" in each for each in inner):
+        if not isinstance(inner, list) or not all(isinstance(member, Mapping) and "type" in member for member in inner):
             raise InvalidArgument("a GeoJSON collection must have a list of geometries")
         return f"GEOMETRYCOLLECTION ({', '.join(map(geojson_text, inner))})" if inner else "GEOMETRYCOLLECTION EMPTY"
     text = _coordinates_text(geometry.get("coordinates"), 0)
@@ -142,5 +146,5 @@ def _coordinates_text(coordinates: Any, depth: int) -> str:
     if not isinstance(coordinates, list) or not coordinates or depth > 4:
         raise InvalidArgument("GeoJSON coordinates must be lists of numbers")
     if all(map(_is_number, coordinates)):
-        return " ".join(repr(float(each)) for each in coordinates)
-    return "(" + ", ".join(_coordinates_text(each, depth + 1) for each in coordinates) + ")"
+        return " ".join(repr(float(item)) for item in coordinates)
+    return "(" + ", ".join(_coordinates_text(item, depth + 1) for item in coordinates) + ")"

@@ -46,13 +46,13 @@ def relates(shape: Shape, relation: Relation, query: Shape) -> bool:
 
 def intersects(one: Shape, other: Shape) -> bool:
     """Whether the two share a place."""
-    return any(_intersect(a, b) for a in members(one) for b in members(other))
+    return any(_intersect(part, other_part) for part in members(one) for other_part in members(other))
 
 
 def within(one: Shape, other: Shape) -> bool:
     """Whether all of `one` lies within `other`. A shape without a place lies within nothing."""
     parts = members(one)
-    return bool(parts) and all(any(_is_within(a, b) for b in members(other)) for a in parts)
+    return bool(parts) and all(any(_is_within(part, container) for container in members(other)) for part in parts)
 
 
 def covers_point(shape: Shape, x: float, y: float) -> bool:
@@ -109,8 +109,8 @@ def _covers(figure: Figure, x: float, y: float) -> bool:
 
 
 def area_covers(edges: Iterable[Edge], x: float, y: float) -> bool:
-    """The even-odd rule; places on an edge belong to the area."""
-    odd = False
+    """Return whether a point is on an edge, or a ray from it to the east crosses an odd number of edges."""
+    is_inside = False
     for x_one, y_one, x_other, y_other in edges:
         if (y < y_one and y < y_other) or (y > y_one and y > y_other):
             continue
@@ -118,8 +118,8 @@ def area_covers(edges: Iterable[Edge], x: float, y: float) -> bool:
         if side == 0 and min(x_one, x_other) <= x <= max(x_one, x_other):
             return True
         if (y_one <= y) != (y_other <= y) and (side > 0) == (y_other > y_one):
-            odd = not odd
-    return odd
+            is_inside = not is_inside
+    return is_inside
 
 
 def _figures_meet(one: Figure, other: Figure) -> bool:
@@ -127,8 +127,8 @@ def _figures_meet(one: Figure, other: Figure) -> bool:
         return False
     if any(_covers(one, x, y) for x, y in other.vertices[:1]) or any(_covers(other, x, y) for x, y in one.vertices[:1]):
         return True
-    near = [edge for edge in other.edges if bounds_meet(_edge_bounds(edge), one.bounds)]
-    return any(edges_meet(a, b) for a in one.edges for b in near) or (
+    nearby_edges = [edge for edge in other.edges if bounds_meet(_edge_bounds(edge), one.bounds)]
+    return any(edges_meet(own_edge, other_edge) for own_edge in one.edges for other_edge in nearby_edges) or (
         # A hole may keep the first vertices apart while other rings lie inside.
         any(_covers(one, x, y) for x, y in other.vertices) or any(_covers(other, x, y) for x, y in one.vertices)
     )
@@ -141,10 +141,13 @@ def _figure_fits(one: Figure, other: Figure) -> bool:
     if other.kind is Kind.POINT:
         return True
     for edge in one.edges:
+        # Cut the edge where it crosses those of `other`. Each piece is then all inside or all outside, so its middle
+        # decides.
+        x_start, y_start, x_end, y_end = edge
         cuts = sorted({0.0, 1.0, *(cut for against in other.edges for cut in _cuts(edge, against))})
         for low, high in itertools.pairwise(cuts):
             middle = (low + high) / 2
-            x, y = edge[0] + (edge[2] - edge[0]) * middle, edge[1] + (edge[3] - edge[1]) * middle
+            x, y = x_start + (x_end - x_start) * middle, y_start + (y_end - y_start) * middle
             if high - low > 1e-9 and not _covers(other, x, y) and not _near_an_edge(other, x, y):
                 return False
     if one.kind is not Kind.AREA:
@@ -162,20 +165,28 @@ def _near_an_edge(figure: Figure, x: float, y: float) -> bool:
 
 
 def bounds_meet(one: Bounds, other: Bounds) -> bool:
-    return one[0] <= other[2] and other[0] <= one[2] and one[1] <= other[3] and other[1] <= one[3]
+    """Return whether two boxes overlap or touch."""
+    x_low, y_low, x_high, y_high = one
+    other_x_low, other_y_low, other_x_high, other_y_high = other
+    return x_low <= other_x_high and other_x_low <= x_high and y_low <= other_y_high and other_y_low <= y_high
 
 
 def _bounds_fit(one: Bounds, other: Bounds) -> bool:
-    return other[0] <= one[0] and one[2] <= other[2] and other[1] <= one[1] and one[3] <= other[3]
+    """Return whether the box `one` lies within the box `other`."""
+    x_low, y_low, x_high, y_high = one
+    other_x_low, other_y_low, other_x_high, other_y_high = other
+    return other_x_low <= x_low and x_high <= other_x_high and other_y_low <= y_low and y_high <= other_y_high
 
 
 def _edge_bounds(edge: Edge) -> Bounds:
-    return min(edge[0], edge[2]), min(edge[1], edge[3]), max(edge[0], edge[2]), max(edge[1], edge[3])
+    x_start, y_start, x_end, y_end = edge
+    return min(x_start, x_end), min(y_start, y_end), max(x_start, x_end), max(y_start, y_end)
 
 
 def _side(edge: Edge, x: float, y: float) -> float:
     """Above 0 left of the edge, below 0 right of it, 0 on its line."""
-    return (edge[2] - edge[0]) * (y - edge[1]) - (x - edge[0]) * (edge[3] - edge[1])
+    x_start, y_start, x_end, y_end = edge
+    return (x_end - x_start) * (y - y_start) - (x - x_start) * (y_end - y_start)
 
 
 def _on_edge(edge: Edge, x: float, y: float) -> bool:
@@ -187,11 +198,15 @@ def edges_meet(one: Edge, other: Edge) -> bool:
     """Whether two edges share a place, an end among them."""
     if not bounds_meet(_edge_bounds(one), _edge_bounds(other)):
         return False
-    first, second = _side(one, other[0], other[1]), _side(one, other[2], other[3])
-    third, fourth = _side(other, one[0], one[1]), _side(other, one[2], one[3])
-    return not ((first > 0 and second > 0) or (first < 0 and second < 0)) and not (
-        (third > 0 and fourth > 0) or (third < 0 and fourth < 0)
-    )
+    return not _is_on_one_side(other, one) and not _is_on_one_side(one, other)
+
+
+def _is_on_one_side(edge: Edge, line: Edge) -> bool:
+    """Return whether both ends of `edge` are strictly on the same side of the line through the edge `line`."""
+    x_start, y_start, x_end, y_end = edge
+    start_side = _side(line, x_start, y_start)
+    end_side = _side(line, x_end, y_end)
+    return (start_side > 0 and end_side > 0) or (start_side < 0 and end_side < 0)
 
 
 def _cuts(edge: Edge, against: Edge) -> list[float]:
@@ -201,16 +216,20 @@ def _cuts(edge: Edge, against: Edge) -> list[float]:
     """
     if not bounds_meet(_edge_bounds(edge), _edge_bounds(against)):
         return []
-    one, other = _side(against, edge[0], edge[1]), _side(against, edge[2], edge[3])
-    if one != other:
-        cut = one / (one - other)
+    x_start, y_start, x_end, y_end = edge
+    start_side, end_side = _side(against, x_start, y_start), _side(against, x_end, y_end)
+    if start_side != end_side:
+        cut = start_side / (start_side - end_side)
         return [cut] if 0 < cut < 1 else []
-    x, y = edge[2] - edge[0], edge[3] - edge[1]
-    square = x * x + y * y
-    if one != 0 or square == 0:
+    # The edges are parallel.
+    across, up = x_end - x_start, y_end - y_start
+    squared_length = across * across + up * up
+    if start_side != 0 or squared_length == 0:
         return []
     ends = ((against[0], against[1]), (against[2], against[3]))
-    cuts = [((end_x - edge[0]) * x + (end_y - edge[1]) * y) / square for end_x, end_y in ends]
+    cuts = [
+        ((against_x - x_start) * across + (against_y - y_start) * up) / squared_length for against_x, against_y in ends
+    ]
     return [cut for cut in cuts if 0 < cut < 1]
 
 
@@ -245,13 +264,15 @@ def _circle_fits(circle: Circle, area: Figure) -> bool:
 
 def _is_pole(circle: Circle, edge: Edge) -> bool:
     """Return whether an edge runs along a pole. It is then a single point, and not a border."""
-    return circle.geographic and edge[1] == edge[3] and abs(edge[1]) == 90
+    _, y_start, _, y_end = edge
+    return circle.geographic and y_start == y_end and abs(y_start) == 90
 
 
 def _is_seam(area: Figure, edge: Edge) -> bool:
     """Return whether an edge is a side of an area that circles the earth. The two sides meet, and are not borders."""
     x_low, _, x_high, _ = area.bounds
-    return area.geographic and x_high - x_low >= 360 and edge[0] == edge[2] and edge[0] in (x_low, x_high)
+    x_start, _, x_end, _ = edge
+    return area.geographic and x_high - x_low >= 360 and x_start == x_end and x_start in (x_low, x_high)
 
 
 def _farthest(circle: Circle, figure: Figure) -> float:
@@ -272,8 +293,9 @@ def _may_reach(circle: Circle, edge: Edge) -> bool:
     """
     if not circle.geographic:
         return True
-    length = (abs(edge[2] - edge[0]) + abs(edge[3] - edge[1])) * DEGREE_KM
-    return _distance(circle, edge[0], edge[1]) - length <= circle.radius
+    x_start, y_start, x_end, y_end = edge
+    length = (abs(x_end - x_start) + abs(y_end - y_start)) * DEGREE_KM
+    return _distance(circle, x_start, y_start) - length <= circle.radius
 
 
 def _edge_distance(circle: Circle, edge: Edge, pick: Callable[[float, float], float]) -> float:
@@ -281,33 +303,36 @@ def _edge_distance(circle: Circle, edge: Edge, pick: Callable[[float, float], fl
 
     On the sphere, samples along the edge bracket the extreme, and a ternary search narrows it down.
     """
+    x_start, y_start, x_end, y_end = edge
     if not circle.geographic:
-        ends = pick(_distance(circle, edge[0], edge[1]), _distance(circle, edge[2], edge[3]))
+        ends = pick(_distance(circle, x_start, y_start), _distance(circle, x_end, y_end))
         return _plane_distance(edge, circle.x, circle.y) if pick is min else ends
 
     def at(share: float) -> float:
-        return _distance(circle, edge[0] + (edge[2] - edge[0]) * share, edge[1] + (edge[3] - edge[1]) * share)
+        """Return the distance of the point at a fraction of the edge's length."""
+        return _distance(circle, x_start + (x_end - x_start) * share, y_start + (y_end - y_start) * share)
 
-    samples = max(2, math.ceil((abs(edge[2] - edge[0]) + abs(edge[3] - edge[1])) / DEGREES_PER_SAMPLE))
+    samples = max(2, math.ceil((abs(x_end - x_start) + abs(y_end - y_start)) / DEGREES_PER_SAMPLE))
     distances = [at(index / samples) for index in range(samples + 1)]
     best = (min if pick is min else max)(range(samples + 1), key=distances.__getitem__)
     low, high = max(best - 1, 0) / samples, min(best + 1, samples) / samples
     for _ in range(SEARCH_STEPS):
-        one, other = low + (high - low) / 3, high - (high - low) / 3
-        if (at(one) <= at(other)) == (pick is min):
-            high = other
+        first_third, second_third = low + (high - low) / 3, high - (high - low) / 3
+        if (at(first_third) <= at(second_third)) == (pick is min):
+            high = second_third
         else:
-            low = one
+            low = first_third
     return pick(distances[best], at((low + high) / 2))
 
 
 def _plane_distance(edge: Edge, x: float, y: float) -> float:
     """Return the distance on the plane between a point and the nearest point of an edge."""
-    across, up = edge[2] - edge[0], edge[3] - edge[1]
-    square = across * across + up * up
-    share = ((x - edge[0]) * across + (y - edge[1]) * up) / square if square else 0.0
-    share = min(1.0, max(0.0, share))
-    return math.hypot(edge[0] + across * share - x, edge[1] + up * share - y)
+    x_start, y_start, x_end, y_end = edge
+    across, up = x_end - x_start, y_end - y_start
+    squared_length = across * across + up * up
+    fraction = ((x - x_start) * across + (y - y_start) * up) / squared_length if squared_length else 0.0
+    fraction = min(1.0, max(0.0, fraction))
+    return math.hypot(x_start + across * fraction - x, y_start + up * fraction - y)
 
 
 # ---------------------------------------------------------------- many points at once
@@ -321,14 +346,16 @@ def points_within(shape: Shape, xs: engine.Column, ys: engine.Column) -> bytearr
     mask = bytearray(len(xs))
     for part in members(shape):
         if isinstance(part, Circle) and part.geographic:
-            mask = _either(mask, engine.in_circle(ys, xs, part.y, part.x, part.radius))
+            mask = _mask_union(mask, engine.in_circle(ys, xs, part.y, part.x, part.radius))
         elif isinstance(part, Circle):
-            mask = _either(mask, bytearray(_distance(part, x, y) <= part.radius for x, y in zip(xs, ys, strict=True)))
+            mask = _mask_union(
+                mask, bytearray(_distance(part, x, y) <= part.radius for x, y in zip(xs, ys, strict=True))
+            )
         else:
             for shift in _shifts(part.geographic):
-                laid = part.shifted(shift)
-                if not part.geographic or (laid.bounds[0] <= 180 and laid.bounds[2] >= -180):
-                    mask = _either(mask, _points_in_figure(laid, xs, ys))
+                shifted = part.shifted(shift)
+                if not part.geographic or (shifted.bounds[0] <= 180 and shifted.bounds[2] >= -180):
+                    mask = _mask_union(mask, _points_in_figure(shifted, xs, ys))
     return mask
 
 
@@ -336,7 +363,7 @@ def _points_in_figure(figure: Figure, xs: engine.Column, ys: engine.Column) -> b
     if is_box(figure) or figure.kind is Kind.POINT:
         return engine.in_box(xs, ys, *figure.bounds)
     if figure.kind is Kind.AREA:
-        return engine.in_polygon(xs, ys, array("d", [each for edge in figure.edges for each in edge]))
+        return engine.in_polygon(xs, ys, array("d", [coordinate for edge in figure.edges for coordinate in edge]))
     return bytearray(_covers(figure, x, y) for x, y in zip(xs, ys, strict=True))
 
 
@@ -352,7 +379,7 @@ def is_box(figure: Figure) -> bool:
     )
 
 
-def _either(one: bytearray, other: bytearray) -> bytearray:
+def _mask_union(one: bytearray, other: bytearray) -> bytearray:
     """Return the bitwise OR of two masks."""
     both = int.from_bytes(one, "little") | int.from_bytes(other, "little")
     return bytearray(both.to_bytes(len(one), "little"))

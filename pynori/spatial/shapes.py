@@ -53,8 +53,8 @@ class Figure(msgspec.Struct, frozen=True):
         low, bottom, high, top = self.bounds
         return Figure(
             self.kind,
-            tuple((each + x, y) for each, y in self.vertices),
-            tuple((a + x, b, c + x, d) for a, b, c, d in self.edges),
+            tuple((vertex_x + x, y) for vertex_x, y in self.vertices),
+            tuple((x_start + x, y_start, x_end + x, y_end) for x_start, y_start, x_end, y_end in self.edges),
             (low + x, bottom, high + x, top),
             self.geographic,
         )
@@ -77,7 +77,7 @@ class Many(msgspec.Struct, frozen=True):
 
     @property
     def bounds(self) -> Bounds:
-        return bounds_of([corner for each in self.members for corner in (each.bounds[:2], each.bounds[2:])])
+        return bounds_of([corner for member in self.members for corner in (member.bounds[:2], member.bounds[2:])])
 
 
 Shape: TypeAlias = Figure | Circle | Many
@@ -110,7 +110,7 @@ def polygon(rings: Sequence[Sequence[Pair]], *, geographic: bool = True) -> Figu
     if geographic:
         shift = _shift_into_range(min(x for x, _ in laid[0]))
         laid = [[(x + shift, y) for x, y in ring] for ring in laid]
-        laid[1:] = [_beside(ring, laid[0]) for ring in laid[1:]]
+        laid[1:] = [_shift_hole(ring, laid[0]) for ring in laid[1:]]
     vertices = [vertex for ring in laid for vertex in ring[:-1]]
     edges = [edge for ring in laid for edge in _edges(ring)]
     return Figure(Kind.AREA, tuple(vertices), tuple(edges), bounds_of(vertices), geographic)
@@ -143,7 +143,7 @@ def circle(x: float, y: float, radius: float, *, geographic: bool = True) -> Cir
         return Circle(x, y, radius, (x - radius, y - radius, x + radius, y + radius), False)
     degrees = radius / DEGREE_KM
     bottom, top = y - degrees, y + degrees
-    if bottom <= -90 or top >= 90 or degrees >= 90:
+    if bottom <= -90 or top >= 90 or degrees >= 90:  # The circle reaches a pole, so it has every longitude.
         return Circle(x, y, radius, (ALL_AROUND[0], max(bottom, -90), ALL_AROUND[1], min(top, 90)))
     across = math.degrees(math.asin(min(1, math.sin(math.radians(degrees)) / math.cos(math.radians(y)))))
     return Circle(x, y, radius, (x - across, bottom, x + across, top))
@@ -154,7 +154,7 @@ def many(shapes: Iterable[Shape]) -> Shape:
     flat: list[Figure | Circle] = []
     for shape in shapes:
         flat += shape.members if isinstance(shape, Many) else (shape,)
-    if sum(len(each.vertices) if isinstance(each, Figure) else 1 for each in flat) > SHAPE_POINTS_MAX:
+    if sum(len(part.vertices) if isinstance(part, Figure) else 1 for part in flat) > SHAPE_POINTS_MAX:
         raise InvalidArgument(f"a shape has more than SHAPE_POINTS_MAX ({SHAPE_POINTS_MAX}) points")
     return flat[0] if len(flat) == 1 else Many(tuple(flat))
 
@@ -187,7 +187,8 @@ def bounding_box(shape: Shape) -> Shape:
         return shape
     geographic = _is_geographic(shape)
     bounds = shape.bounds
-    corners = [(bounds[0], bounds[1]), (bounds[2], bounds[1]), (bounds[2], bounds[3]), (bounds[0], bounds[3])]
+    x_low, y_low, x_high, y_high = bounds
+    corners = [(x_low, y_low), (x_high, y_low), (x_high, y_high), (x_low, y_high)]
     return Figure(Kind.AREA, tuple(corners), tuple(_edges([*corners, corners[0]])), bounds, geographic)
 
 
@@ -199,12 +200,12 @@ def wrap(x: float) -> float:
 def bounds_of(points: Sequence[Sequence[float]]) -> Bounds:
     if not points:
         return (math.inf, math.inf, -math.inf, -math.inf)
-    xs, ys = [each[0] for each in points], [each[1] for each in points]
+    xs, ys = [pair[0] for pair in points], [pair[1] for pair in points]
     return min(xs), min(ys), max(xs), max(ys)
 
 
 def _is_geographic(shape: Shape) -> bool:
-    return all(each.geographic for each in members(shape))
+    return all(part.geographic for part in members(shape))
 
 
 # ---------------------------------------------------------------- laying out
@@ -227,12 +228,13 @@ def _laid_out(points: Sequence[Pair], geographic: bool) -> list[Pair]:
     if len(points) > SHAPE_POINTS_MAX:
         raise InvalidArgument(f"a shape has more than SHAPE_POINTS_MAX ({SHAPE_POINTS_MAX}) points")
     laid: list[Pair] = []
-    turns, before = 0, 0.0
+    turns = 0  # crossings of the date line so far: those to the east minus those to the west
+    previous_x = 0.0
     for index, (x, y) in enumerate(points):
         x, y = _place(x, y, geographic, keep_edge=True)
-        if geographic and index and 180 < abs(x - before) < 360:
-            turns += 1 if x < before else -1
-        before = x
+        if geographic and index and 180 < abs(x - previous_x) < 360:
+            turns += 1 if x < previous_x else -1
+        previous_x = x
         if not laid or laid[-1] != (x + 360 * turns, y):
             laid.append((x + 360 * turns, y))
     return laid
@@ -244,7 +246,7 @@ def _ring(points: Sequence[Pair], geographic: bool) -> list[Pair]:
     if len(ring) < 2:
         raise InvalidArgument("a ring needs at least three points")
     (x_first, y_first), (x_last, y_last) = ring[0], ring[-1]
-    if y_first == y_last and abs(x_last - x_first) == 360:
+    if y_first == y_last and abs(x_last - x_first) == 360:  # The ring circles the earth.
         pole = 90.0 if sum(y for _, y in ring) >= 0 else -90.0
         ring += [(x_last, pole), (x_first, pole), (x_first, y_first)]
     if len(ring) < 4:
@@ -262,7 +264,7 @@ def _shift_into_range(x_low: float) -> float:
     return -360.0 * math.floor((x_low + 180) / 360)
 
 
-def _beside(ring: list[Pair], outer: Sequence[Pair]) -> list[Pair]:
+def _shift_hole(ring: list[Pair], outer: Sequence[Pair]) -> list[Pair]:
     """Shift a hole by 360 degrees if that puts it within the longitudes of its outer ring."""
     low, high = min(x for x, _ in outer), max(x for x, _ in outer)
     for shift in (0.0, 360.0, -360.0):

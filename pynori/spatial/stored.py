@@ -29,13 +29,13 @@ def stored_values(shape: Shape, options: SpatialOptions, places: Sequence[Shape]
     `places` are the shape's separate locations, if each is to count on its own.
     """
     values: StoredValues = {"": terms_of(shape, options.bounds)}
-    place = as_point(shape)
-    if place is not None:
-        values[X], values[Y] = place
+    point = as_point(shape)
+    if point is not None:
+        values[X], values[Y] = point
         return values
     text = "|".join(map(shape_text, places or (shape,)))
-    pieces = range(0, len(text), PIECE_SIZE)
-    values[SHAPE] = [_NUMBER % number + text[start : start + PIECE_SIZE] for number, start in enumerate(pieces)]
+    piece_starts = range(0, len(text), PIECE_SIZE)
+    values[SHAPE] = [_NUMBER % number + text[start : start + PIECE_SIZE] for number, start in enumerate(piece_starts)]
     return values
 
 
@@ -47,15 +47,15 @@ def stored_shape(pieces: Sequence[str], options: SpatialOptions) -> Shape:
 def stored_places(pieces: Sequence[str], options: SpatialOptions) -> list[Shape]:
     """As stored_shape, each place of the entry on its own."""
     text = "".join(piece[len(_NUMBER % 0) :] for piece in pieces)
-    return [_shape_from(each, options) for each in text.split("|")]
+    return [_shape_from(location_text, options) for location_text in text.split("|")]
 
 
 def _shape_from(text: str, options: SpatialOptions) -> Shape:
-    found: list[Shape] = []
+    parts: list[Shape] = []
     for part in text.split(";"):
         kind, *numbers = part.split(" ")
-        found.append(_part_from(kind, [float(number) for number in numbers], options.geographic))
-    return many(found)
+        parts.append(_part_from(kind, [float(number) for number in numbers], options.geographic))
+    return many(parts)
 
 
 def shape_text(shape: Shape) -> str:
@@ -77,22 +77,28 @@ def _part_text(part: Figure | Circle) -> str:
     if part.kind is Kind.POINT:
         return " ".join(["p", *map(repr, part.vertices[0])])
     letter = "l" if part.kind is Kind.LINE else "a"
-    return " ".join([letter, *map(repr, part.bounds), *(repr(each) for edge in part.edges for each in edge)])
+    return " ".join(
+        [letter, *map(repr, part.bounds), *(repr(coordinate) for edge in part.edges for coordinate in edge)]
+    )
 
 
 def _part_from(kind: str, numbers: list[float], geographic: bool) -> Shape:
+    """Rebuild one part of a shape from its letter and its numbers, which `shape_text` describes."""
     if kind == "c":
         x, y, radius, *bounds = numbers
         return Circle(x, y, radius, (bounds[0], bounds[1], bounds[2], bounds[3]), geographic)
     if kind == "p":
         x, y = numbers
         return Figure(Kind.POINT, ((x, y),), (), (x, y, x, y), geographic)
-    edges = [(numbers[at], numbers[at + 1], numbers[at + 2], numbers[at + 3]) for at in range(4, len(numbers), 4)]
+    edges = [
+        (numbers[start], numbers[start + 1], numbers[start + 2], numbers[start + 3])
+        for start in range(4, len(numbers), 4)
+    ]
     vertices = [(edge[0], edge[1]) for edge in edges]
     if kind == "l":
         vertices.append((edges[-1][2], edges[-1][3]))
-    bounds4 = (numbers[0], numbers[1], numbers[2], numbers[3])
-    return Figure(Kind.LINE if kind == "l" else Kind.AREA, tuple(vertices), tuple(edges), bounds4, geographic)
+    figure_bounds = (numbers[0], numbers[1], numbers[2], numbers[3])
+    return Figure(Kind.LINE if kind == "l" else Kind.AREA, tuple(vertices), tuple(edges), figure_bounds, geographic)
 
 
 def is_stored(shape: Shape | None) -> bool:

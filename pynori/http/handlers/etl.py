@@ -246,6 +246,6 @@ async def statistics(request: Request) -> Response:
             "TaskType": kind.name,
             "Address": kind.address(kind.connection_string(record, task.stored)),
             "ResponsibleNode": {"NodeTag": node or None, "NodeUrl": urls.get(node)},
-            "Stats": [{"TransformationName": listed.name, "Statistics": etl.statistics(listed)} for listed in pipelines],
+            "Stats": [{"TransformationName": run.name, "Statistics": etl.statistics(run)} for run in pipelines],
         })  # fmt: skip
     return json_response(shown_to(request, {"Results": results}))

@@ -67,9 +67,9 @@ class Scanner:
 
     def take(self, character: str) -> bool:
         """Step over the next character, if it is this one."""
-        found = self.peek() == character
-        self._position += found
-        return found
+        is_there = self.peek() == character
+        self._position += is_there
+        return is_there
 
     def value(self, *, strict: bool = False) -> str:
         """Consume the next value and return its text. With `strict`, it must be valid JSON. Raises: BrokenFile."""
@@ -145,13 +145,13 @@ class Scanner:
             objects = _split(data[: ArrayFramer().scan(data)] + b"]")
         except (JsonError, ValueError, msgspec.DecodeError, RecursionError):
             return []
-        found = []
-        for each in objects:
-            text = str(each, "utf-8")
+        elements = []
+        for raw in objects:
+            text = str(raw, "utf-8")
             self._position = self._text.index("{", self._position)
-            found.append((self.line(), text))
+            elements.append((self.line(), text))
             self._position += len(text)
-        return found
+        return elements
 
     def _whole_lines(self) -> list[Row]:
         """The next lines of the window, as long as each is one object: the fast way through JSON lines."""
@@ -180,14 +180,14 @@ class Scanner:
         length = self._measure()[0] if self.peek() == "{" else 0
         if length and _AFTER_OBJECT.match(self._text, self._position + length):
             return text_row(line, self._cut(length))
-        kept, size = [], 0
+        pieces, size = [], 0
         for piece in self._indented_lines(indent):
             size += len(piece)
             if size <= limits.IMPORT_ROW_SIZE_BYTES_MAX:
-                kept.append(piece)
+                pieces.append(piece)
         if size > limits.IMPORT_ROW_SIZE_BYTES_MAX:
             return Row(line, b"", too_long())
-        return text_row(line, "".join(kept).rstrip())
+        return text_row(line, "".join(pieces).rstrip())
 
     def _indented_lines(self, indent: int) -> Iterator[str]:
         """This line and those that continue it, in pieces, so that no inner object is taken for a row."""
@@ -198,7 +198,9 @@ class Scanner:
                 self._grow()
             start = _LINE_START.match(self._text, self._position)
             assert start is not None
-            if self._position == len(self._text) or (end and len(start[1]) <= indent and not start[2]):
+            # A line continues the row if it is indented further, or begins with a quote or a closing bracket.
+            next_indent, continuation = start.groups()
+            if self._position == len(self._text) or (end and len(next_indent) <= indent and not continuation):
                 return
 
     def _measure(self) -> tuple[int, str]:
@@ -238,8 +240,8 @@ class Scanner:
 
     def _expect(self, character: str, what: str) -> None:
         if not self.take(character):
-            found = excerpt(self.peek()) if self.peek() else "the end of the file"
-            raise BrokenFile(f"line {self.line()}: expected {what}, got {found}")
+            actual = excerpt(self.peek()) if self.peek() else "the end of the file"
+            raise BrokenFile(f"line {self.line()}: expected {what}, got {actual}")
 
     def _cut(self, length: int) -> str:
         self._position += length
@@ -253,14 +255,14 @@ class Scanner:
         if self._ended:
             return False
         self.line()
-        behind = min(self._position, _LOOKAHEAD)  # stays, to tell the indent of the line
-        pieces = [self._text[self._position - behind :]]
-        wanted = len(pieces[0]) + _LOOKAHEAD
-        while wanted > 0 and not self._ended:
+        kept_length = min(self._position, _LOOKAHEAD)  # stays, to tell the indent of the line
+        pieces = [self._text[self._position - kept_length :]]
+        missing_length = len(pieces[0]) + _LOOKAHEAD
+        while missing_length > 0 and not self._ended:
             pieces.append(next(self._pieces, ""))
             self._ended = not pieces[-1]
-            wanted -= len(pieces[-1])
+            missing_length -= len(pieces[-1])
         self._text = "".join(pieces)
-        self._position = self._counted = behind
+        self._position = self._counted = kept_length
         self._is_fresh = True
         return True

@@ -27,15 +27,18 @@ def guess_dialect(sample: str, options: ImportOptions) -> tuple[Dialect, Heading
     """The dialect, the heading, and the first line that may hold a record. Raises: BrokenFile, with a question."""
     declared = _DECLARATION.match(sample)
     first_line = options.heading_line or (2 if declared else 1)
-    quote = options.quote if options.quote is not None else "'" if _SINGLE_QUOTED.match(sample) else '"'
+    quote = options.quote
+    if quote is None:
+        quote = "'" if _SINGLE_QUOTED.match(sample) else '"'
     ranked = []
-    for separator in options.separator or (declared[1] if declared else _SEPARATORS):
+    candidates = options.separator or (declared[1] if declared else _SEPARATORS)
+    for separator in candidates:
         dialect = Dialect(separator, quote)
         records = list(islice(read_records([sample], dialect, first_line), limits.IMPORT_SAMPLE_ROWS))
         heading = find_heading(records, options.heading_line)
         trim = _is_spaced(heading, records, separator) if options.trim is None else options.trim
         ranked.append((_rank(heading, records), replace(dialect, trim=trim), heading))
-    ranked.sort(key=lambda each: each[0], reverse=True)
+    ranked.sort(key=lambda candidate: candidate[0], reverse=True)
     rank, dialect, heading = ranked[0]
     if len(heading.cells) > 1 and len(ranked) > 1 and ranked[1][0] == rank:
         raise BrokenFile(
@@ -53,16 +56,16 @@ def _rank(heading: Heading, records: list[Record]) -> tuple[bool, bool, int, int
     """
     if len(heading.cells) < 2:
         return False, False, 0, 0
-    rows = [each for each in records if each.line >= heading.line]
-    unquoted = [each for each in rows if '"' not in each.text]
-    strays = sum(any(map(_STRAY.search, each.cells)) for each in unquoted)
-    in_names = any(map(_STRAY.search, heading.cells))
-    return True, 2 * heading.support > len(rows), -in_names, 2 * heading.support - strays
+    rows = [record for record in records if record.line >= heading.line]
+    unquoted = [record for record in rows if '"' not in record.text]
+    strays = sum(any(map(_STRAY.search, record.cells)) for record in unquoted)
+    header_has_stray = any(map(_STRAY.search, heading.cells))
+    return True, 2 * heading.support > len(rows), -header_has_stray, 2 * heading.support - strays
 
 
 def _is_spaced(heading: Heading, records: list[Record], separator: str) -> bool:
     """Whether the table is typed with spaces beside its separators: in the heading, or in all of its rows."""
-    rows = [each for each in records if each.line >= heading.line and len(each.cells) > 1]
+    rows = [row for row in records if row.line >= heading.line and len(row.cells) > 1]
 
     def is_spaced(record: Record) -> bool:
         parts = record.text.strip(separator).split(separator)

@@ -53,30 +53,34 @@ class Heading:
 
 def find_heading(sample: Sequence[Record], line: int | None) -> Heading:
     """Return the heading of a table. `line` is the user's choice: its line, 0 for no header, or None to guess."""
-    records = [each for each in sample if each.problem or (_filled(each) and not DECORATION.fullmatch(each.text))]
-    records = [each for each in records if each.line >= (line or 0)]
+    records = [
+        record
+        for record in sample
+        if record.problem or (_filled_count(record) and not DECORATION.fullmatch(record.text))
+    ]
+    records = [record for record in records if record.line >= (line or 0)]
     if not records or (line and records[0].line != line):
         return Heading(0, [], 0, f"line {line or 1} has no header: it is empty")
-    widths = Counter(len(each.cells) for each in records if len(each.cells) > 1)
+    widths = Counter(len(record.cells) for record in records if len(record.cells) > 1)
     width = widths.most_common(1)[0][0] if widths else 1
     if line == 0:
         return Heading(0, [""] * width, widths[width])
-    index = _behind_titles(records, width) if line is None else 0
+    index = _index_after_titles(records, width) if line is None else 0
     if records[0].problem and not index:
         return Heading(0, [], 0, f"line {records[0].line}: {records[0].problem}")
     if line is not None:
         return _heading_at(records, width)
-    first, found = records[0], records[index]
+    first, candidate = records[0], records[index]
     question, evidence = "", _evidence_in_text(records[index:])
     if index and not _is_title_evident(records, index):
         question = (
-            f"is the header in line {first.line}, {excerpt(first.text)}, or in line {found.line}, "
-            f"{excerpt(found.text)}? Set --heading-line or --separator."
+            f"is the header in line {first.line}, {excerpt(first.text)}, or in line {candidate.line}, "
+            f"{excerpt(candidate.text)}? Set --heading-line or --separator."
         )
     elif _looks_like_data(records[index:]) or evidence == {"row"}:
         question = (
-            f"line {found.line}, {excerpt(found.text)}, looks like data. Is it the header? "
-            f"If so, use --heading-line {found.line}; if there is none, use --heading-line 0 and --columns."
+            f"line {candidate.line}, {excerpt(candidate.text)}, looks like data. Is it the header? "
+            f"If so, use --heading-line {candidate.line}; if there is none, use --heading-line 0 and --columns."
         )
     return replace(_heading_at(records[index:], width, question), is_uncertain=evidence != {"header"})
 
@@ -87,26 +91,27 @@ def field_names(cells: Sequence[str]) -> list[str]:
     reserved = set(wanted)
     repeats: Counter[str] = Counter()
     names: dict[str, None] = {}
-    for number, own in enumerate(wanted, 1):
-        name = stem = own or f"column{number}"
-        while name in names or (name != own and name in reserved):
+    for number, wanted_name in enumerate(wanted, 1):
+        name = stem = wanted_name or f"column{number}"
+        while name in names or (name != wanted_name and name in reserved):
             repeats[stem] += 1
             name = f"{stem}_{repeats[stem] + 1}"
         names[name] = None
     return list(names)
 
 
-def _filled(record: Record) -> int:
+def _filled_count(record: Record) -> int:
     return sum(bool(cell.strip()) for cell in record.cells)
 
 
 def _heading_at(records: Sequence[Record], width: int, question: str = "") -> Heading:
+    """Return the first of the records as the heading of a table with `width` columns."""
     cells = records[0].cells
     if len(records) == 2 and len(records[1].cells) > 1:  # the heading must not outvote its only row
         width = len(records[1].cells)
     if _differs_by_empty_end(records, width):
         cells = (cells + [""] * width)[:width]
-    return Heading(records[0].line, cells, 1 + sum(len(each.cells) == len(cells) for each in records[1:]), question)
+    return Heading(records[0].line, cells, 1 + sum(len(row.cells) == len(cells) for row in records[1:]), question)
 
 
 def _differs_by_empty_end(records: Sequence[Record], width: int) -> bool:
@@ -114,52 +119,58 @@ def _differs_by_empty_end(records: Sequence[Record], width: int) -> bool:
     cells = records[0].cells
     if len(cells) >= width:
         return not "".join(cells[width:]).strip()
-    return all(len(each.cells) > len(cells) and not "".join(each.cells[len(cells) :]).strip() for each in records[1:])
+    return all(len(row.cells) > len(cells) and not "".join(row.cells[len(cells) :]).strip() for row in records[1:])
 
 
-def _behind_titles(records: Sequence[Record], width: int) -> int:
+def _index_after_titles(records: Sequence[Record], width: int) -> int:
     """Return the index of the record that is most likely the heading, skipping the title lines above it."""
-    filled_max = max((_filled(each) for each in records if len(each.cells) == width), default=0)
-    if len(records[0].cells) != width and _differs_by_empty_end(records, width) and _filled(records[0]) >= filled_max:
+    filled_max = max((_filled_count(other) for other in records if len(other.cells) == width), default=0)
+    if (
+        len(records[0].cells) != width
+        and _differs_by_empty_end(records, width)
+        and _filled_count(records[0]) >= filled_max
+    ):
         return 0
     for index, record in enumerate(records):
         if len(record.cells) != width:
             continue
         is_last = index + 1 == len(records)
-        filled = _filled(record) + (not record.cells[0].strip())  # pandas leaves the first name empty
+        filled = _filled_count(record) + (not record.cells[0].strip())  # pandas leaves the first name empty
         stands_apart = not is_last and _has_gap(record, records[index + 1])
         if 2 * filled <= filled_max or (stands_apart and filled < filled_max):
             continue
         if record.text.startswith("# ") and _has_names_over_figures(records[index + 1 :][:_ROWS_BELOW_COMMENT]):
             continue
         rest = records[index:]
-        is_table = not is_last and 2 * sum(len(each.cells) == width for each in rest) > len(rest)
+        is_table = not is_last and 2 * sum(len(other.cells) == width for other in rest) > len(rest)
         return index if is_table and not _looks_like_data(rest) else 0
     return 0
 
 
 def _has_gap(above: Record, below: Record) -> bool:
+    """Return whether lines were skipped between two records, such as empty ones."""
     return below.line > above.line + above.text.count("\n") + 1
 
 
 def _is_title_evident(records: Sequence[Record], index: int) -> bool:
+    """Return whether the records before `index` are clearly titles: comments, set apart, or half empty."""
     above = records[:index]
-    if all(each.text.startswith("#") for each in above) or _has_gap(above[-1], records[index]):
+    if all(title.text.startswith("#") for title in above) or _has_gap(above[-1], records[index]):
         return True
     return _has_names_over_figures(records[index:]) and all(
-        2 * _filled(each) <= _filled(records[index]) for each in above
+        2 * _filled_count(title) <= _filled_count(records[index]) for title in above
     )
 
 
 def _figure_columns(records: Sequence[Record]) -> list[tuple[str, list[str]]]:
     """The first cell and the other values of each column that holds mostly numbers, dates or booleans."""
-    rows = [each.cells for each in records if len(each.cells) == len(records[0].cells)]
-    found = []
+    rows = [record.cells for record in records if len(record.cells) == len(records[0].cells)]
+    columns = []
     for top, *cells in zip(*rows, strict=True):
         values = [cell.strip() for cell in cells if cell.strip()]
         if 2 * sum(bool(_FIGURE.fullmatch(value)) for value in values) > len(values):
-            found.append((top.strip(), values))
-    return found
+            columns.append((top.strip(), values))
+    return columns
 
 
 def _has_names_over_figures(records: Sequence[Record]) -> bool:
@@ -181,27 +192,32 @@ def _looks_like_data(records: Sequence[Record]) -> bool:
     )
 
 
+def _matches_nearly_all(shape: re.Pattern[str], values: Sequence[str]) -> bool:
+    """Return whether at least nine in ten values have a shape."""
+    return 10 * sum(bool(shape.fullmatch(value)) for value in values) >= 9 * len(values)
+
+
 def _evidence_in_text(records: Sequence[Record]) -> set[str]:
     """Return the evidence on whether the first record is a "header" or a "row". The set may have both or neither."""
     tops = [cell.strip() for cell in records[0].cells]
-    rows = [[cell.strip() for cell in each.cells] for each in records[1:] if len(each.cells) == len(tops)]
+    rows = [[cell.strip() for cell in record.cells] for record in records[1:] if len(record.cells) == len(tops)]
     rows = [row for row in rows if [cell.strip('\ufeff "') for cell in row] != tops]  # joined files repeat a header
     if not rows or any(top for top, _ in _figure_columns(records)):
         return {"header"}
-    found = set()
+    evidence = set()
     for top, *cells in zip(tops, *rows, strict=True):
         top, values = top[:_CELL_LENGTH_MAX], [cell[:_CELL_LENGTH_MAX] for cell in cells if cell]
         if not top or not values:
             continue
-        shapes = [shape for shape in _SHAPES if 10 * sum(bool(shape.fullmatch(it)) for it in values) >= 9 * len(values)]
+        shapes = [shape for shape in _SHAPES if _matches_nearly_all(shape, values)]
         if shapes:
-            found.add("row" if any(shape.fullmatch(top) for shape in shapes) else "header")
-        elif _USUAL_NAME.fullmatch(top) or (top.islower() and not any(each[0].islower() for each in values)):
-            found.add("header")
+            evidence.add("row" if any(shape.fullmatch(top) for shape in shapes) else "header")
+        elif _USUAL_NAME.fullmatch(top) or (top.islower() and not any(value[0].islower() for value in values)):
+            evidence.add("header")
         elif top in values and len(set(values)) > 1 and (len(top) > 1 or top.isupper()):
-            found.add("row")  # a survey may repeat the name of a column in it, but as its only value
-    if found == {"row"} and any(
+            evidence.add("row")  # a survey may repeat the name of a column in it, but as its only value
+    if evidence == {"row"} and any(
         _LIKELY_NAME.fullmatch(top) and top not in cells for top, *cells in zip(tops, *rows, strict=True)
     ):
-        found.add("header")
-    return found
+        evidence.add("header")
+    return evidence

@@ -76,6 +76,7 @@ def iso_moment(moment: datetime) -> str:
 
 
 def _number(decimal: str | None, is_declared: bool, text: str) -> str | None:
+    """Return a number as JSON, without group separators and with a decimal point, or None if the text is not one."""
     text = text.replace("\u2212", "-")
     if decimal == ",":
         text = text.translate(_SWAP_MARKS)
@@ -95,6 +96,7 @@ def _date(formats: tuple[str, ...], text: str) -> str | None:
 
 @functools.lru_cache(_DATES_CACHED)
 def _short_date(formats: tuple[str, ...], text: str) -> str | None:
+    """Return a date or a timestamp as a JSON string, by the first of the formats that fits, or None."""
     for form in formats:
         try:
             if form != "iso":
@@ -113,11 +115,12 @@ def _short_date(formats: tuple[str, ...], text: str) -> str | None:
 
 
 def _object_id(text: str) -> str | None:
-    found = _OBJECT_ID.fullmatch(text)
-    return f'"{found[1]}"' if found else None
+    match = _OBJECT_ID.fullmatch(text)
+    return f'"{match[1]}"' if match else None
 
 
 def _json(is_declared: bool, text: str) -> str | None:
+    """Return text that is valid JSON unchanged, or None. In an undeclared column, only arrays and objects count."""
     try:
         msgspec.json.decode(text, type=msgspec.Raw)
     except (msgspec.DecodeError, ValueError, RecursionError):

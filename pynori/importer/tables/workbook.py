@@ -62,14 +62,14 @@ class Sheet:
         self.name = self._sheet.name
         self.line = 0  # that was read last
         self.line_count: int | None = None  # known after a whole pass
-        self._width = max((len(each.cells) for each in self.sample()), default=0)
+        self._width = max((len(record.cells) for record in self.sample()), default=0)
 
     def sample(self) -> list[Record]:
         """The first records."""
         size_max = limits.IMPORT_SEGMENT_SIZE_BYTES
-        found = batches(self.records(), lambda each: len(each.text), limits.IMPORT_SAMPLE_ROWS, size_max)
-        if len(first := next(found, [])) < limits.IMPORT_SAMPLE_ROWS:
-            next(found, None)  # raises the damage that has ended it
+        record_batches = batches(self.records(), lambda each: len(each.text), limits.IMPORT_SAMPLE_ROWS, size_max)
+        if len(first := next(record_batches, [])) < limits.IMPORT_SAMPLE_ROWS:
+            next(record_batches, None)  # raises the damage that has ended it
         return first
 
     def records(self) -> Iterator[Record]:
@@ -93,6 +93,7 @@ class Sheet:
         self.line_count = self.line
 
     def _text_of(self, cell: Cell) -> str:
+        """Return a cell's value as text. `Cell.type` lists the types; a number's format may make it a date."""
         value, form = cell.value, self._formats.get(cell.style) or _Format()
         if not value:
             return ""
@@ -151,13 +152,13 @@ def _choose(book: Workbook, name: str | None) -> SheetPart:
     if not (sheets := book.sheets):
         raise BrokenFile("the workbook has no worksheet")
     if name is not None:
-        found = [sheet for sheet in sheets if sheet.name.casefold() == name.casefold()]
+        candidates = [sheet for sheet in sheets if sheet.name.casefold() == name.casefold()]
     else:
-        found = [sheet for sheet in sheets if sheet.is_visible and any(book.rows(sheet))] or sheets[:1]
-    if len(found) != 1:
-        titles = ", ".join(excerpt(sheet.name) for sheet in found or sheets)
+        candidates = [sheet for sheet in sheets if sheet.is_visible and any(book.rows(sheet))] or sheets[:1]
+    if len(candidates) != 1:
+        titles = ", ".join(excerpt(sheet.name) for sheet in candidates or sheets)
         raise BrokenFile(f"the workbook has the sheets {titles}. Choose one with --sheet.")
-    return found[0]
+    return candidates[0]
 
 
 def _time_text(value: datetime | time | timedelta, form: _Format) -> str:

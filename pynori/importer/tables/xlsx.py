@@ -48,7 +48,7 @@ class Workbook:
 
     def __init__(self, file: IO[bytes]) -> None:
         self._archive = zipfile.ZipFile(file)
-        self._parts = {each.filename.replace("\\", "/").lower(): each for each in self._archive.infolist()}
+        self._parts = {part.filename.replace("\\", "/").lower(): part for part in self._archive.infolist()}
         self._held_bytes = 0
         main = dict(self._relationships("").values()).get("officeDocument", "xl/workbook.xml")
         if main.endswith(".bin"):
@@ -57,17 +57,21 @@ class Workbook:
         if not elements:
             raise BrokenFile(_NOT_A_WORKBOOK)
         related = self._relationships(main)
-        self.is_1904 = any(each.get("date1904") in ("1", "true") for _, each in elements)  # the year of day 0
+        self.is_1904 = any(element.get("date1904") in ("1", "true") for _, element in elements)  # the year of day 0
         self.sheets: list[SheetPart] = []
-        for _, each in elements:
-            kind, path = related.get(next((each[key] for key in each if key.endswith(":id")), ""), ("", ""))
+        for _, element in elements:
+            relationship_id = next((element[key] for key in element if key.endswith(":id")), "")
+            kind, path = related.get(relationship_id, ("", ""))
             if kind == "worksheet":
-                self.sheets.append(SheetPart(each["name"], each.get("state", "visible") == "visible", path))
+                self.sheets.append(SheetPart(element["name"], element.get("state", "visible") == "visible", path))
         paths = dict(related.values())
         styles = self._elements(paths.get("styles", "xl/styles.xml"), "numFmts/numFmt", "cellXfs/xf")
-        self.custom_formats = {int(each["numFmtId"]): each["formatCode"] for name, each in styles if name == "numFmt"}
-        self.format_ids = [int(each.get("numFmtId", 0)) for name, each in styles if name == "xf"]  # by style
-        self._strings, self._string_ends = bytearray(), array("Q", [0])
+        self.custom_formats = {
+            int(element["numFmtId"]): element["formatCode"] for name, element in styles if name == "numFmt"
+        }
+        self.format_ids = [int(element.get("numFmtId", 0)) for name, element in styles if name == "xf"]  # by style
+        self._strings = bytearray()  # all shared strings, one after the other
+        self._string_ends = array("Q", [0])  # their offsets in `_strings`
         self._read_strings(paths.get("sharedStrings", "xl/sharedstrings.xml"))
 
     def shared_string(self, index: int) -> str:
@@ -85,24 +89,27 @@ class Workbook:
     def _relationships(self, path: str) -> dict[str, tuple[str, str]]:
         """By id, the kind and the path of each part that a part refers to; "" is the package."""
         folder, name = posixpath.split(path)
-        found = {}
-        for _, each in self._elements(posixpath.join(folder, "_rels", f"{name}.rels"), "Relationships/Relationship"):
-            target = posixpath.normpath(posixpath.join("/", folder, each["Target"].replace("\\", "/")))[1:].lower()
-            found[each["Id"]] = each["Type"].rpartition("/")[2], target if target in self._parts else unquote(target)
-        return found
+        related = {}
+        for _, element in self._elements(posixpath.join(folder, "_rels", f"{name}.rels"), "Relationships/Relationship"):
+            target = posixpath.normpath(posixpath.join("/", folder, element["Target"].replace("\\", "/")))[1:].lower()
+            related[element["Id"]] = (
+                element["Type"].rpartition("/")[2],
+                target if target in self._parts else unquote(target),
+            )
+        return related
 
     def _elements(self, path: str, *wanted: str) -> list[tuple[str, Attributes]]:
         """Name and attributes of the root and the `parent/name` elements that are wanted. A missing part has none."""
-        found: list[tuple[str, Attributes]] = []
+        elements: list[tuple[str, Attributes]] = []
 
         def start(name: str, parent: str, attributes: Attributes) -> None:
             if f"{parent}/{name}".lstrip("/") in wanted:
-                found.append((name, attributes))
-                if len(found) > _ELEMENTS_MAX or len(attributes) > 100:
+                elements.append((name, attributes))
+                if len(elements) > _ELEMENTS_MAX or len(attributes) > 100:
                     raise ValueError(f"{path} has too many entries")
 
         self._hold(path, start, lambda _: None, lambda _: None)
-        return found
+        return elements
 
     def _read_strings(self, path: str) -> None:
         is_text = False
@@ -140,10 +147,12 @@ class Workbook:
             raise ValueError(f"its part {path} is missing")
         if part.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):  # zipfile bounds only these
             raise ValueError(f"its part {path} is not compressed with Deflate")
-        parser, open_names = expat.ParserCreate(), [""]
+        parser = expat.ParserCreate()
+        open_names = [""]  # of the open elements, outermost first; "" is the parent of the root
 
         def opened(name: str, attributes: Attributes) -> None:
-            open_names.append(name := name.rpartition(":")[2])
+            name = name.rpartition(":")[2]
+            open_names.append(name)
             start(name, open_names[-2], attributes)
 
         def refuse_doctype(*_: object) -> None:
@@ -164,7 +173,11 @@ class Workbook:
 
 
 class _SheetReader:
-    """Collects the rows that the parser has finished."""
+    """Collects the rows that the parser has finished.
+
+    In a `row`, each `c` is a cell. It has a value in `v`, a formula in `f`, or an inline string in `is`, whose text is
+    in `t` elements that may be wrapped in runs (`r`).
+    """
 
     def __init__(self) -> None:
         self.rows: list[tuple[int, list[Cell]]] = []
