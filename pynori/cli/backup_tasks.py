@@ -266,10 +266,10 @@ def _lines(database: str, task: dict[str, Any]) -> Iterator[str]:
         if expression or last:
             planned = f"'{expression}' {task['TimeZone'] or 'UTC'}" if expression else "not scheduled"
             yield f"  {kind.lower():12} {planned}; last: {_time(last) if last else 'none'}"
-    for destination in task["DestinationStatus"].values():
-        if destination["FileName"]:
-            yield f"  {'file':12} {destination['BackupDirectory']}/{destination['FileName']}"
-            yield f"  {'size':12} {destination['SizeInBytes']:,} bytes; its chain: {destination['ChainSizeInBytes']:,} bytes"
+    for target in task["DestinationStatus"].values():
+        if target["FileName"]:
+            yield f"  {'file':12} {target['BackupDirectory']}/{target['FileName']}"
+            yield f"  {'size':12} {target['SizeInBytes']:,} bytes; its chain: {target['ChainSizeInBytes']:,} bytes"
     if running := task["OnGoingBackup"]:
         written = f"{running['Documents']['ReadCount']:,} items, {running['SizeInBytes']:,} bytes"
         yield f"  {'running':12} since {_time(running['StartTime'])}: {written}"

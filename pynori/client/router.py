@@ -132,9 +132,9 @@ class Router:
         for node in self._candidates(is_balanced, shard):
             self.check_open()
             try:
-                made = call if isinstance(call, Call) else call(node)
-                reply = self._exchange_with_shard(node, shard, made, fields or {}) or self.exchange(
-                    node, made, fields or {}
+                node_call = call if isinstance(call, Call) else call(node)
+                reply = self._exchange_with_shard(node, shard, node_call, fields or {}) or self.exchange(
+                    node, node_call, fields or {}
                 )
             except NoAnswer as error:
                 node.has_failed = True
@@ -185,12 +185,15 @@ class Router:
 
         If the response says that the topology or the client configuration has changed, they are fetched again.
         """
-        known = {"Topology-Etag": str(self._topology_etag), "Client-Configuration-Etag": str(self._configuration_etag)}
+        etag_fields = {
+            "Topology-Etag": str(self._topology_etag),
+            "Client-Configuration-Etag": str(self._configuration_etag),
+        }
         if is_tracing():
             with traced_request(node.url, self._name, _route_of(call)) as trace_fields:
-                reply = node.send(call, self.options.timeout_ms, {**known, **trace_fields, **fields})
+                reply = node.send(call, self.options.timeout_ms, {**etag_fields, **trace_fields, **fields})
         else:
-            reply = node.send(call, self.options.timeout_ms, {**known, **fields})
+            reply = node.send(call, self.options.timeout_ms, {**etag_fields, **fields})
         if reply.status in LOST or (reply.status in REFUSED and "raven-server-version" not in reply.fields):
             raise NoAnswer(f"{node.url} did not respond: a proxy returned {reply.status}", True, reply.status == 504)
         if reply.status < 300 and call.tells_ticket:
@@ -205,11 +208,11 @@ class Router:
     def _follow(self, topology: Topology) -> None:
         """Adopt a topology, and keep what is known about the nodes that remain in it."""
         with self._lock:
-            known = {node.url: node for node in self.nodes}
+            known_nodes = {node.url: node for node in self.nodes}
             nodes = []
             for listed_node in topology.nodes:
                 address = Address.parse(listed_node.url)
-                nodes.append(known.get(str(address)) or Node(address, self._discovery.tls))
+                nodes.append(known_nodes.get(str(address)) or Node(address, self._discovery.tls))
                 nodes[-1].is_member = listed_node.server_role == "Member"
             self.nodes, self._topology_etag = nodes, topology.etag
             by_url = {listed.url: node for listed, node in zip(topology.nodes, nodes, strict=True)}
@@ -249,7 +252,9 @@ class Router:
             tried.add(shard.node.url)
             yield shard.node
         for is_last_round in (False, True):
-            while node := next((each for each in self._order(is_balanced) if each.url not in tried), None):
+            while node := next(
+                (candidate for candidate in self._order(is_balanced) if candidate.url not in tried), None
+            ):
                 tried.add(node.url)
                 yield node
             if not is_last_round and (topology := self._discovery.again(tried)) is not None:
@@ -282,12 +287,12 @@ class Router:
             if self._needs_probes() and (self._prober is None or not self._prober.is_alive()):
                 with contextlib.suppress(RuntimeError):  # the program ends
                     self._prober = threads.start("prober", self._probe_all)
-        good = [node for node in order if node.is_member and not node.has_failed and node not in behind]
-        if not is_balanced or self._balance == "none" or not good:
+        up_to_date = [node for node in order if node.is_member and not node.has_failed and node not in behind]
+        if not is_balanced or self._balance == "none" or not up_to_date:
             return order
         if self._balance == "fastest":
-            return [min(good, key=lambda node: node.answer_ms), *order]
-        return [good[next(self._turns) % len(good)], *order]
+            return [min(up_to_date, key=lambda node: node.answer_ms), *order]
+        return [up_to_date[next(self._turns) % len(up_to_date)], *order]
 
     def note_written(self, node: Node, vectors: Iterable[str]) -> None:
         """Remember a write of this client, so that its reads go to nodes that have it."""
@@ -342,13 +347,13 @@ class Router:
         began_ms = _now_ms()
         timeout_ms = min(self.options.timeout_ms, limits.NODE_CONNECT_MS)
         try:
-            has = self._ask_vector(node, timeout_ms)
+            vector = self._ask_vector(node, timeout_ms)
         except (NoAnswer, KeyError, msgspec.DecodeError):
             node.has_failed = True
             return
         node.answer_ms = (node.answer_ms + _now_ms() - began_ms) / 2
         with self._lock:
-            node.has, node.has_failed = merged(node.has, has), False
+            node.has, node.has_failed = merged(node.has, vector), False
 
     def _ask_vector(self, node: Node, timeout_ms: int) -> Counts:
         """Return a node's change vector.

@@ -116,7 +116,7 @@ class Contents:
     @contextmanager
     def held(self, contents: Iterable[Content]) -> Iterator[None]:
         """Keep the sweeper away from these contents."""
-        digests = Counter(each.digest for each in contents)
+        digests = Counter(content.digest for content in contents)
         self._held.update(digests)
         try:
             yield
@@ -137,7 +137,9 @@ class Contents:
         """Return those contents that are not completely stored. The caller must hold them, so that the others stay."""
         async with self._dropping:
             with closing(self.database.snapshot()) as snapshot:
-                return [each for each in dict.fromkeys(contents) if not with_our_errors(is_stored)(snapshot, each)]
+                return [
+                    content for content in dict.fromkeys(contents) if not with_our_errors(is_stored)(snapshot, content)
+                ]
 
     async def read(self, content: Content, start: int, end: int) -> AsyncGenerator[bytes, None]:
         """Yield the bytes of a held content from `start` up to `end`.
@@ -166,7 +168,8 @@ class Contents:
                 with closing(self.database.snapshot()) as snapshot:
                     notes = snapshot.extensions(Kind.NOTE, UNUSED, count=len(self._held) + limits.CONTENT_DROPS_STEP)
                 batch = Batch()
-                for note in [each for each in notes if each.name not in self._held][: limits.CONTENT_DROPS_STEP]:
+                droppable = [note for note in notes if note.name not in self._held]
+                for note in droppable[: limits.CONTENT_DROPS_STEP]:
                     batch.extend(Kind.CONTENT, note.name.hex(), note.name, grows=False)
                 if self._pauses or not len(batch):
                     return

@@ -39,6 +39,7 @@ def check_extensions(store: DocumentStore) -> Iterator[str]:
 
 
 def _wrong_lists(snapshot: DocumentSnapshot, id: str) -> Iterator[str]:
+    """Yield the name of each list in a document's metadata that differs from its rows."""
     json = snapshot.json(id, True)
     if not isinstance(json, bytes):
         return  # it is in conflict, or still on its way here
@@ -46,7 +47,7 @@ def _wrong_lists(snapshot: DocumentSnapshot, id: str) -> Iterator[str]:
     rows = snapshot.extensions(Kind.ATTACHMENT, id)
     if listed_attachments(json, "") != [Attachment.of(row.body, "") for row in rows]:
         yield "@attachments"
-    if metadata.get("@counters", []) != [each.name for each in counters_of(snapshot, id)]:
+    if metadata.get("@counters", []) != [counter.name for counter in counters_of(snapshot, id)]:
         yield "@counters"
     stored = {RowName.of(row.name).series for row in snapshot.extensions(Kind.SEGMENT, id, bodies=False)}
     filled = {name.encode() for name in stored if Series(snapshot, id, name).first() is not None}
@@ -70,14 +71,14 @@ def _wrong_notes(snapshot: DocumentSnapshot) -> Iterator[tuple[str, bytes, int]]
     """Yield (id, name, correct count) for each note whose stored count is wrong."""
     used = Counter(attachment.content.digest for _, attachment in all_attachments(snapshot))
     stored = {bytes.fromhex(id) for id in owners_of(snapshot, Kind.CONTENT)}
-    waiting = {note.name for note in snapshot.extensions(Kind.NOTE, UNUSED)}  # an empty content has no chunk
-    true: dict[str, dict[bytes, int]] = {
+    noted_as_unused = {note.name for note in snapshot.extensions(Kind.NOTE, UNUSED)}  # an empty content has no chunk
+    correct_counts: dict[str, dict[bytes, int]] = {
         USED: {note.name: 0 for note in snapshot.extensions(Kind.NOTE, USED)} | dict(used),
         TOTAL: {b"": len(used)},
-        UNUSED: {digest: int(digest not in used) for digest in sorted(stored | waiting)},
+        UNUSED: {digest: int(digest not in used) for digest in sorted(stored | noted_as_unused)},
         COUNTED_DOCUMENTS: {b"": sum(1 for _ in owners_of(snapshot, Kind.COUNTER))},
     }
-    for id, counts in true.items():
+    for id, counts in correct_counts.items():
         yield from ((id, name, count) for name, count in counts.items() if noted_count(snapshot, id, name) != count)
 
 
@@ -87,7 +88,7 @@ def all_attachments(snapshot: DocumentSnapshot) -> Iterator[tuple[str, Attachmen
         yield row.id, Attachment.of(row.body, row.change_vector)
     for row in _live_rows(snapshot, Kind.REVISION):
         if b'"@attachments"' in row.json:
-            yield from ((row.id, each) for each in listed_attachments(row.json, row.change_vector))
+            yield from ((row.id, attachment) for attachment in listed_attachments(row.json, row.change_vector))
 
 
 def _live_rows(snapshot: DocumentSnapshot, kind: Kind) -> Iterator[StreamItem]:

@@ -78,14 +78,14 @@ class FlaggedSearch:
         """Return the cached list, extended up to the snapshot's last etag. Start an empty one if that means less
         reading.
         """
-        known = self._known
+        cached = self._known
         last_etag = snapshot.counts()[2]
-        if known is None or last_etag - known.high > max(known.high - known.low, LOOP_ITEMS_MAX):
+        if cached is None or last_etag - cached.high > max(cached.high - cached.low, LOOP_ITEMS_MAX):
             return FlaggedEtags(last_etag, last_etag, b"")
-        if last_etag == known.high:
-            return known
-        newer, _ = flagged_revisions(snapshot, self._flag, known.high, last_etag, _ALL)
-        return FlaggedEtags(known.low, last_etag, newer + known.etags)
+        if last_etag == cached.high:
+            return cached
+        newer, _ = flagged_revisions(snapshot, self._flag, cached.high, last_etag, _ALL)
+        return FlaggedEtags(cached.low, last_etag, newer + cached.etags)
 
     def _select(self, snapshot: DocumentSnapshot, listed: FlaggedEtags) -> list[StreamItem] | None:
         """Return the heads of the page, or None if older revisions than those listed may belong to it."""

@@ -192,6 +192,7 @@ def results_in(
 
 
 def _split(receipt: bytes, offset: int) -> Iterator[CommandResult]:
+    """Yield the writer's results, which fill a receipt from `offset` to its end."""
     while offset < len(receipt):
         size, id_size, collection_size, entries = _RESULT.unpack_from(receipt, offset)
         needed = _RESULT.size + id_size + collection_size + entries * _VECTOR_ENTRY_SIZE_BYTES
@@ -223,14 +224,12 @@ def outgoing(snapshot: DocumentSnapshot, since: int, until: int) -> bytes:
     start = _BY_ETAG + since.to_bytes(8, "big") + NEVER_EXPIRED
     end = _BY_ETAG + (until + 1).to_bytes(8, "big")
     pieces: list[bytes] = []
-    while records := [
-        record
-        for record in backup_records(snapshot, False, start, min(until - since + 1, GIL_STEP_ITEMS))
-        if record[0] < end
-    ]:
+    count = min(until - since + 1, GIL_STEP_ITEMS)
+    while records := [(key, value) for key, value in backup_records(snapshot, False, start, count) if key < end]:
         # A key is _BY_ETAG, an etag and the receipt's name. A value's last byte is 1 if this instance made the receipt.
         for key, value in records:
-            if value[-1] and (receipt := find(snapshot, name := key[len(end) :])):
+            name = key[len(end) :]
+            if value[-1] and (receipt := find(snapshot, name)):
                 pieces += (_ENTRY.pack(name, len(receipt)), receipt)
         start = records[-1][0] + b"\0"
     return b"".join(pieces)

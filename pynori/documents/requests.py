@@ -144,6 +144,7 @@ class Patcher:
         result.original = None if current is None else before
         is_large = len(before) > LOOP_BODY_SIZE_BYTES_MAX
         is_unwritten = current is not None and view.has_unwritten_version(command.id)
+        # The fast path: a simple script on a stored document runs natively, without the script engine.
         if (
             isinstance(script, PatchScript)
             and current
@@ -240,7 +241,7 @@ def run_steps(script: PatchScript, found: ViewedDocument) -> bytes:
 def write_patched(request: PatchRequest, view: PreparedView, command: PatchCommand, result: PatchResult) -> PatchResult:
     """Add to a request the script's writes and extension commands, and then the put of the patched document."""
     own_key = key(command.id)
-    extended = None  # the position of the last command on an extension of the patched document
+    last_extension_position = None  # the position of the last command on an extension of the patched document
     for change in result.writes:
         is_own = bool(change.id) and key(change.id) == own_key
         if change.kind == "put":
@@ -257,13 +258,13 @@ def write_patched(request: PatchRequest, view: PreparedView, command: PatchComma
             if is_own and result.document is not None and view.find(change.id) is None:
                 write(request, view, PutCommand(result.id, result.document))  # An extension needs a document.
             position = write(request, view, ordered(change), is_from_script=True)
-            extended = position if is_own else extended
+            last_extension_position = position if is_own else last_extension_position
     if result.document is None:
         return result
     if result.status != NOT_MODIFIED:
         return written(request, view, command, result)
-    if extended is not None:
-        request.written.append((result, extended))
+    if last_extension_position is not None:
+        request.written.append((result, last_extension_position))
     return result
 
 
@@ -296,6 +297,7 @@ def write(
 
 
 def _add(request: PatchRequest, view: PreparedView, command: PutCommand | DeleteCommand | ExtensionCommand) -> int:
+    """Append a command to the request's simple ones, and apply it to the view. Return its position."""
     if isinstance(command, ExtensionCommand):
         check = view.extend(command)
         request.simple += [command] if check is None else [check, command]
@@ -384,12 +386,12 @@ def batch_of(requests: Sequence[PatchRequest]) -> Batch:
 def mismatch(id: str, expected: str, actual: str | None) -> ConcurrencyError:
     """The error of a patch that expects another change vector than the document has."""
     if not actual:
-        there = "does not exist" if actual == "" else "was changed by the same batch"
+        actual_state = "does not exist" if actual == "" else "was changed by the same batch"
     else:
-        there = f"has change vector {actual}"
-    called = f"change vector {expected}" if expected else "expecting new document"
+        actual_state = f"has change vector {actual}"
+    expectation = f"change vector {expected}" if expected else "expecting new document"
     return ConcurrencyError(
-        f"Document {id} {there}, but Patch was called with {called}. "
+        f"Document {id} {actual_state}, but Patch was called with {expectation}. "
         "Optimistic concurrency violation, transaction will be aborted.",
         document_id=id, expected=expected, actual=actual or "",
     )  # fmt: skip

@@ -119,7 +119,7 @@ class Holder(Held):
         while not self._stopping.is_set():
             try:
                 channel = Channel(local_sockets.accept(self._listener))
-                self._guests = {each: thread for each, thread in self._guests.items() if thread.is_alive()}
+                self._guests = {guest: thread for guest, thread in self._guests.items() if thread.is_alive()}
                 self._guests[channel] = threads.start("guest", Guest(self, channel).serve)
             except (OSError, RuntimeError):  # The holder is stopping, or the process lacks descriptors or threads.
                 self._stopping.wait(limits.JOIN_POLL_MS / 1_000)
@@ -148,13 +148,16 @@ class Guest:
                 self._snapshot.close()
 
     def _answer(self, name: str, arguments: list[Any]) -> None:
+        """Run one call, and send (result, None) or (None, error)."""
         try:
             if name in COUNTED:
                 method = partial(COUNTED[name], self._held)
-            elif name in OF_GUEST | OF_BACKEND | OF_OPERATIONS:
-                method = getattr(
-                    self if name in OF_GUEST else self._held if name in OF_BACKEND else self._held.operations, name
-                )
+            elif name in OF_GUEST:
+                method = getattr(self, name)
+            elif name in OF_BACKEND:
+                method = getattr(self._held, name)
+            elif name in OF_OPERATIONS:
+                method = getattr(self._held.operations, name)
             else:
                 raise InvalidArgument(f"the process that holds the folder does not support '{name}'. Upgrade it.")
             self._channel.send(with_our_errors(method)(*arguments), None)

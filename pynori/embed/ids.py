@@ -50,17 +50,18 @@ class NewIds:
             return []
         tag = prefix[:-1].lower()
         with self._lock:
-            given, reserved = self._ranges.get(tag) or (self._stored_number(tag), 0)
-            first = given + 1
+            last_used, last_reserved = self._ranges.get(tag) or (self._stored_number(tag), 0)
+            first = last_used + 1
             ids = _ids_from(prefix, first, count)
             if count == 1 or not are_free(self, ids):
                 first = free_from(self, prefix, f"-{NODE_TAG}", first, count)
-                ids = ids if first == given + 1 else _ids_from(prefix, first, count)
-            given = first + count - 1
-            if given > reserved:
-                reserved = given + min(max(given, limits.ID_RANGE_MIN), limits.ID_RANGE_MAX)
-                self._note({tag: reserved})
-            self._ranges[tag] = given, reserved
+                ids = ids if first == last_used + 1 else _ids_from(prefix, first, count)
+            last_used = first + count - 1
+            if last_used > last_reserved:
+                # The ranges grow with the numbers, so that a busy prefix seldom needs a write.
+                last_reserved = last_used + min(max(last_used, limits.ID_RANGE_MIN), limits.ID_RANGE_MAX)
+                self._note({tag: last_reserved})
+            self._ranges[tag] = last_used, last_reserved
             if len(self._ranges) > limits.ID_PREFIXES_KEPT:
                 del self._ranges[next(iter(self._ranges))]
         return ids
@@ -82,7 +83,7 @@ class NewIds:
         with self._lock:
             ranges, self._ranges = self._ranges, {}
             if ranges:
-                self._note({tag: given for tag, (given, _) in ranges.items()})
+                self._note({tag: last_used for tag, (last_used, _) in ranges.items()})
 
     def _note(self, numbers: dict[str, int]) -> None:
         """Store the highest reserved number of each tag."""

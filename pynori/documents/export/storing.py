@@ -92,7 +92,8 @@ async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[
 
     has_more = True
     while has_more:
-        has_more, size_bytes = False, 0
+        has_more = False
+        size_bytes = 0
         # For each line of this step, whether it is a rival and the arguments of `write`. A rival is a further version
         # of a document in conflict, and is written after the other lines.
         waiting: list[tuple[bool, tuple[int, _Transaction]]] = []
@@ -112,7 +113,8 @@ async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[
                     refuse(position, error)
                 if uploads.size_bytes:  # a content lacks its last line, and must not run into the next one
                     await uploads.finish()
-                if has_more := len(waiting) >= limits.IMPORT_STEP_LINES or size_bytes >= limits.UPLOAD_STEP_SIZE_BYTES:
+                if len(waiting) >= limits.IMPORT_STEP_LINES or size_bytes >= limits.UPLOAD_STEP_SIZE_BYTES:
+                    has_more = True  # This step is full.
                     break
             await uploads.store()
             for rivals in (False, True):
@@ -130,18 +132,18 @@ async def _missing(database: Database, contents: list[Content]) -> list[Content]
 
 
 async def _numbered_lines(pieces: AsyncIterable[bytes]) -> AsyncIterator[tuple[int, bytes]]:
-    begun, position = bytearray(), 0
+    partial_line, position = bytearray(), 0
     async for piece in pieces:
         *ended, rest = piece.split(b"\n")
         for end in ended:
-            yield position, bytes(begun + end)
-            begun.clear()
+            yield position, bytes(partial_line + end)
+            partial_line.clear()
             position += 1
-        begun += rest
-        if len(begun) > limits.IMPORT_ROW_SIZE_BYTES_MAX:
+        partial_line += rest
+        if len(partial_line) > limits.IMPORT_ROW_SIZE_BYTES_MAX:
             raise LimitExceeded(f"line {position + 1} is longer than IMPORT_ROW_SIZE_BYTES_MAX")
-    if begun:
-        yield position, bytes(begun)
+    if partial_line:
+        yield position, bytes(partial_line)
 
 
 async def _prepare(database: Database, line: RowLine) -> _Transaction:
@@ -182,6 +184,7 @@ def _transaction_of(database: Database, line: RowLine) -> _Transaction:
 
 
 def _add_archived(database: Database, batch: Batch, id: str) -> None:
+    """Add a put that archives a stored document, whose metadata must already have `@archived`."""
     with snapshot_with(database, id) as snapshot:
         stored = snapshot.get(id)
     if stored is None or bytes(members_of(members_of(stored.json)["@metadata"]).get("@archived", b"")) != b"true":

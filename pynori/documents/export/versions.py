@@ -117,7 +117,8 @@ def conflict_item(
     ]
     entries = [("A" if tag in ("RAFT", "TRXN") else tag, etag, origin) for tag, etag, origin in entries]
     if (present := snapshot.newest(id)) is not None and present.kind != "version":
-        entries += [each for each in parse_vector(present.change_vector) if not each[2].startswith(_IMPORTED)]
+        present_entries = parse_vector(present.change_vector)
+        entries += [(tag, etag, origin) for tag, etag, origin in present_entries if not origin.startswith(_IMPORTED)]
     vector = ", ".join(f"{tag}:{etag}-{format_database_id(origin)}" for tag, etag, origin in entries)
     body = b"" if json is None else blittable_bytes(json, document=True)
     return frame_item(

@@ -38,8 +38,8 @@ class SeriesOperation(msgspec.Struct, rename="pascal", forbid_unknown_fields=Tru
 
     def command(self, id: str) -> ExtensionCommand:
         change = SeriesChange(id, self.name)
-        for each in self.deletes or ():
-            change.delete(*bounds_of(each.low, each.high))
+        for deletion in self.deletes or ():
+            change.delete(*bounds_of(deletion.low, deletion.high))
         change.increment(self.increments or ())
         if not change.append_sent(bytes(self.appends)):
             change.append(_appends_of(self.appends, _decode_entries, change))
@@ -112,15 +112,17 @@ class InsertSeries(SeriesCommand, tag="TimeSeriesBulkInsert", kw_only=True):
     time_series: BulkEntries
 
     def extension(self) -> ExtensionCommand:
-        given = self.time_series
-        change = SeriesChange(self.needed_id(), given.name)
-        per_ms, origin = (TICKS_PER_MS, 0) if given.time_format is None else (1, UNIX_EPOCH)
-        if change.append_sent(bytes(given.appends), per_ms, origin):
+        sent = self.time_series
+        change = SeriesChange(self.needed_id(), sent.name)
+        per_ms, origin = (TICKS_PER_MS, 0) if sent.time_format is None else (1, UNIX_EPOCH)
+        if change.append_sent(bytes(sent.appends), per_ms, origin):
             return change.command()
         entries: list[Entry] = []
-        for row in _appends_of(given.appends, _decode_rows, change):
+        for row in _appends_of(sent.appends, _decode_rows, change):
+            # A row is [time, number of values, values..., tag], so its length shows whether it has the tag.
             has_tag = len(row) > 2 and row[1] == len(row) - 3 and (row[-1] is None or isinstance(row[-1], str))
-            if not (has_tag or (len(row) > 1 and row[1] == len(row) - 2)) or not isinstance(row[0], (int, float)):
+            has_right_length = has_tag or (len(row) > 1 and row[1] == len(row) - 2)
+            if not has_right_length or not isinstance(row[0], (int, float)):
                 raise change.refused(f"entry {len(entries) + 1} must be [time, number of values, values..., tag]")
             time = int(row[0]) // per_ms + origin
             entries.append(Entry(time, row[2:-1], row[-1]) if has_tag else Entry(time, row[2:]))

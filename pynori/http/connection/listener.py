@@ -138,6 +138,7 @@ class Listener:
         self._clock = SystemClock()
         self._heads: dict[tuple[int, bytes], bytes] = {}
         self._owner = OwningThread("the etags that a listener remembers")
+        # By database: the Raft index at which they were read, and the etags of its topology and client configuration.
         self._etags: dict[str, tuple[int, int, int]] = {}
         self._sockets: list[sockets.Listening] = []
         self._network_users: set[Listener] = set() if main is None else main._network_users
@@ -338,13 +339,14 @@ class Listener:
 
     def databases_in_use(self) -> Iterator[str]:
         """Return the names of the databases of all running requests."""
-        return (each.current.database_name for each in self.connections if each.current is not None)
+        return (connection.current.database_name for connection in self.connections if connection.current is not None)
 
     def note_disk_wait(self, request: Request, duration_ms: float) -> None:
         if opened := self.server.databases.look_up(request.database_name.lower())[0]:
             opened.database.cold_reads.note_wait(min(duration_ms, COLD_WAIT_MS_MAX))
 
     def _tick(self) -> None:
+        """Do the periodic work: renew the cached heads, check deadlines, and note which databases are in use."""
         self.shared.now = now = self.loop.time()
         self._heads.clear()
         self.shared.heads.clear()
@@ -410,21 +412,21 @@ class Listener:
     def _etags_of(self, database_name: str) -> tuple[int, int]:
         """Etags of the topology and of the client configuration, read again when the cluster's state has moved."""
         state = self.server.state
-        known = self._etags.get(database_name)
-        if known is None or known[0] != state.raft_index:
+        cached = self._etags.get(database_name)
+        if cached is None or cached[0] != state.raft_index:
             self._owner.check()
             if len(self._etags) >= DATABASES_MAX:
                 self._etags.clear()
             if (shard_map := state.sharded.get(database_name)) is not None:
                 configuration_etag, _ = state.client_configuration.get(shard_map.record_name)
-                known = (state.raft_index, state.shapes.sharded_topology_etag(shard_map), configuration_etag)
+                cached = (state.raft_index, state.shapes.sharded_topology_etag(shard_map), configuration_etag)
             elif not state.records.has(database_name):
-                known = (state.raft_index, -1, -1)
+                cached = (state.raft_index, -1, -1)
             else:
                 configuration_etag, _ = state.client_configuration.get(database_name)
-                known = (state.raft_index, state.shapes.database_topology_etag(database_name), configuration_etag)
-            self._etags[database_name] = known
-        return known[1], known[2]
+                cached = (state.raft_index, state.shapes.database_topology_etag(database_name), configuration_etag)
+            self._etags[database_name] = cached
+        return cached[1], cached[2]
 
     def wait_for_state(self, request: Request) -> Reply:
         """Run the request as soon as this node has applied the raft index that the client has seen elsewhere."""
@@ -478,5 +480,6 @@ def number(text: str | None) -> int | None:
 
 
 def older(known: str | None, present: int) -> bool:
+    """Return whether the etag that a client has sent is a number below the present one."""
     etag = number(known)
     return etag is not None and etag < present

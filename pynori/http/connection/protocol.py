@@ -182,11 +182,16 @@ class Connection(Wire, asyncio.Protocol):
         """Feed bytes to the parser. If it stops at an offer that is ignored, return the bytes after that head."""
         if self.closing or self.last_request:
             return b""
-        between = not (self.in_head or self.in_body)
-        if between and not self.requests and data[:1] == b"{" and (worker := self.listener.worker_protocol(self)):
+        is_between_requests = not (self.in_head or self.in_body)
+        if (
+            is_between_requests
+            and not self.requests
+            and data[:1] == b"{"
+            and (worker := self.listener.worker_protocol(self))
+        ):
             self.hand_over(worker, data)
             return b""
-        if between and data.startswith(RESET):
+        if is_between_requests and data.startswith(RESET):
             # The parser knows only standard methods, so RESET is disguised. That works only at the start of the data;
             # anywhere else the parser refuses it.
             data = STAND_IN + data[len(RESET) :]
@@ -259,6 +264,7 @@ class Connection(Wire, asyncio.Protocol):
             self.send_continue()
 
     def make_request(self, version: str) -> Request:
+        """Build the request for the parsed head. Without a route, it gets one that responds with the error."""
         if not self.target.startswith(b"/"):
             self.target = to_origin_form(self.parser.get_method(), self.target, self.fields, version)
         path, _, query = self.target.decode("latin-1").partition("?")
@@ -347,6 +353,7 @@ class Connection(Wire, asyncio.Protocol):
     # ---------------------------------------------------------------- requests to answers
 
     def submit(self, request: Request) -> None:
+        """Start a request now if it may, and otherwise queue it behind the earlier ones."""
         if not self.queue and self.take_start():
             self.start(request)
         else:
@@ -371,12 +378,12 @@ class Connection(Wire, asyncio.Protocol):
 
     def change_caller(self, caller: Caller) -> bool:
         """Apply new permissions. Return False if a running request has lost some, so that the connection must end."""
-        before, self.caller = self.caller, caller
-        under_way = [each for each in (self.current, self.upgraded) if isinstance(each, Request)]
+        previous, self.caller = self.caller, caller
+        under_way = [running for running in (self.current, self.upgraded) if isinstance(running, Request)]
         for request in (*under_way, self.request, *self.queue):
             if request is not None:
                 request.caller = caller
-        return all(caller.held(each.database_name) >= before.held(each.database_name) for each in under_way)
+        return all(caller.held(running.database_name) >= previous.held(running.database_name) for running in under_way)
 
     def follow(self, request: Request, reply: Reply) -> None:
         """Go on with a reply that is neither a Response nor a Deferred."""
@@ -550,6 +557,7 @@ class Connection(Wire, asyncio.Protocol):
             protocol.data_received(rest)
 
     def send_continue(self) -> None:
+        """Send "100 Continue" if the client waits for it, once all earlier responses are out."""
         if self.continue_due and self.transport is not None and not self.queue:
             stream = self.request.stream if self.request is not None else None
             if self.current is None or (stream is not None and self.current is self.request):

@@ -138,11 +138,14 @@ class _FollowedChunks(AsyncIterator[bytes]):
 def _query_value(values: list[str]) -> str:
     text = without_users(", ".join(values))
     # Replace control characters, because JSON would escape each of them as six characters.
-    kept = "".join(each if each.isprintable() else "?" for each in text[: limits.AUDIT_QUERY_VALUE_SIZE_MAX])
-    return kept if len(kept) == len(text) else kept + "…"
+    shown = "".join(
+        character if character.isprintable() else "?" for character in text[: limits.AUDIT_QUERY_VALUE_SIZE_MAX]
+    )
+    return shown if len(shown) == len(text) else shown + "…"
 
 
 def _outcome(result: Answer | BaseException | None) -> dict[str, Any]:
+    """Return the fields of a line that say how a request has ended."""
     if isinstance(result, Forbidden):
         return {"outcome": "refused", "status": result.status, "reason": result.message}
     if isinstance(result, asyncio.CancelledError | TimeoutError):

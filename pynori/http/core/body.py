@@ -52,12 +52,14 @@ class GzipDecoder:
     def steps(self, data: bytes) -> Iterator[bytes]:
         """Decompress `data` and yield pieces of bounded size, which may be empty. Raises: BadRequest."""
         for offset in range(0, len(data), ZSTD_FEED_SIZE_BYTES):
-            rest, made = data[offset : offset + ZSTD_FEED_SIZE_BYTES], b""
-            while rest or (len(made) == DECODE_SIZE_BYTES and not self._decoder.eof):
+            rest, output = data[offset : offset + ZSTD_FEED_SIZE_BYTES], b""
+            # After a full step, the decoder may have more output although it has taken all input.
+            while rest or (len(output) == DECODE_SIZE_BYTES and not self._decoder.eof):
                 if self._decoder.eof:
                     self._begin_member()
                 try:
-                    yield (made := self._decoder.decompress(rest, DECODE_SIZE_BYTES))
+                    output = self._decoder.decompress(rest, DECODE_SIZE_BYTES)
+                    yield output
                 except zlib.error as error:
                     raise BadRequest(f"the request body is not a gzip stream: {error}") from None
                 rest = self._decoder.unused_data if self._decoder.eof else self._decoder.unconsumed_tail
@@ -155,11 +157,11 @@ class BufferedBody:
         self._end_part()
         size = 0
         for data in self._parts:
-            for made in self._decoder.steps(data):
-                size += len(made)
+            for output in self._decoder.steps(data):
+                size += len(output)
                 if size > self._limit:
                     raise body_too_large(self._limit)
-                yield made
+                yield output
         self._decoder.check_ended()
 
 
@@ -215,10 +217,10 @@ class BodyStream:
             return await self._next()
         while True:
             await asyncio.sleep(0)  # other connections have their turn between two steps
-            made = next(self._steps, None)
-            if made:
-                return made
-            if made is None:
+            output = next(self._steps, None)
+            if output:
+                return output
+            if output is None:
                 data = await self._next()
                 if not data:
                     self._decoder.check_ended()

@@ -32,9 +32,10 @@ def expected_version(request: Request, stored: str) -> str:
     """
     for name, must_match in ((IF_MATCH, True), (IF_NONE_MATCH, False)):
         etags = request.etags(name)
-        if etags and (stored in etags or bool(stored and ANY_ETAG in etags)) != must_match:
-            found = f"the stored version is {stored}" if stored else "no version is stored"
-            raise PreconditionFailed(f"the condition '{name.decode().title()}' does not hold: {found}")
+        matches = stored in etags or bool(stored and ANY_ETAG in etags)
+        if etags and matches != must_match:
+            actual = f"the stored version is {stored}" if stored else "no version is stored"
+            raise PreconditionFailed(f"the condition '{name.decode().title()}' does not hold: {actual}")
     return stored
 
 
@@ -43,7 +44,8 @@ async def with_version(request: Request, handler: Handler, stored: Callable[[], 
 
     `stored` reads the current change vector. Both steps are repeated if a concurrent write has changed it.
     """
-    fields, tries = request.fields, 0
+    fields = request.fields
+    tries = 0
     plain = {name: value for name, value in fields.items() if name != IF_NONE_MATCH}
     while True:
         version = expected_version(request, stored())

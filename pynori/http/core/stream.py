@@ -41,7 +41,8 @@ async def gather(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> AsyncIterato
         held.append(piece)
         size += len(piece)
         if size >= STREAM_CHUNK_SIZE_BYTES:
-            for part in held if size > GIL_STEP_SIZE_BYTES else (b"".join(held),):
+            parts = held if size > GIL_STEP_SIZE_BYTES else (b"".join(held),)
+            for part in parts:
                 for chunk in gil.in_slices(part):
                     yield chunk
             held.clear()
@@ -181,8 +182,8 @@ def _scan_of(request: Request, snapshot: DocumentSnapshot, ends_snapshot: bool) 
 
 def _scanned(scan: SnapshotScan, between: bytes) -> Iterator[bytes]:
     with scan:
-        while made := write_scan(scan, STREAM_CHUNK_SIZE_BYTES if between else 1, between, b""):
-            yield b"".join(gil.in_slices(made, len(between)))  # unlike a slice, this lets other threads run
+        while written := write_scan(scan, STREAM_CHUNK_SIZE_BYTES if between else 1, between, b""):
+            yield b"".join(gil.in_slices(written, len(between)))  # unlike a slice, this lets other threads run
 
 
 def as_lines(documents: Iterator[bytes]) -> Generator[bytes, None, None]:
@@ -198,6 +199,7 @@ def as_lines(documents: Iterator[bytes]) -> Generator[bytes, None, None]:
 
 
 def as_object(documents: Iterator[bytes]) -> Generator[bytes, None, None]:
+    """Yield the documents as the JSON object `{"Results":[...]}`."""
     separator = b'{"Results":['
     try:
         for document in documents:

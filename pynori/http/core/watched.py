@@ -34,29 +34,30 @@ def record(request: Request, status: int) -> None:
     server, route = request.server, request.route
     if "/monitoring/" in route.path or route.path.endswith(("/alerts", "/admin/requests", "/admin/slow-queries")):
         return  # a watch would see itself
-    taken_ms = round((now_us() - request.began_us) / 1_000, 3)
+    duration_ms = round((now_us() - request.began_us) / 1_000, 3)
     traffic = server.monitor.traffic
     # A watch of one database shows only the requests of callers who may read that database.
-    is_own = request.database_name and request.may(Permission.READ)
-    if watches := traffic.watches(server.monitor.group_id(request.database_name) if is_own else ""):
+    may_read_database = request.database_name and request.may(Permission.READ)
+    if watches := traffic.watches(server.monitor.group_id(request.database_name) if may_read_database else ""):
         entry = {
             "Time": wire_time(server.clock.now()), "Method": request.method,
             "Url": mask_tokens(request.url)[: limits.MONITOR_TEXT_SIZE_MAX],
             "Database": mask_tokens(request.database_name[:200]),
-            "Status": status, "DurationMs": taken_ms, "Caller": request.caller.name or request.caller.address,
+            "Status": status, "DurationMs": duration_ms, "Caller": request.caller.name or request.caller.address,
             "Query": _query_of(request),
         }  # fmt: skip
         for watch in watches:
             traffic.add(watch, entry)
     is_change = request.method not in ("GET", "HEAD") and not route.operation
-    is_notable = is_change or (status >= 400 and status != 404) or taken_ms >= limits.NOTABLE_REQUEST_MS
+    is_notable = is_change or (status >= 400 and status != 404) or duration_ms >= limits.NOTABLE_REQUEST_MS
     if traffic.level == "trace" or (traffic.level == "debug" and is_notable):
         fields = {"db": request.database_name[:200]} if request.database_name else {}
         write = log.debug if is_notable else log.trace
-        write("http", f"{request.method} {route.path or 'without a route'}", status=status, ms=taken_ms, **fields)
+        write("http", f"{request.method} {route.path or 'without a route'}", status=status, ms=duration_ms, **fields)
 
 
 def _query_of(request: Request) -> str | None:
+    """Return the shortened text of a request's query, or None if it has none that can be read."""
     if not request.route.path.endswith("/queries"):
         return None
     try:

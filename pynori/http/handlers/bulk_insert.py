@@ -178,7 +178,9 @@ class Insert:
         text = await gil.run(is_large, lambda: self.cut_text(data))
         self.batch.separator = self.request.id_separator(self.database)  # it may have changed while the client paused
         if not self.keeps_ids:
-            text = text[await gil.run(is_large, lambda: add_commands(self.batch, text, 0)) :]
+            # The fast path adds commands natively for as long as it can. Python parses the rest.
+            added_size = await gil.run(is_large, lambda: add_commands(self.batch, text, 0))
+            text = text[added_size:]
             await self.commit_if_full()
         for are_unnamed, run in groupby(commands_behind(text), lacks_number):
             for commands in gil.in_steps(run):
@@ -260,11 +262,12 @@ class Insert:
         if self.ends_series and text.startswith(b"{"):
             text = b"," + text
         self.ends_series = text.endswith(SERIES_END)
-        expected, self.first = (b"[" if self.first else b","), False
+        expected_start = b"[" if self.first else b","
+        self.first = False
         if self.follows_content and text.startswith(b"{"):
             text = b"," + text  # the Node client writes none behind attachments with which its insert begins
         self.follows_content = False
-        if not text.startswith(expected):
+        if not text.startswith(expected_start):
             raise BulkInsertProtocolViolation("commands must be separated by one comma")
         if b'}{"Id":' not in data:  # earlier pieces hold only the beginning of the first command, which may be long
             return text
@@ -300,7 +303,8 @@ class Insert:
         check_size(size_bytes)
         self.follows_content = True
         with closing(Uploads(self.database.contents)) as uploads:
-            command.take(upload := await uploads.take(self.body.content(size_bytes)))
+            upload = await uploads.take(self.body.content(size_bytes))
+            command.take(upload)
             await uploads.store()
             command.add(self.batch)
             self.tally(command)
@@ -328,7 +332,7 @@ class Insert:
             await self.confirm()  # from here on, an id is in the database or in one of the two sets
             self.keeps_ids = True
         beside = self.batch_ids | self.under_way_ids
-        ids = await resolve_identities(self.request, self.database, [str(each.id) for each in commands], beside)
+        ids = await resolve_identities(self.request, self.database, [str(put.id) for put in commands], beside)
         for command, id in zip(commands, ids, strict=True):
             command.id, command.change_vector = id, command.change_vector or ""
 
@@ -428,8 +432,8 @@ def same_content(sent: bytes, stored: bytes) -> bool:
     with suppress(EngineError):  # the engine decides most cases, and does not keep the GIL
         if blittable_bytes(sent, document=True) == blittable_bytes(stored, document=True):
             return True
-        given = Document.from_json(sent, document=True)
-        if "@metadata" in given and given != Document.from_json(stored, document=True):
+        sent_document = Document.from_json(sent, document=True)
+        if "@metadata" in sent_document and sent_document != Document.from_json(stored, document=True):
             return False
     try:
         return equal(without_server_owned(sent), without_server_owned(stored))

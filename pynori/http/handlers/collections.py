@@ -17,6 +17,7 @@ from pynori.http.handlers.large_responses import listing
 
 PAGE_SIZE_BYTES = 8_192
 PREVIEW_ROWS_MAX = 1_000
+# For each size in a response: its name there, the engine's word for it, and the least number of pages that it shows.
 MEASURED = (("Documents", "document", 1), ("Tombstones", "tombstone", 1), ("Revisions", "revision", 0))
 
 
@@ -60,8 +61,8 @@ def _detailed_response(database: Database, measured: Sequence[Mapping[str, Any]]
 def _sizes(space: Mapping[str, Any]) -> dict[str, Any]:
     """As in RavenDB, the documents and the tombstones of a collection each count one page at least."""
     sizes = {
-        name: max(least, -(-space.get(f"{kind}_bytes", 0) // PAGE_SIZE_BYTES)) * PAGE_SIZE_BYTES
-        for name, kind, least in MEASURED
+        name: max(pages_min, -(-space.get(f"{kind}_bytes", 0) // PAGE_SIZE_BYTES)) * PAGE_SIZE_BYTES
+        for name, kind, pages_min in MEASURED
     }
     return {
         "Size": size_shape(sum(sizes.values())),
@@ -97,6 +98,6 @@ async def preview(request: Request) -> Response:
         with closing(database.snapshot()) as snapshot:
             of_collection = partial(snapshot.of_collection, name, descending=True)
             with (of_collection if name else snapshot.recent)(start=start, count=count) as scan:
-                return json_response({"Results": [shortened(each.json) for each in scan]})
+                return json_response({"Results": [shortened(document.json) for document in scan]})
 
     return await asyncio.to_thread(read)

@@ -149,15 +149,15 @@ def counters_response(lists: list[bytes]) -> Response:
 
 def check_listings(database: Database, documents: Sequence[DocumentOperations]) -> None:
     """Raise LimitExceeded if the `GetAll` operations could list more counters than one response may hold."""
-    made = Counter[bytes]()  # by the key of a document: the request has made at most so many counters
+    created = Counter[bytes]()  # by the key of a document: the request has made at most so many counters
     count = 0
     with closing(database.snapshot()) as snapshot:
-        for each in documents:
-            id = each.document_id
-            made[key(id)] += sum(operation.type in ("Increment", "Put") for operation in each.operations)
-            if listings := each.listing_count():
+        for document in documents:
+            id = document.document_id
+            created[key(id)] += sum(operation.type in ("Increment", "Put") for operation in document.operations)
+            if listings := document.listing_count():
                 stored_count = snapshot.extension_count(Kind.COUNTER, id) if database.holds(id) else 0
-                count += listings * (stored_count + made[key(id)])
+                count += listings * (stored_count + created[key(id)])
                 check_included(count)
 
 

@@ -36,7 +36,8 @@ class Change(NamedTuple):
 def get(request: Request) -> Response:
     """Return the definition of a `kind`, which may need a `name`, and its version for a conditional change."""
     kinds = DATABASE_KINDS if request.database_name else SERVER_KINDS
-    kind = kinds.get(kind_name := request.required("kind").lower())
+    kind_name = request.required("kind").lower()
+    kind = kinds.get(kind_name)
     if kind is None:
         raise InvalidArgument(f"'kind' must be one of {', '.join(kinds)}, got '{kind_name[:40]}'")
     request.require(kind.permission)
@@ -106,6 +107,8 @@ def in_query(key: str) -> NameOf:
 
 
 def in_body(*path: str) -> NameOf:
+    """Return a function that reads a definition's name at a path of members in the body, or "" if it is absent."""
+
     def name_of(request: Request) -> object:
         value: Any = request.json_object()
         for member in path:
@@ -128,6 +131,7 @@ def only_item(list_name: str) -> NameOf:
 
 
 def connection_string(request: Request) -> str:
+    """Return `type/name` for the connection string that a request changes."""
     if request.method == "DELETE":
         return f"{request.text('type')}/{request.text('connectionstring')}"
     return f"{in_body('Type')(request)}/{in_body('Name')(request)}"

@@ -187,12 +187,14 @@ def outline(request: Request, snapshot: DocumentSnapshot, ids: list[str]) -> tup
 
 def extension_members(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str], on_loop: bool = False) -> bytes:
     """Return the JSON members for the included revisions, counters and time series, each preceded by a comma."""
-    found = list({head.id: None for head in map(snapshot.head, ids) if head is not None})
+    existing_ids = list({head.id: None for head in map(snapshot.head, ids) if head is not None})
     members: dict[str, Any] = {}
-    query, last = request.query, None
+    query = request.query
+    last_called = None
     for key, include in LOAD_INCLUDES.items():
-        if key in query and include is not last:
-            members |= (last := include)(request, snapshot, found, on_loop)
+        if key in query and include is not last_called:
+            members |= include(request, snapshot, existing_ids, on_loop)
+            last_called = include
     return b"," + encode_json(members)[1:-1] if members else b""
 
 
@@ -207,8 +209,8 @@ async def load_pieces(
         keys.update(keys_at([parse_json(document)], paths))
 
     with closing(snapshot):
-        seen = note_keys if paths else None
-        results = document_pieces(request, snapshot, with_commas(ids), request.flag("metadataonly"), seen)
+        on_document = note_keys if paths else None
+        results = document_pieces(request, snapshot, with_commas(ids), request.flag("metadataonly"), on_document)
         members = ((comma + encode_json(id) + b":", id) for comma, id in with_commas(included))
         includes = document_pieces(request, snapshot, members)
         for start, documents in ((b'{"Results":[', results), (b'],"Includes":{', includes)):
@@ -226,12 +228,14 @@ def with_values(body: bytes, paths: Sequence[str], find: FindValue) -> bytes:
 
 
 def keys_at(documents: Sequence[Any], paths: Sequence[str]) -> dict[str, None]:
+    """Return the distinct compare-exchange keys that the documents have at `paths`, in order."""
     if len(paths) > INCLUDES_MAX:
         raise LimitExceeded(f"the request names more compare-exchange paths than INCLUDES_MAX ({INCLUDES_MAX})")
     return {key: None for document in documents for path in paths for key in texts_of(document, path.split("."))}
 
 
 def values_member(keys: Iterable[str], find: FindValue, guards: Guards) -> bytes:
+    """Return the JSON member, after a comma, with the values of `keys` and the atomic guards."""
     included = {key: find(key) or {"Key": key, "Index": -1, "Value": None} for key in keys if key}
     return b',"CompareExchangeValueIncludes":' + encode_json(included | guards)
 
@@ -282,10 +286,10 @@ def head(request: Request, is_fetched: bool = False) -> Reply:
     database, id = request.open_database().database, request.required("id")
     if database.cold_reads.are_likely and not is_fetched and (fetch := database.cold_reads.fetch([id], [])):
         return Deferred(fetch, lambda _: head(request, True))
-    found = database.head(id)
-    if found is None:
+    stored = database.head(id)
+    if stored is None:
         return Response(304 if NOT_FOUND_ETAG in request.etags(IF_NONE_MATCH) else 404)
-    return tagged_response(request, b"", found.change_vector)
+    return tagged_response(request, b"", stored.change_vector)
 
 
 def put(request: Request) -> Reply:
@@ -308,8 +312,8 @@ def put(request: Request) -> Reply:
 
 def stored_version(database: Database, id: str) -> str:
     """The change vector of a document; "": there is none."""
-    found = database.head(id)
-    return "" if found is None else found.change_vector
+    stored = database.head(id)
+    return "" if stored is None else stored.change_vector
 
 
 async def put_large(request: Request, database: Database, id: str, expected: str | None) -> Response:
@@ -383,16 +387,16 @@ def size(request: Request) -> Reply:
 
 
 def size_answer(database: Database, id: str) -> Response:
-    found = database.get(id)
-    if found is None:
+    document = database.get(id)
+    if document is None:
         return Response(404)
-    actual = len(found.json)
+    size_bytes = len(document.json)
     return json_response(
         {
-            "DocId": found.id,
-            "ActualSize": actual,
-            "HumaneActualSize": humane_size(actual),
-            "AllocatedSize": actual,
-            "HumaneAllocatedSize": humane_size(actual),
+            "DocId": document.id,
+            "ActualSize": size_bytes,
+            "HumaneActualSize": humane_size(size_bytes),
+            "AllocatedSize": size_bytes,
+            "HumaneAllocatedSize": humane_size(size_bytes),
         }
     )

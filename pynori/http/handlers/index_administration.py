@@ -13,8 +13,8 @@ from pynori.indexes.index import Index
 def start(request: Request) -> Response:
     """Resume one index, all indexes of a type, or all indexes."""
     indexes = request.open_database().indexes
-    for each in chosen(request):
-        indexes.resume(each)
+    for index in chosen(request):
+        indexes.resume(index)
     if not request.text("name") and not request.text("type"):
         indexes.is_paused = False
     return Response(204)
@@ -23,8 +23,8 @@ def start(request: Request) -> Response:
 def stop(request: Request) -> Response:
     """Pause one index, all indexes of a type, or all indexes, on this node until the server restarts."""
     indexes = request.open_database().indexes
-    for each in chosen(request):
-        indexes.pause(each)
+    for index in chosen(request):
+        indexes.pause(index)
     if not request.text("name") and not request.text("type"):
         indexes.is_paused = True
     return Response(204)
@@ -40,7 +40,7 @@ def chosen(request: Request) -> list[Index]:
         return [indexes.find(name)]
     if kind not in ("", "map", "map-reduce"):
         raise InvalidArgument("Query string value 'type' must be 'map' or 'map-reduce'.")
-    return [each for each in indexes.all() if not kind or each.is_map_reduce == (kind == "map-reduce")]
+    return [index for index in indexes.all() if not kind or index.is_map_reduce == (kind == "map-reduce")]
 
 
 async def enable(request: Request) -> Response:

@@ -22,17 +22,18 @@ if TYPE_CHECKING:
 
 async def alerts(request: Request) -> Response:
     """Return the active alerts of all nodes, with `all` also the ended ones. Tenants see those of their databases."""
-    nodes, found = await _visible_alerts(request)
-    shown = [each for each in found if each["State"] == "active" or request.flag("all")]
-    for each in shown:
-        each["Database"] = None if each["Database"] == ALL_DATABASES else each["Database"]
+    nodes, visible = await _visible_alerts(request)
+    shown = [alert for alert in visible if alert["State"] == "active" or request.flag("all")]
+    for alert in shown:
+        alert["Database"] = None if alert["Database"] == ALL_DATABASES else alert["Database"]
     return json_response({"Alerts": shown, "Nodes": nodes})
 
 
 async def dismiss(request: Request) -> Response:
     """Dismiss the alert `id` until its problem comes back. It needs an operator, or the admin of its database."""
     id = request.required("id").lower()
-    alert = next((each for each in (await _visible_alerts(request))[1] if each["Id"] == id), None)
+    _, visible = await _visible_alerts(request)
+    alert = next((candidate for candidate in visible if candidate["Id"] == id), None)
     if alert is None:
         return json_response({"Message": f"no node that responds has an alert with the id '{id[:40]}'"}, 404)
     if alert["Database"] in (None, ALL_DATABASES):
@@ -47,20 +48,20 @@ async def dismiss(request: Request) -> Response:
 
 async def _visible_alerts(request: Request) -> tuple[list[Report], list[Report]]:
     """The nodes that were asked, and their alerts that the caller may see."""
-    nodes = await request.server.relay.ask_all(_question("alerts"), _chosen(request))
+    nodes = await request.server.relay.ask_all(_question("alerts"), _chosen_nodes(request))
     is_operator = request.may(Permission.OPERATOR)
 
     def is_own(database: str | None) -> bool:
         return database is not None and (database == ALL_DATABASES or request.may(Permission.READ, database))
 
-    found = [each for node in nodes for each in node.pop("Alerts", ()) if is_operator or is_own(each["Database"])]
-    return nodes, merged(found)
+    visible = [alert for node in nodes for alert in node.pop("Alerts", ()) if is_operator or is_own(alert["Database"])]
+    return nodes, merged(visible)
 
 
 async def history(request: Request) -> Response:
     """Return the key figures of all nodes, now and over the last `seconds`, at most an hour."""
     seconds = request.number("seconds", 3_600, maximum=2**31)
-    nodes = await request.server.relay.ask_all(_question("history", count=seconds), _chosen(request))
+    nodes = await request.server.relay.ask_all(_question("history", count=seconds), _chosen_nodes(request))
     silent = {node["Tag"] for node in nodes if node["Error"]}
     incomplete = [node for node in nodes if node.get("UptimeSeconds", 0) < seconds]
     await asyncio.gather(*(_add_kept_samples(request.server.relay, node, seconds, silent) for node in incomplete))
@@ -85,7 +86,7 @@ async def slow_queries(request: Request) -> Response:
 async def queries(request: Request) -> Response:
     """Return the running queries of all nodes."""
     question = _question("queries", database=_database(request))
-    return json_response({"Nodes": await request.server.relay.ask_all(question, _chosen(request))})
+    return json_response({"Nodes": await request.server.relay.ask_all(question, _chosen_nodes(request))})
 
 
 async def cancel_query(request: Request) -> Response:
@@ -146,12 +147,12 @@ async def package(request: Request) -> Response:
     from pynori.http.handlers.debug_package import build
 
     name = f"pynori-{request.server.clock.now():%Y%m%d-%H%M%S}.zip"
-    content = await build(request.server, _chosen(request))
+    content = await build(request.server, _chosen_nodes(request))
     return Response(200, content, field("Content-Disposition", f'attachment; filename="{name}"'), b"application/zip")
 
 
 async def _report(request: Request, name: str, **arguments: Any) -> Response:
-    tag = (_chosen(request) or [request.server.node_tag])[0]
+    tag = (_chosen_nodes(request) or [request.server.node_tag])[0]
     return json_response({"Node": tag, **await request.server.relay.ask(tag, _question(name, **arguments))})
 
 
@@ -161,7 +162,8 @@ def _question(name: str, **arguments: Any) -> Question:
     return Question(name, **arguments)
 
 
-def _chosen(request: Request) -> list[str] | None:
+def _chosen_nodes(request: Request) -> list[str] | None:
+    """Return a list with the tag that the request gives in `node`, or None if it names no node."""
     tag = request.tag_of(request.text("node"))
     return [request.server.relay.known(tag)] if tag else None
 

@@ -40,7 +40,8 @@ def get(request: Request) -> Reply:
     vectors = request.texts("changevector")
     if vectors:
         return by_change_vectors(request, vectors)
-    id, (start, page_size) = request.required("id"), page_of(request)
+    id = request.required("id")
+    start, page_size = page_of(request)
     # RavenDB's Python client appends the timestamp to the key `before`, without an equals sign.
     glued = (key.removeprefix("before").upper() for key in request.query if key.startswith("before"))
     before = request.text("before") or next(glued, "")
@@ -74,6 +75,8 @@ def page_of_history(request: Request, database: Database, id: str, start: int, p
 
 @with_our_errors
 def at_time(request: Request, database: Database, id: str, ticks: int) -> Reply:
+    """Respond with the revision that a document had at a point in time, given in ticks."""
+
     def find(snapshot: DocumentSnapshot) -> tuple[Iterable[StreamItem], int]:
         heads = list(islice(history(snapshot, id, before=ticks), 1))
         return heads, len(heads)
@@ -159,10 +162,12 @@ def small_response(request: Request, snapshot: DocumentSnapshot, heads: Iterable
 
 
 def texts(request: Request, snapshot: DocumentSnapshot, find: Finder) -> Iterator[bytes]:
-    metadata_only, (heads, total) = request.flag("metadataonly"), find(snapshot)
+    """Yield the body of a response with the revisions that `find` returns, piece by piece."""
+    metadata_only = request.flag("metadataonly")
+    heads, total = find(snapshot)
     yield b'{"Results":['
-    for place, head in enumerate(heads):
-        yield b"," if place else b""
+    for position, head in enumerate(heads):
+        yield b"," if position else b""
         yield b"null" if head is None else json_of(snapshot, head, metadata_only)
     yield b"]}" if total is None else b'],"TotalResults":%d}' % total
 
@@ -185,7 +190,7 @@ async def streamed(request: Request, find: Finder) -> Answer:
 def load_includes(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str], on_loop: bool) -> dict[str, Any]:
     """The revisions whose change vectors stand at the paths `revisions`, and those of the moment `revisionsBefore`."""
     paths = [split_path(path) for path in request.texts("revisions") if path]
-    documents = (fields_of(found.json) for found in map(snapshot.get, ids if paths else ()) if found is not None)
+    documents = (fields_of(stored.json) for stored in map(snapshot.get, ids if paths else ()) if stored is not None)
     vectors = (vector for fields in documents for path in paths for vector in ids_at(fields, path))
     before = request.text("revisionsbefore")
     ticks = moment_ticks(before, "'revisionsBefore'") if before else None

@@ -49,8 +49,8 @@ async def export(request: Request) -> Response | StreamResponse:
                     yield piece
 
     file_name = f"{quote(plain_name(request.database_name))}.ravendbdump"
-    name = field("Content-Disposition", f"attachment; filename*=UTF-8''{file_name}")
-    return await read_ahead(StreamResponse(pieces(), PACKED, name), limits.STREAM_CHUNK_SIZE_BYTES)
+    disposition = field("Content-Disposition", f"attachment; filename*=UTF-8''{file_name}")
+    return await read_ahead(StreamResponse(pieces(), PACKED, disposition), limits.STREAM_CHUNK_SIZE_BYTES)
 
 
 async def import_dump(request: Request) -> Response:
@@ -68,10 +68,10 @@ async def preview_dump(request: Request) -> Response:
     async with _operation(request, "DatabaseImport") as (operation, _), _upload(request, operation) as upload:
         from pynori.dumps.preview import preview
 
-        found = await request.server.imports.run(operation, lambda _: preview(upload.file, operation.check_killed))
+        summary = await request.server.imports.run(operation, lambda _: preview(upload.file, operation.check_killed))
         while request.stream is not None and await request.stream.read():  # browsers read no response before that
             pass
-    return json_response(found)
+    return json_response(summary)
 
 
 async def import_csv(request: Request) -> Response:
@@ -97,6 +97,7 @@ def _options_of(request: Request, json: bytes) -> DumpOptions:
 
 @asynccontextmanager
 async def _operation(request: Request, kind: str) -> AsyncIterator[tuple[Operation, DumpResult]]:
+    """Register an operation, and yield it with its result. It completes or fails with the block."""
     operations, result = request.open_database().operations, DumpResult(request.server.clock)
     description = "Export" if kind == "DatabaseExport" else "Import"
     operation = request.start_operation(operations, kind, description, request.number("operationid", 0))
@@ -126,10 +127,10 @@ async def _upload(request: Request, operation: Operation) -> AsyncIterator[_Uplo
     def file_of(read: Callable[[], Awaitable[bytes]]) -> IO[bytes]:
         async def gathered() -> bytes:
             """Read several pieces at once, because each call from the thread costs more than reading a small piece."""
-            held = bytearray()
-            while len(held) < limits.DUMP_PIECE_SIZE_BYTES and (piece := await read()):
-                held += piece
-            return bytes(held)
+            buffer = bytearray()
+            while len(buffer) < limits.DUMP_PIECE_SIZE_BYTES and (piece := await read()):
+                buffer += piece
+            return bytes(buffer)
 
         return io.BufferedReader(PulledStream(lambda _: on_loop(gathered)))
 

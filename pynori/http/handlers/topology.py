@@ -89,13 +89,13 @@ async def remove_node(request: Request) -> Response:
     nodes, tag, force = request.server.nodes, request.named_node("nodetag"), request.flag("force")
     losses: list[str] = []
     if request.flag("wait"):
-        left = await nodes.wait_for_removal(tag)
+        shards_left = await nodes.wait_for_removal(tag)
     else:
         if not force:
             await check_shards_can_move(request.server.state, tag)
-        left = await nodes.remove(tag, not force, force=force, on_loss=losses.append)
-    if left:
-        return json_response({"ShardsLeft": left}, 202)
+        shards_left = await nodes.remove(tag, not force, force=force, on_loss=losses.append)
+    if shards_left:
+        return json_response({"ShardsLeft": shards_left}, 202)
     return json_response({"Losses": losses}) if request.flag("losses") else Response(204)
 
 
@@ -106,8 +106,8 @@ async def preview_removal(request: Request) -> Response:
     if not request.flag("force"):
         await check_shards_can_move(state, tag)
     losses = await request.server.nodes.preview_removal(tag, force=request.flag("force"))
-    held = [name for name in state.records.names() if tag in state.records.instances(name)]
-    return json_response({"Databases": held, "Losses": list(losses.values())})
+    databases = [name for name in state.records.names() if tag in state.records.instances(name)]
+    return json_response({"Databases": databases, "Losses": list(losses.values())})
 
 
 async def preview_demotion(request: Request) -> Response:
@@ -169,8 +169,8 @@ async def reelect(request: Request) -> Response:
 
 def node_info(request: Request) -> Response:
     """Return the identity of this node and its platform."""
-    own = {"Certificate": _certificate(request), "HasKeyValueService": request.server.kv is not None}
-    return json_response(request.server.state.shapes.node_info() | own)
+    extra_fields = {"Certificate": _certificate(request), "HasKeyValueService": request.server.kv is not None}
+    return json_response(request.server.state.shapes.node_info() | extra_fields)
 
 
 def tcp(request: Request) -> Response:
@@ -202,8 +202,8 @@ def tcp_address(request: Request) -> dict[str, Any]:
     except ValueError as error:
         raise BadRequest(f"the header field 'Host' is invalid: {error}") from None
     if server.tcp_url:
-        own = Address.parse(server.tcp_url, "tcp")
-        address = replace(address, port=own.port) if own.host in ("0.0.0.0", "::") else own
+        configured = Address.parse(server.tcp_url, "tcp")
+        address = replace(address, port=configured.port) if configured.host in ("0.0.0.0", "::") else configured
     return {
         "Url": str(address),
         "Port": address.port,

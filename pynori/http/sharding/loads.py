@@ -80,19 +80,20 @@ class _Load:
         return tagged_response(self._request, answer.body, f"{xxh3_64_of(answer.body):016x}")
 
     async def _pieces(self) -> AsyncIterator[bytes]:
+        """Yield the body: the documents, then those that they include, and then the other included data."""
         yield b'{"Results":['
         separator = b""
-        async with aclosing(fetched_in_order(self._orchestrator.shards, self._ids)) as found:
-            async for fetched in found:
+        async with aclosing(fetched_in_order(self._orchestrator.shards, self._ids)) as in_order:
+            async for fetched in in_order:
                 document = with_our_errors(as_read)(fetched, True)
                 yield separator + (b"null" if document is None else await self._result(document))
                 separator = b","
         yield b'],"Includes":{'
-        asked = set(map(key_of, self._ids)) if self._included else ()
-        included = [key.decode() for key in self._included if key not in asked]
+        requested_keys = set(map(key_of, self._ids)) if self._included else ()
+        included = [key.decode() for key in self._included if key not in requested_keys]
         separator = b""
-        async with aclosing(fetched_in_order(self._orchestrator.shards, included)) as found:
-            async for fetched in found:
+        async with aclosing(fetched_in_order(self._orchestrator.shards, included)) as in_order:
+            async for fetched in in_order:
                 if isinstance(fetched, ForeignDocument):
                     yield b"%b%b:%b" % (separator, encode_json(fetched.id), fetched.json)
                     separator = b","

@@ -47,10 +47,10 @@ async def _by_change_vectors(orchestrator: Orchestrator) -> Response:
 
 
 async def delete(orchestrator: Orchestrator) -> Response:
-    given = typed(orchestrator.request.json_object(), DocumentIds=TEXTS)
-    if not given.get("DocumentIds"):
+    body = typed(orchestrator.request.json_object(), DocumentIds=TEXTS)
+    if not body.get("DocumentIds"):
         raise InvalidArgument("request 'DocumentIds' cannot be null or empty.")
-    left = given["DocumentIds"]
+    left = body["DocumentIds"]
     total = 0
 
     async def delete_rest() -> None:
@@ -58,7 +58,7 @@ async def delete(orchestrator: Orchestrator) -> Response:
         nonlocal left, total
         orchestrator.map = orchestrator.shards.map
         for shard, ids in orchestrator.by_shard(left):
-            deleted = await orchestrator.json(shard, body=encode_json({**given, "DocumentIds": ids}))
+            deleted = await orchestrator.json(shard, body=encode_json({**body, "DocumentIds": ids}))
             total += deleted["TotalDeletes"]
             done = set(ids)
             left = [id for id in left if id not in done]
@@ -83,6 +83,7 @@ async def serve_revert(opened: OpenDatabase, *reverts: object) -> None:
 
 
 async def _joined_plan(shards: Shards, reverts: Reverts) -> Batch:
+    """Ask each shard for the plan for its documents, and return all their commands as one batch."""
     shard_map = shards.map
     by_shard: dict[int, dict[str, str]] = {}
     for id, vector in reverts.change_vectors.items():
