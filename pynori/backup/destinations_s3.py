@@ -107,7 +107,9 @@ class Bucket(Destination):
 
     def list(self, folder: str = "") -> list[Entry]:
         entries = _result(self._begin("list", folder, self._entries))
-        return sorted(each for each in entries if each.name not in ("", ".", "..") and not _CONTROL.search(each.name))
+        return sorted(
+            entry for entry in entries if entry.name not in ("", ".", "..") and not _CONTROL.search(entry.name)
+        )
 
     def read(self, name: str) -> BinaryIO:
         def fetch(start: int, end: int) -> memoryview:
@@ -137,19 +139,22 @@ class Bucket(Destination):
     def _entries(self, key: str) -> Sequence[Entry]:
         """List a folder. If it has a key that obstore cannot handle, fall back to `s3_listing.py`."""
         try:
-            found = self._store().list_with_delimiter(key or None)
+            listing = self._store().list_with_delimiter(key or None)
         except Exception as error:
             if not _ODD_KEY.search(f"{type(error).__name__} {error}"):
                 raise
             from pynori.backup.s3_listing import Listing  # its libraries take long to import
 
-            given = self._settings
-            url = str(self.endpoint) if self._is_in_host else f"{self.endpoint}/{given.bucket_name}"
-            credentials = given.aws_access_key, given.aws_secret_key, given.aws_session_token
-            return tuple(Listing(url, given.aws_region_name, *credentials, _authorities()).entries(key and f"{key}/"))
-        entries = [Entry(each.rpartition("/")[2], True) for each in found["common_prefixes"]]
-        files = [each for each in found["objects"] if each["path"] != key]  # consoles make a folder as an empty object
-        return entries + [Entry(each["path"].rpartition("/")[2], False, each["size"]) for each in files]
+            settings = self._settings
+            url = str(self.endpoint) if self._is_in_host else f"{self.endpoint}/{settings.bucket_name}"
+            credentials = settings.aws_access_key, settings.aws_secret_key, settings.aws_session_token
+            return tuple(
+                Listing(url, settings.aws_region_name, *credentials, _authorities()).entries(key and f"{key}/")
+            )
+        entries = [Entry(prefix.rpartition("/")[2], True) for prefix in listing["common_prefixes"]]
+        # Consoles make a folder as an empty object.
+        files = [file for file in listing["objects"] if file["path"] != key]
+        return entries + [Entry(file["path"].rpartition("/")[2], False, file["size"]) for file in files]
 
     def _put(self, chunks: Iterator[bytes], key: str) -> None:
         """Upload a file. If the server turns out to require checksums, start again with them.
@@ -217,7 +222,9 @@ class Bucket(Destination):
                 future.set_result(request(key))
             except BaseException as error:  # A panic of the library is not an Exception.
                 # No cause is chained: a server's response may repeat the keys.
-                why = error.message if isinstance(error, StorageFailed) else _why(str(error), self._settings)
+                why = (
+                    error.message if isinstance(error, StorageFailed) else _describe_failure(str(error), self._settings)
+                )
                 kind = Archived if "(InvalidObjectState)" in why else StorageFailed
                 future.set_exception(kind(f"cannot {verb} {self.address_of(name)} at {self.endpoint}: {why}"))
 
@@ -225,19 +232,19 @@ class Bucket(Destination):
         return future
 
 
-def _new_store(given: _Settings, endpoint: Address, is_in_host: bool, is_patient: bool, checksums: bool) -> S3Store:
+def _new_store(settings: _Settings, endpoint: Address, is_in_host: bool, is_patient: bool, checksums: bool) -> S3Store:
     from obstore.store import S3Store
 
     credential: S3Credential = {
-        "access_key_id": given.aws_access_key,
-        "secret_access_key": given.aws_secret_key,
-        "token": given.aws_session_token or None,
+        "access_key_id": settings.aws_access_key,
+        "secret_access_key": settings.aws_secret_key,
+        "token": settings.aws_session_token or None,
         "expires_at": None,
     }
     optional: dict[str, Any] = {
         "checksum_algorithm": "SHA256" if checksums else "",
-        "server_side_encryption": given.server_side_encryption,
-        "sse_kms_key_id": given.sse_kms_key_id,
+        "server_side_encryption": settings.server_side_encryption,
+        "sse_kms_key_id": settings.sse_kms_key_id,
     }
     client: ClientConfig = {
         "allow_http": endpoint.scheme == "http",
@@ -252,10 +259,10 @@ def _new_store(given: _Settings, endpoint: Address, is_in_host: bool, is_patient
     }
     with _without_aws_variables():
         return S3Store(
-            given.bucket_name,
+            settings.bucket_name,
             endpoint=str(endpoint),
             aws_endpoint_url_s3=str(endpoint),
-            region=given.aws_region_name,
+            region=settings.aws_region_name,
             virtual_hosted_style_request=is_in_host,
             skip_signature=False,
             s3_express=False,
@@ -334,20 +341,22 @@ def _endpoint(settings: _Settings) -> tuple[Address, bool]:
     domain = "amazonaws.com.cn" if settings.aws_region_name.startswith("cn-") else "amazonaws.com"
     address = Address("https", f"s3.{settings.aws_region_name}.{domain}", PORTS["https"])
     if settings.custom_server_url:
-        wrong = InvalidArgument("S3Settings: CustomServerUrl must be a scheme, a host and a port, without user or path")
+        invalid_url = InvalidArgument(
+            "S3Settings: CustomServerUrl must be a scheme, a host and a port, without user or path"
+        )
         try:
             address = Address.parse(settings.custom_server_url, exact=True)
         except ValueError:
-            raise wrong from None  # the text may hold a password
+            raise invalid_url from None  # the text may hold a password
         if not re.fullmatch(r"[\w.:-]+", address.host, re.ASCII):
-            raise wrong
+            raise invalid_url
     is_domain = re.search(r"\.[a-z][^.]*$", address.host)
     if settings.force_path_style or not is_domain or not re.fullmatch(r"[a-z0-9-]+", settings.bucket_name):
         return address, False
     return replace(address, host=f"{settings.bucket_name}.{address.host}"), True
 
 
-def _why(text: str, settings: _Settings) -> str:
+def _describe_failure(text: str, settings: _Settings) -> str:
     """Return the cause of a failure for the user, given the text of obstore's error.
 
     The body of a response is quoted only if it is an S3 error, because the URL may be that of any other service.

@@ -44,11 +44,11 @@ class Listing:
         while True:
             page = ElementTree.fromstring(self._get_patiently(query))
             decode = unquote_plus if page.findtext("{*}EncodingType") == "url" else str
-            for each in page.iterfind("{*}CommonPrefixes/{*}Prefix"):
-                yield Entry(decode(each.text or "").removeprefix(prefix)[:-1], True)
-            for each in page.iterfind("{*}Contents"):
-                name = decode(each.findtext("{*}Key", "")).removeprefix(prefix)
-                yield Entry(name, False, int(each.findtext("{*}Size", "0")))
+            for element in page.iterfind("{*}CommonPrefixes/{*}Prefix"):
+                yield Entry(decode(element.text or "").removeprefix(prefix)[:-1], True)
+            for element in page.iterfind("{*}Contents"):
+                name = decode(element.findtext("{*}Key", "")).removeprefix(prefix)
+                yield Entry(name, False, int(element.findtext("{*}Size", "0")))
             if not (token := page.findtext("{*}NextContinuationToken")):
                 return
             query["continuation-token"] = token
@@ -74,17 +74,21 @@ class Listing:
             waited_ms += pause_ms
 
     def _signed(self, query: dict[str, str]) -> Request:
-        (host, path), time = host_and_path(self.url), f"{SystemClock().now():%Y%m%dT%H%M%SZ}"
-        query_text, no_body = urlencode(sorted(query.items()), quote_via=quote), hashlib.sha256().hexdigest()
-        headers = {"host": host, "x-amz-content-sha256": no_body, "x-amz-date": time}
+        """Return the GET request for a query, signed with AWS Signature Version 4."""
+        host, path = host_and_path(self.url)
+        time = f"{SystemClock().now():%Y%m%dT%H%M%SZ}"
+        query_text = urlencode(sorted(query.items()), quote_via=quote)
+        empty_body_hash = hashlib.sha256().hexdigest()
+        headers = {"host": host, "x-amz-content-sha256": empty_body_hash, "x-amz-date": time}
         if self.token:
             headers["x-amz-security-token"] = self.token
-        lines, signed = "".join(f"{name}:{value}\n" for name, value in headers.items()), ";".join(headers)
-        canonical = "\n".join(("GET", path or "/", query_text, lines, signed, no_body))
+        header_lines = "".join(f"{name}:{value}\n" for name, value in headers.items())
+        signed = ";".join(headers)
+        canonical = "\n".join(("GET", path or "/", query_text, header_lines, signed, empty_body_hash))
         scope = f"{time[:8]}/{self.region}/s3/aws4_request"
-        text = "\n".join(("AWS4-HMAC-SHA256", time, scope, hashlib.sha256(canonical.encode()).hexdigest()))
+        string_to_sign = "\n".join(("AWS4-HMAC-SHA256", time, scope, hashlib.sha256(canonical.encode()).hexdigest()))
         signature = f"AWS4{self.secret_key}".encode()
-        for part in (*scope.split("/"), text):
+        for part in (*scope.split("/"), string_to_sign):
             signature = hmac.digest(signature, part.encode(), "sha256")
         credential = f"Credential={self.access_key}/{scope}, SignedHeaders={signed}, Signature={signature.hex()}"
         return Request(

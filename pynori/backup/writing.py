@@ -73,8 +73,8 @@ class Backup:
         still has.
         """
         source = self._source
-        mine = source.database_id, source.name, mark_of(self._key)
-        if (previous.database_id, previous.database, previous.key_mark) != mine:
+        own_identity = source.database_id, source.name, mark_of(self._key)
+        if (previous.database_id, previous.database, previous.key_mark) != own_identity:
             return False
         # Files that somebody has put back from an older copy give the same etags to other rows.
         with closing(source.snapshot()) as snapshot:
@@ -141,11 +141,11 @@ class Backup:
         """
         behind_before = float("inf")
         for round_index in range(limits.BACKUP_ROUNDS_MAX):
-            goal = seen = self._last_etag()
-            if not 0 < goal - self._etag < behind_before:
+            goal_etag = previous_last_etag = self._last_etag()
+            if not 0 < goal_etag - self._etag < behind_before:
                 return
-            behind_before = goal - self._etag
-            while self._etag < goal:
+            behind_before = goal_etag - self._etag
+            while self._etag < goal_etag:
                 began_ms = _now_ms()
                 with closing(self._source.snapshot()) as snapshot:
                     rows, newest = self._next_rows(snapshot, buffer), snapshot.counts()[2]
@@ -153,9 +153,9 @@ class Backup:
                     return
                 file.add(Piece.ROWS, rows)
                 # Clients are writing, so pause for twice as long as this piece took, to leave them the CPU.
-                if round_index == 0 and newest > seen:
+                if round_index == 0 and newest > previous_last_etag:
                     threads.sleep(min(2 * (_now_ms() - began_ms), limits.BACKUP_PAUSE_MS_MAX))
-                seen = newest
+                previous_last_etag = newest
 
     def _next_rows(self, snapshot: DocumentSnapshot, buffer: bytearray) -> memoryview:
         """Return the next piece of rows, which is empty at the end. A row too large for `buffer` gets a larger one."""
@@ -202,13 +202,15 @@ def take_samples(snapshot: DocumentSnapshot, last_etag: int, key: Key | None) ->
 def fits_samples(snapshot: DocumentSnapshot, summary: Summary, key: Key | None) -> bool:
     """Return whether each sampled row is unchanged or has died, and no dead row just before it has come back."""
     for earlier in summary.samples:
-        found = _sample(snapshot, earlier.after, summary.last_etag, key)
-        if found.etag <= earlier.etag and found != earlier:
+        present = _sample(snapshot, earlier.after, summary.last_etag, key)
+        if present.etag <= earlier.etag and present != earlier:
             return False
     return True
 
 
 def _sample(snapshot: DocumentSnapshot, after: int, last_etag: int, key: Key | None) -> Sample:
+    """Return the digest of the first live row after the etag `after`, or an empty one if none is up to `last_etag`."""
+    # With an empty buffer, `backup_rows` only reports the size of the next row.
     row = bytearray(backup_rows(snapshot, after, bytearray())[0])
     _, count, etag, _ = backup_rows(snapshot, after, row)
     if not count or etag > last_etag:

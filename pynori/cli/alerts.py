@@ -36,15 +36,15 @@ def command(url: str, shows_all: bool, node: str | None, ids: tuple[str, ...], a
             say(f"alert {id} is dismissed")
         if ids:
             return
-        found = client.get_json(with_query("/alerts", all="true" if shows_all else None, node=node))
-    silent = [with_names(each["Error"]) for each in found["Nodes"] if each["Error"]]
+        response = client.get_json(with_query("/alerts", all="true" if shows_all else None, node=node))
+    silent = [with_names(report["Error"]) for report in response["Nodes"] if report["Error"]]
     if as_json:
-        print_json(**found)
+        print_json(**response)
     else:
-        show(*(line for alert in found["Alerts"] for line in _lines(alert)), *silent)
-        if not found["Alerts"]:
+        show(*(line for alert in response["Alerts"] for line in _lines(alert)), *silent)
+        if not response["Alerts"]:
             show("No alerts on the other nodes." if silent else "No alerts.")
-    count = sum(each["State"] == "active" and each["Severity"] != "hint" for each in found["Alerts"])
+    count = sum(alert["State"] == "active" and alert["Severity"] != "hint" for alert in response["Alerts"])
     if count or silent:
         end(exit_codes.PROBLEMS_FOUND, f"active alerts: {count}; nodes that gave no report: {len(silent)}")
 

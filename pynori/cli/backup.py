@@ -47,11 +47,12 @@ def command(
     with ending_on_errors():
         key = key_in(backup_key_file)
         order = BackupOrder(place_of(backups), incremental, snapshot, key.text() if key else "", in_the_clear)
-        path = _of_server(*served, order) if (served := served_at(database)) else _of_folder(database, order)
+        served = served_at(database)
+        path = _back_up_on_server(*served, order) if served else _back_up_folder(database, order)
         show(destination_at(backups).address_of(path))
 
 
-def _of_folder(folder: str, order: BackupOrder) -> str:
+def _back_up_folder(folder: str, order: BackupOrder) -> str:
     from pynori.embed.definitions import data_directory_of
     from pynori.embed.held import Held
     from pynori.embed.joined import Joined
@@ -63,7 +64,7 @@ def _of_folder(folder: str, order: BackupOrder) -> str:
         return database.backend.back_up(msgspec.json.encode(order))
 
 
-def _of_server(url: str, name: str, order: BackupOrder) -> str:
+def _back_up_on_server(url: str, name: str, order: BackupOrder) -> str:
     body: dict[str, Any] = {"BackupType": "Snapshot" if order.snapshot else "Backup", "Incremental": order.incremental}
     place = order.place
     body |= {"LocalSettings": {"FolderPath": place}} if isinstance(place, str) else {"S3Settings": place}

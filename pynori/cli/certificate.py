@@ -86,13 +86,13 @@ def show_file(file: Path, password: str | None, as_json: bool) -> None:
     with _working_on_files():
         from pynori.security.certificates import load_certificates
 
-        found = load_certificates(file, password)[0]
-    usages = {"servers": found.serves_servers, "clients": found.serves_clients}
+        leaf = load_certificates(file, password)[0]
+    usages = {"servers": leaf.serves_servers, "clients": leaf.serves_clients}
     facts: dict[str, Any] = {
-        "subject": found.subject, "issuer": found.issuer, "thumbprint": found.thumbprint,
-        "pinning_hash": found.pinning_hash, "hosts": list(found.hosts) if found.serves_servers else [],
-        "for": [name for name, serves in usages.items() if serves], "not_before": found.not_before,
-        "not_after": found.not_after,
+        "subject": leaf.subject, "issuer": leaf.issuer, "thumbprint": leaf.thumbprint,
+        "pinning_hash": leaf.pinning_hash, "hosts": list(leaf.hosts) if leaf.serves_servers else [],
+        "for": [name for name, serves in usages.items() if serves], "not_before": leaf.not_before,
+        "not_after": leaf.not_after,
     }  # fmt: skip
     if as_json:
         print_json(**facts)
@@ -131,14 +131,15 @@ def replace(url: str, file: Path, key: Path | None, password: str | None, dry_ru
 def list_clients(url: str, as_json: bool) -> None:
     """List the certificates registered in a cluster."""
     with server_at(url) as client:
-        found = _registered(client)
+        certificates = _registered(client)
     if as_json:
-        print_json(certificates=found)
+        print_json(certificates=certificates)
         return
-    for each in found:
-        line = f"{each['Thumbprint']} {(each['NotAfter'] or '-')[:10]:10} {each['SecurityClearance']:12} {each['Name']}"
-        line += ", disabled" if each.get("Disabled") else ""
-        show(line + describe_permissions(each["Permissions"]))
+    for entry in certificates:
+        not_after = (entry["NotAfter"] or "-")[:10]
+        line = f"{entry['Thumbprint']} {not_after:10} {entry['SecurityClearance']:12} {entry['Name']}"
+        line += ", disabled" if entry.get("Disabled") else ""
+        show(line + describe_permissions(entry["Permissions"]))
 
 
 @command.command()
@@ -156,10 +157,12 @@ def add(url: str, name: str, file: Path | None, password: str | None, **rights: 
             return
         from pynori.security.certificates import load_certificates
 
-        found = load_certificates(file, password)
-        chain = base64.b64encode(b"".join(each.pem for each in found))  # a renewal is known by its issuer
+        certificates = load_certificates(file, password)
+        chain = base64.b64encode(
+            b"".join(certificate.pem for certificate in certificates)
+        )  # a renewal is known by its issuer
         client.call("PUT", ROUTE, {**definition, "Certificate": chain.decode("ascii")})
-        say(f"{name} is registered as {found[0].thumbprint}")
+        say(f"{name} is registered as {certificates[0].thumbprint}")
 
 
 def _generate(client: HttpClient, definition: dict[str, Any], password: str | None) -> None:
@@ -170,7 +173,9 @@ def _generate(client: HttpClient, definition: dict[str, Any], password: str | No
         write_private(path, b"")
         path.unlink()
     with zipfile.ZipFile(io.BytesIO(client.request("POST", ROUTE, msgspec.json.encode(definition)))) as archive:
-        credential = read_credential(archive.read(next(each for each in archive.namelist() if each.endswith(".pfx"))))
+        credential = read_credential(
+            archive.read(next(member for member in archive.namelist() if member.endswith(".pfx")))
+        )
     write_private(pem, credential.pem(password))
     write_private(pfx, credential.pfx(password))
     say(f"{definition['Name']} is registered as {credential.certificate.thumbprint}, and written to {pem} and {pfx}")
@@ -185,28 +190,30 @@ def remove(url: str, name: str, dry_run: bool) -> None:
     thumbprint = "".join(filter(str.isalnum, name)).upper()  # programs show it with colons or spaces
     with server_at(url) as client:
         registered = _registered(client)
-        known = {each["Thumbprint"]: each["Name"] for each in registered}
-        renewals = {other: each["Thumbprint"] for each in registered for other in each["CollectionSecondaryKeys"]}
+        names = {entry["Thumbprint"]: entry["Name"] for entry in registered}
+        renewals = {other: entry["Thumbprint"] for entry in registered for other in entry["CollectionSecondaryKeys"]}
         thumbprint = renewals.get(thumbprint, thumbprint)  # the audit log names the one that has connected
-        found = [thumbprint] if thumbprint in known else [each for each in known if known[each] == name]
-        if not found:
+        matches = [thumbprint] if thumbprint in names else [entry for entry in names if names[entry] == name]
+        if not matches:
             end(exit_codes.NOT_FOUND, f"no certificate is named '{name}'. See: pynori certificate list")
-        if len(found) > 1:
-            end(exit_codes.CONFLICT, f"several certificates are named '{name}'. Give one of {', '.join(found)}")
+        if len(matches) > 1:
+            end(exit_codes.CONFLICT, f"several certificates are named '{name}'. Give one of {', '.join(matches)}")
         if dry_run:
-            show_dry_run(f"remove {known[found[0]]} ({found[0]})")
+            show_dry_run(f"remove {names[matches[0]]} ({matches[0]})")
             return
-        client.request("DELETE", with_query(ROUTE, thumbprint=found[0]))
-    say(f"{known[found[0]]} ({found[0]}) was removed")
+        client.request("DELETE", with_query(ROUTE, thumbprint=matches[0]))
+    say(f"{names[matches[0]]} ({matches[0]}) was removed")
 
 
 def _registered(client: HttpClient) -> list[dict[str, Any]]:
-    found: list[dict[str, Any]] = []
+    certificates: list[dict[str, Any]] = []
     while True:
-        page = client.get_json(with_query(ROUTE, start=len(found), pageSize=PAGE_SIZE, metadataOnly="true"))["Results"]
-        found += page
+        page = client.get_json(with_query(ROUTE, start=len(certificates), pageSize=PAGE_SIZE, metadataOnly="true"))[
+            "Results"
+        ]
+        certificates += page
         if len(page) < PAGE_SIZE:
-            return found
+            return certificates
 
 
 @contextmanager

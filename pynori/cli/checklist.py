@@ -43,7 +43,7 @@ def command(url: str, prometheus: str | None, drill_record: Path | None, as_json
     for section, name, title, check in ITEMS:
         status, looked_at = check(evidence)
         results.append({"section": section, "name": name, "title": title, "status": status, "looked_at": looked_at})
-    counts = Counter(each["status"] for each in results)
+    counts = Counter(result["status"] for result in results)
     if as_json:
         print_json(items=results)
     else:
@@ -54,11 +54,11 @@ def command(url: str, prometheus: str | None, drill_record: Path | None, as_json
 
 
 def _show(results: list[dict[str, Any]]) -> None:
-    for section in dict.fromkeys(each["section"] for each in results):
+    for section in dict.fromkeys(result["section"] for result in results):
         show(section)
-        for each in results:
-            if each["section"] == section:
-                show(f"  {each['status']:12} {each['title']}", f"  {'':12} {each['looked_at']}")
+        for result in results:
+            if result["section"] == section:
+                show(f"  {result['status']:12} {result['title']}", f"  {'':12} {result['looked_at']}")
         show("")
 
 
@@ -68,10 +68,10 @@ def ask_prometheus(url: str) -> Prometheus:
             client.tls = tls_without_token(Options()) if client.is_secure else None
             instances = {}
             for name in METRICS:
-                found = client.get_json(with_query("/api/v1/query", query=f"count by (instance) ({name})"))
-                instances[name] = len(found["data"]["result"])
+                response = client.get_json(with_query("/api/v1/query", query=f"count by (instance) ({name})"))
+                instances[name] = len(response["data"]["result"])
             groups = client.get_json("/api/v1/rules?type=alert")["data"]["groups"]
-            return Prometheus(instances, {rule["name"]: rule["query"] for each in groups for rule in each["rules"]})
+            return Prometheus(instances, {rule["name"]: rule["query"] for group in groups for rule in group["rules"]})
     except (ServerNotReachable, RequestFailed, PynoriError) as error:
         return Prometheus(error=f"Prometheus at {url} cannot be asked: {error}")
     except (ValueError, KeyError, TypeError):

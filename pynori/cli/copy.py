@@ -119,8 +119,12 @@ def _copy_indexes(source: Backend, target: Backend) -> tuple[int, list[str]]:
     Automatic indexes are left out, since queries create them again.
     """
     # An index that is being replaced comes with its new definition.
-    named = sorted(source.indexes(), key=lambda each: each["Name"].startswith(REPLACEMENT_PREFIX))
-    wanted = {each["Name"].removeprefix(REPLACEMENT_PREFIX): each for each in named if "Auto" not in each["Type"]}
+    replacements_last = sorted(source.indexes(), key=lambda index: index["Name"].startswith(REPLACEMENT_PREFIX))
+    wanted = {
+        index["Name"].removeprefix(REPLACEMENT_PREFIX): index
+        for index in replacements_last
+        if "Auto" not in index["Type"]
+    }
     refusals = []
     for name, definition in wanted.items():
         try:

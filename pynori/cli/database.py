@@ -41,17 +41,17 @@ def command() -> None:
 def list_all(url: str) -> None:
     """Show each database with its state on the node at --url, and the nodes that hold it."""
     with server_at(url) as client:
-        found = client.get_json("/databases")["Databases"]
-    for each in found:
-        groups = each["NodesTopology"]
+        databases = client.get_json("/databases")["Databases"]
+    for database in databases:
+        groups = database["NodesTopology"]
         roles = [
             f"{name}: {names_of(node['NodeTag'] for node in groups[field])}"
             for field, name in (("Members", "members"), ("Promotables", "promotables"), ("Rehabs", "rehabs"))
             if groups[field]
         ]
-        if each.get("IsSharded"):
-            roles.insert(0, f"{each['ShardCount']} shards, replication factor {each['ReplicationFactor']}")
-        show(f"{each['Name']:24} {each['State']:28} {'; '.join(roles)}")
+        if database.get("IsSharded"):
+            roles.insert(0, f"{database['ShardCount']} shards, replication factor {database['ReplicationFactor']}")
+        show(f"{database['Name']:24} {database['State']:28} {'; '.join(roles)}")
         for tag, status in groups["Status"].items():
             if status["LastError"]:
                 show(f"{'':24} {name_of(tag)}: {with_names(status['LastError'])}")
@@ -83,8 +83,8 @@ def create(url: str, name: str, replication_factor: int, nodes: tuple[str, ...],
                 raise click.UsageError("--key-file needs an https address")
             client.request("POST", with_query("/admin/secrets", name=name), key.text().encode())
         path = with_query("/admin/databases", name=name, replicationFactor=replication_factor)
-        made = client.call("PUT", path, {**record, "Encrypted": key is not None})
-    say(f"{name} is on {names_of(made['Topology']['Members'])}")
+        created = client.call("PUT", path, {**record, "Encrypted": key is not None})
+    say(f"{name} is on {names_of(created['Topology']['Members'])}")
 
 
 @command.command()
@@ -244,16 +244,16 @@ def verify(url: str, name: str, repair: bool, missing: str | None, as_json: bool
         repair, missing = False, None
     with server_at(url, VERIFY_WAIT_MS) as client:
         path = with_query("/admin/databases/verify", name=name, repair=str(repair).lower(), missing=missing)
-        found = client.call("POST", path)
+        report = client.call("POST", path)
     if as_json:
-        print_json(**found)
+        print_json(**report)
     else:
-        show(*(f"repaired {_difference(each)}" for each in found["Repaired"]))
-        show(*map(_difference, found["Differences"]))
-    if left := _left(found, repair):
-        end(exit_codes.PROBLEMS_FOUND, with_names("\n".join(left)))
-    counts = ", ".join(f"{count:,} items on {name_of(tag)}" for tag, count in found["Items"].items())
-    repaired = f"{len(found['Repaired']):,} items were repaired" if found["Repaired"] else counts
+        show(*(f"repaired {_difference(item)}" for item in report["Repaired"]))
+        show(*map(_difference, report["Differences"]))
+    if problems := _remaining_problems(report, repair):
+        end(exit_codes.PROBLEMS_FOUND, with_names("\n".join(problems)))
+    counts = ", ".join(f"{count:,} items on {name_of(tag)}" for tag, count in report["Items"].items())
+    repaired = f"{len(report['Repaired']):,} items were repaired" if report["Repaired"] else counts
     say(f"the members of {describe_group(name)} are equal: {repaired}")
 
 
@@ -263,31 +263,31 @@ for subcommand in (*maintenance.OF_DATABASE, sharding.command):
 
 def _difference(difference: dict[str, Any]) -> str:
     def described(versions: list[dict[str, Any]]) -> str:
-        each = (f"{'deleted ' if one['Deleted'] else ''}[{one['ChangeVector']}]" for one in versions)
-        return " and ".join(each) or "missing"
+        texts = (f"{'deleted ' if version['Deleted'] else ''}[{version['ChangeVector']}]" for version in versions)
+        return " and ".join(texts) or "missing"
 
     name = "" if difference["Name"] is None else f" '{difference['Name']}'"
     states = "; ".join(f"{name_of(tag)}: {described(versions)}" for tag, versions in difference["Versions"].items())
     return f"{difference['Type']} {difference['Id']}{name}  {states}"
 
 
-def _left(found: dict[str, Any], has_repaired: bool) -> list[str]:
+def _remaining_problems(report: dict[str, Any], has_repaired: bool) -> list[str]:
     """What is not in order after a comparison, and what to do about it."""
     lines = []
-    if differences := found["Differences"]:
+    if differences := report["Differences"]:
         lines.append(f"{len(differences):,} items differ")
-        if found["Behind"]:
-            lines.append(f"node {names_of(found['Behind'])} has not caught up. Check its replication links first.")
+        if report["Behind"]:
+            lines.append(f"node {names_of(report['Behind'])} has not caught up. Check its replication links first.")
         elif not has_repaired:
             lines.append("To repair them, add --repair.")
-        if doubtful := sum(each["MayBeDeleted"] for each in differences):
+        if doubtful := sum(difference["MayBeDeleted"] for difference in differences):
             lines.append(
                 f"{doubtful:,} of them may have been deleted where they are missing. "
                 "Decide with --repair --missing keep, or --repair --missing delete."
             )
-    if found["IsPartial"]:
+    if report["IsPartial"]:
         lines.append("more items may differ than one run examines. Run it again after a repair.")
-    return lines + [f"node {tag} was not compared: {reason}" for tag, reason in found["NotCompared"].items()]
+    return lines + [f"node {tag} was not compared: {reason}" for tag, reason in report["NotCompared"].items()]
 
 
 def _describe_with_shards(client: HttpClient, name: str) -> str:
@@ -302,8 +302,10 @@ def _describe_with_shards(client: HttpClient, name: str) -> str:
 def _nodes_of(client: HttpClient, name: str) -> list[str]:
     """Return the tags of the nodes that hold a database; none if there is no such database."""
     groups = maintenance.groups_of(client).items()
-    own = [group for known, group in groups if name.lower() in (known.lower(), split_name(known.lower())[0])]
-    return list(dict.fromkeys(tag for group in own for tag in group["Status"]))
+    matching = [
+        group for group_name, group in groups if name.lower() in (group_name.lower(), split_name(group_name.lower())[0])
+    ]
+    return list(dict.fromkeys(tag for group in matching for tag in group["Status"]))
 
 
 def _is_deletion_ignored(url: str, name: str, keep_files: bool, node: str | None = None) -> bool:

@@ -38,11 +38,11 @@ def command() -> None:
 
 def _print(url: str, path: str, as_json: bool, lines: Callable[[Json], list[str]]) -> None:
     with server_at(url) as client:
-        found = client.get_json(path)
+        report = client.get_json(path)
     if as_json:
-        print_json(**found)
+        print_json(**report)
     else:
-        show(*lines(found))
+        show(*lines(report))
 
 
 def _path(report: str, database: str | None = None, **query: object) -> str:
@@ -58,17 +58,17 @@ def _follow(
     cursor = None
     with server_at(url) as client, contextlib.suppress(KeyboardInterrupt):
         while True:
-            found = client.get_json(path(cursor))
-            if found["Missed"]:
-                say(f"{found['Missed']:,} entries came too fast, and are left out")
-            for entry in found["Entries"]:
+            report = client.get_json(path(cursor))
+            if report["Missed"]:
+                say(f"{report['Missed']:,} entries came too fast, and are left out")
+            for entry in report["Entries"]:
                 if as_json:
                     print_json(**entry)
                 else:
                     show(line(entry))
-            if found.get("IsPartial"):
+            if report.get("IsPartial"):
                 say(f"a node records {limits.LIVE_REQUESTS_STEP} requests for each poll, so some are left out here")
-            cursor, polls = found["Cursor"], polls - 1
+            cursor, polls = report["Cursor"], polls - 1
             if polls < 0:
                 return
             threads.sleep(limits.MONITOR_FRESH_MS)
@@ -142,8 +142,8 @@ def indexes(url: str, node: str | None, as_json: bool) -> None:
         "LongestBatchMs",
     )  # fmt: skip
 
-    def lines(found: Json) -> list[str]:
-        return table(headings, ([each[field] for field in fields] for each in found["Indexes"]))
+    def lines(report: Json) -> list[str]:
+        return table(headings, ([index[field] for field in fields] for index in report["Indexes"]))
 
     _print(url, _path("indexes", node=node), as_json, lines)
 
@@ -156,12 +156,12 @@ def storage(url: str, node: str | None, as_json: bool) -> None:
     """Show the times of syncs and checkpoints since the start, and the journal of each loaded database."""
     names = {"Sync": "journal sync", "LargeSync": "journal sync, 1 MB or more", "Checkpoint": "checkpoint"}
 
-    def lines(found: Json) -> list[str]:
-        times = ([names[name], *each.values()] for name, each in found["Times"].items())
+    def lines(report: Json) -> list[str]:
+        times = ([names[name], *figures.values()] for name, figures in report["Times"].items())
         databases = (
-            [e["Name"], size(e["SizeBytes"]), e["Commits"], e["Syncs"], size(e["JournalBytes"]), e["Checkpoints"],
-             e["QueuedTransactions"], e["WriterWaits"]]
-            for e in found["Databases"]
+            [db["Name"], size(db["SizeBytes"]), db["Commits"], db["Syncs"], size(db["JournalBytes"]),
+             db["Checkpoints"], db["QueuedTransactions"], db["WriterWaits"]]
+            for db in report["Databases"]
         )  # fmt: skip
         headings = ("database", "size", "commits", "syncs", "journal written", "checkpoints", "queued", "memory waits")
         return [*table(("", "count", "mean ms", "p50 ms", "p99 ms"), times), "", *table(headings, databases)]
@@ -177,21 +177,23 @@ def storage(url: str, node: str | None, as_json: bool) -> None:
 def raft(url: str, node: str | None, count: int, as_json: bool) -> None:
     """Show the node's term and vote, its peers, the end of its Raft log, and its recent elections."""
 
-    def lines(found: Json) -> list[str]:
-        peers = ([name_of(e["Tag"]), e["Role"], _link(e), e["RoundTripMs"], e["Behind"]] for e in found["Peers"])
-        events = found["Events"][-count:] if count else ()
+    def lines(report: Json) -> list[str]:
+        peers = (
+            [name_of(row["Tag"]), row["Role"], _link(row), row["RoundTripMs"], row["Behind"]] for row in report["Peers"]
+        )
+        events = report["Events"][-count:] if count else ()
         entries = (
-            [e["Index"], e["Term"], e["Command"], e["SizeBytes"], "yes" if e["IsCommitted"] else "no"]
-            for e in found["Entries"]
+            [row["Index"], row["Term"], row["Command"], row["SizeBytes"], "yes" if row["IsCommitted"] else "no"]
+            for row in report["Entries"]
         )
         return [
-            f"node {name_of(found['Node'])}, {found['Role'].lower()} of term {found['Term']}; "
-            f"leader {name_of(figure(found['Leader']))}, voted for {name_of(figure(found['VotedFor']))}",
-            f"log from {found['FirstIndex']} to {found['LastIndex']}, committed {found['CommitIndex']}, "
-            f"applied {found['AppliedIndex']}",
+            f"node {name_of(report['Node'])}, {report['Role'].lower()} of term {report['Term']}; "
+            f"leader {name_of(figure(report['Leader']))}, voted for {name_of(figure(report['VotedFor']))}",
+            f"log from {report['FirstIndex']} to {report['LastIndex']}, committed {report['CommitIndex']}, "
+            f"applied {report['AppliedIndex']}",
             "", *table(("peer", "role", "connection", "round trip ms", "entries behind"), peers),
             "", *table(("index", "term", "command", "bytes", "committed"), entries),
-            "", *(f"{utc(each['Time'])} {with_names(each['Text'])}" for each in events),
+            "", *(f"{utc(event['Time'])} {with_names(event['Text'])}" for event in events),
         ]  # fmt: skip
 
     _print(url, _path("raft", node=node, count=count), as_json, lines)
@@ -199,7 +201,9 @@ def raft(url: str, node: str | None, count: int, as_json: bool) -> None:
 
 def _link(peer: Json) -> str:
     since = peer["UnreachableSince"]
-    return "open" if peer["IsConnected"] and not since else f"unreachable since {utc(since)}" if since else "none yet"
+    if peer["IsConnected"] and not since:
+        return "open"
+    return f"unreachable since {utc(since)}" if since else "none yet"
 
 
 @command.command()
@@ -210,9 +214,12 @@ def _link(peer: Json) -> str:
 def settings(url: str, node: str | None, shows_all: bool, as_json: bool) -> None:
     """Show the settings in force, and where each came from."""
 
-    def lines(found: Json) -> list[str]:
-        shown = (each for each in found["Settings"] if shows_all or each["Origin"] != "default")
-        return table(("setting", "value", "origin"), ([each["Name"], each["Value"], each["Origin"]] for each in shown))
+    def lines(report: Json) -> list[str]:
+        shown = (setting for setting in report["Settings"] if shows_all or setting["Origin"] != "default")
+        return table(
+            ("setting", "value", "origin"),
+            ([setting["Name"], setting["Value"], setting["Origin"]] for setting in shown),
+        )
 
     _print(url, _path("settings", node=node), as_json, lines)
 
@@ -225,12 +232,14 @@ def settings(url: str, node: str | None, shows_all: bool, as_json: bool) -> None
 def show_threads(url: str, node: str | None, stacks: bool, as_json: bool) -> None:
     """Show the threads, the one with the most CPU time first."""
 
-    def lines(found: Json) -> list[str]:
-        rows = ([str(e["Id"]), e["Name"], e["CpuSeconds"], e["State"], e["WaitsIn"]] for e in found["Threads"])
+    def lines(report: Json) -> list[str]:
+        rows = (
+            [str(row["Id"]), row["Name"], row["CpuSeconds"], row["State"], row["WaitsIn"]] for row in report["Threads"]
+        )
         shown = table(("id", "name", "CPU s", "state", "waits in"), rows)
-        for each in found["Threads"] if stacks else ():
-            if each["Stack"]:
-                shown += ["", f"{each['Id']} {each['Name']}", *(f"  {call}" for call in each["Stack"])]
+        for thread in report["Threads"]:
+            if stacks and thread["Stack"]:
+                shown += ["", f"{thread['Id']} {thread['Name']}", *(f"  {call}" for call in thread["Stack"])]
         return shown
 
     _print(url, _path("threads", node=node), as_json, lines)

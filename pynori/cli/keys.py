@@ -45,18 +45,24 @@ def given_key(flag: str) -> Key | None:
 
 def key_of(folder: Path) -> Key | None:
     """The key of a database, an index or the cluster's state. Raises: WrongKey, StorageFailed."""
-    key, master, folder = given_key("--key-file"), given_key("--master-key-file"), folder.resolve()
-    data = next((each for each in folder.parents if has_ring(each)), None)
+    key = given_key("--key-file")
+    master = given_key("--master-key-file")
+    folder = folder.resolve()
+    data_directory = next((parent for parent in folder.parents if has_ring(parent)), None)
     if not is_encrypted(folder):
         if master is not None and key is None and not folder.exists():
             raise WrongKey("--master-key-file is for folders in a server's data directory; this one does not exist")
         return key
-    if master is not None and data is not None:
-        ring, (kind, *names) = KeyRing.read(data / KEYS, master), folder.relative_to(data).parts
-        key = ring.system if kind in ("System", "Shards") else (ring.get(names[0]) if names else None) or key
-    elif data is not None and folder == data / "System":
+    if master is not None and data_directory is not None:
+        ring = KeyRing.read(data_directory / KEYS, master)
+        kind, *names = folder.relative_to(data_directory).parts
+        if kind in ("System", "Shards"):
+            key = ring.system
+        elif names:
+            key = ring.get(names[0]) or key
+    elif data_directory is not None and folder == data_directory / "System":
         raise WrongKey("the cluster's state is encrypted; pass --master-key-file")
     if key is None:
-        other = " or --master-key-file" if data is not None and master is None else ""
+        other = " or --master-key-file" if data_directory is not None and master is None else ""
         raise WrongKey(f"the files are encrypted; pass --key-file{other}")
     return key

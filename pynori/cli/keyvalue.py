@@ -34,17 +34,17 @@ _LINES = click.option("--json", "as_json", is_flag=True, help="Print one JSON ob
 
 
 def _seconds(context: click.Context, option: click.Parameter, text: str | None) -> float | None:
-    found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d|)", text or "")
-    if text is not None and (found is None or not float(found[1])):
+    match = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d|)", text or "")
+    if text is not None and (match is None or not float(match[1])):
         raise click.BadParameter(f"it must be a positive duration, such as 30, 500ms, 10m or 2h, got '{text}'")
-    return None if found is None else float(found[1]) * _UNITS[found[2]]
+    return None if match is None else float(match[1]) * _UNITS[match[2]]
 
 
 def _version(context: click.Context, option: click.Parameter, text: str | None) -> Version | None:
-    found = re.fullmatch(r"([0-9]{1,19})-([0-9]{1,19})", text or "")
-    if text is not None and found is None:
+    match = re.fullmatch(r"([0-9]{1,19})-([0-9]{1,19})", text or "")
+    if text is not None and match is None:
         raise click.BadParameter(f"it must be a version as `put` prints it, such as 2-17, got '{text}'")
-    return None if found is None else Version(int(found[1]), int(found[2]))
+    return None if match is None else Version(int(match[1]), int(match[2]))
 
 
 _IF_MATCH = click.option("--if-match", metavar="VERSION", callback=_version, help="Only if the key has this version.")

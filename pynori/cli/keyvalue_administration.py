@@ -191,8 +191,9 @@ def unschedule(url: str, name: str, dry_run: bool) -> None:
 def _settings(place: str, key_file: Path | None) -> dict[str, Any]:
     """Return the destination and the encryption key in the form of a backup's definition."""
     with ending_on_errors():
-        key, found = key_in(key_file), place_of(place) if place else None
-    where = {"LocalSettings": {"FolderPath": found}} if isinstance(found, str) else {"S3Settings": found}
+        key = key_in(key_file)
+        target = place_of(place) if place else None
+    where = {"LocalSettings": {"FolderPath": target}} if isinstance(target, str) else {"S3Settings": target}
     return {**where, "BackupEncryptionSettings": {"Key": key.text()} if key else None}
 
 

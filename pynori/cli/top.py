@@ -40,18 +40,19 @@ def command(url: str, interval: float, count: int | None, as_json: bool) -> None
     is_live = sys.stdout.isatty() and not as_json
     urls = [url]
     with contextlib.suppress(KeyboardInterrupt):
-        for number in itertools.count() if is_live and count is None else range(count or 1):
+        numbers = itertools.count() if is_live and count is None else range(count or 1)
+        for number in numbers:
             threads.sleep(interval * 1_000 if number else 0)
-            found = _ask_any(urls, is_first=not number)
+            figures = _ask_any(urls, is_first=not number)
             if as_json:
-                print_json(**found)
+                print_json(**figures)
             elif is_live:
                 width, height = shutil.get_terminal_size()
-                lines = [line[:width] for line in view(found, height - 1)]
+                lines = [line[:width] for line in view(figures, height - 1)]
                 click.clear()
                 show(*lines)
             else:
-                show(*view(found, sys.maxsize), "")
+                show(*view(figures, sys.maxsize), "")
 
 
 def _ask_any(urls: list[str], is_first: bool) -> Json:
@@ -62,13 +63,13 @@ def _ask_any(urls: list[str], is_first: bool) -> Json:
     for url in list(urls):
         with server_at(url, 3 * limits.MONITOR_RELAY_MS) as client:
             try:
-                found = _ask(client)
+                figures = _ask(client)
             except ServerNotReachable:
                 if is_first:
                     raise
                 continue
-        urls[:] = dict.fromkeys([url, *urls, *(each["Url"] for each in found["Nodes"])])
-        return found
+        urls[:] = dict.fromkeys([url, *urls, *(node["Url"] for node in figures["Nodes"])])
+        return figures
     return {"Nodes": [], "Alerts": []}
 
 
@@ -78,13 +79,13 @@ def _ask(client: HttpClient) -> Json:
 
 def view(found: Json, height: int) -> list[str]:
     """Return the screen as at most `height` lines. The databases get the room that nodes and alerts leave."""
-    nodes = [each for each in found["Nodes"] if not each["Error"]]
+    nodes = [node for node in found["Nodes"] if not node["Error"]]
     if not nodes:
         return ["No node responds."]
-    rate = sum(each["Latest"]["RequestsPerSecond"] for each in nodes)
+    rate = sum(node["Latest"]["RequestsPerSecond"] for node in nodes)
     head = f"{utc(nodes[0]['Latest']['Time'])}, {len(nodes)} of {len(found['Nodes'])} nodes, {rate:,.0f} requests/s"
     lines = [head, "", *table(_NODE_HEADINGS, map(_node_row, found["Nodes"])), ""]
-    alerts = [f"{each['Severity'].upper()} {where(each)}: {each['Text']}" for each in found["Alerts"]]
+    alerts = [f"{alert['Severity'].upper()} {where(alert)}: {alert['Text']}" for alert in found["Alerts"]]
     lines += [*(alerts[: max(1, height // 4)] or ["No alerts."]), ""]
     return (lines + table(_DATABASE_HEADINGS, _database_rows(nodes)))[:height]
 
@@ -92,12 +93,12 @@ def view(found: Json, height: int) -> list[str]:
 def _node_row(node: Json) -> list[Cell]:
     if node["Error"]:
         return [name_of(node["Tag"]), "no report", *[None] * (len(_NODE_HEADINGS) - 2)]
-    now = node["Latest"]
+    latest = node["Latest"]
     return [
-        name_of(node["Tag"]), node["Role"].lower(), now["RequestsPerSecond"], now["ErrorsPerSecond"],
-        now["LatencyP50Ms"], now["LatencyP99Ms"], now["CpuPercent"], size(now["MemoryBytes"]),
-        size(now["DiskFreeBytes"]) if node["DiskSizeBytes"] else None, now["SyncMs"], now["IndexLagSeconds"],
-        now["ReplicationLagSeconds"],
+        name_of(node["Tag"]), node["Role"].lower(), latest["RequestsPerSecond"], latest["ErrorsPerSecond"],
+        latest["LatencyP50Ms"], latest["LatencyP99Ms"], latest["CpuPercent"], size(latest["MemoryBytes"]),
+        size(latest["DiskFreeBytes"]) if node["DiskSizeBytes"] else None, latest["SyncMs"], latest["IndexLagSeconds"],
+        latest["ReplicationLagSeconds"],
     ]  # fmt: skip
 
 
@@ -105,11 +106,11 @@ def _database_rows(nodes: list[Json]) -> list[list[Cell]]:
     """The highest figures among the instances of each database, the busiest database first."""
     instances: dict[str, dict[str, Json]] = {}
     for node in nodes:
-        for each in node["Databases"]:
-            instances.setdefault(each["Name"], {})[name_of(node["Tag"])] = each
+        for instance in node["Databases"]:
+            instances.setdefault(instance["Name"], {})[name_of(node["Tag"])] = instance
     fields = ("Documents", "WritesPerSecond", "StaleIndexes", "IndexLagSeconds", "ReplicationLagSeconds", "Conflicts")
     rows: list[list[Any]] = [
-        [name, ",".join(own), *(max(each[field] for each in own.values()) for field in fields)]
-        for name, own in instances.items()
+        [name, ",".join(by_node), *(max(instance[field] for instance in by_node.values()) for field in fields)]
+        for name, by_node in instances.items()
     ]
     return sorted(rows, key=lambda row: (-row[3], row[0]))

@@ -50,13 +50,15 @@ def write(
         versions = _read(router, database, [*checks, *(command.id for command in commands)])
         _compare(commands, checks, versions)
         unchanged = [_unchanged(id, versions) for id in checks if folded(id) not in written]
-        last = {folded(command.id): command for command in (*unchanged, *commands)}
+        last_commands = {folded(command.id): command for command in (*unchanged, *commands)}
         try:
-            results_json = _send(router, database, [_shape(command, versions) for command in last.values()], unique)
+            results_json = _send(
+                router, database, [_shape(command, versions) for command in last_commands.values()], unique
+            )
         except ClusterTransactionConcurrency:  # the next read shows the other write, once this node has applied it
             sleep(pause_ms(attempt))
             continue
-        results = dict(zip(last, results_json, strict=True))
+        results = dict(zip(last_commands, results_json, strict=True))
         return [_result(command, results[folded(command.id)], versions) for command in commands]
     raise ConcurrencyError(f"other cluster-wide writes came first in each of {limits.UPDATE_TRIES_MAX} attempts")
 

@@ -89,11 +89,11 @@ def counter_guards(
 
     An increment that the client has sent needs none, since it cannot depend on what the script has read.
     """
-    seen = view.seen_counters.get(key(command.id)) if view.seen_counters else None
-    if not seen:
+    read_values = view.seen_counters.get(key(command.id)) if view.seen_counters else None
+    if not read_values:
         return []
     if isinstance(command, DeleteCommand):
-        names = list(seen)
+        names = list(read_values)
     else:
         operations = operations_of(command) if command.kind is Kind.COUNTER else ()
         names = [
@@ -101,14 +101,15 @@ def counter_guards(
         ]
     guards = []
     for name in names:
-        if name in seen:
-            value = seen.pop(name)
+        if name in read_values:
+            value = read_values.pop(name)
             action = CounterAction.EXPECT_NONE if value is None else CounterAction.EXPECT
             guards.append(counter_command(command.id, [(action, name, value or 0)]))
     return guards
 
 
 def _value_after(command: ExtensionCommand, lowered: str, value: int | None) -> int | None:
+    """Return the value that a counter has after a command, given its lower-case name and its value before."""
     for action, name, number in operations_of(command):
         if lower(name) != lowered:
             continue

@@ -285,8 +285,8 @@ class PreparedView:
             return True
         return id_key not in self._changed and self._below is not None and self._below._is_deleted_by_prefix(id_key)
 
-    def _is_changed(self, found_by: bytes) -> bool:
-        return found_by in self._changed or (self._below is not None and self._below._is_changed(found_by))
+    def _is_changed(self, id_key: bytes) -> bool:
+        return id_key in self._changed or (self._below is not None and self._below._is_changed(id_key))
 
 
 def key(id: str) -> bytes:

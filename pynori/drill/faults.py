@@ -80,7 +80,7 @@ def obstacle(kind: str, node_count: int) -> str:
 
 def _faketime() -> Path | None:
     patterns = ("lib/*/faketime", "lib*/faketime", "local/lib/faketime")
-    return next((each for pattern in patterns for each in Path("/usr").glob(f"{pattern}/libfaketimeMT.so.1")), None)
+    return next((path for pattern in patterns for path in Path("/usr").glob(f"{pattern}/libfaketimeMT.so.1")), None)
 
 
 class Faults:
@@ -105,17 +105,19 @@ class Faults:
             # In the namespace the nodes believe that they are root, and root's file in /dev/shm may belong to another
             # user. So they get a /dev/shm of their own.
             shared = [] if nodes.folder.is_relative_to("/dev/shm") else ["/dev/shm"]
-            for place in (str(nodes.directory(SMALL_DISK_NODE)), *shared):
+            for mount_point in (str(nodes.directory(SMALL_DISK_NODE)), *shared):
                 subprocess.run(
-                    ["mount", "-t", "tmpfs", "-o", f"size={SMALL_DISK_MEGABYTES}m", "drill", place], check=True
+                    ["mount", "-t", "tmpfs", "-o", f"size={SMALL_DISK_MEGABYTES}m", "drill", mount_point], check=True
                 )
 
     def close(self) -> None:
         """Unmount the small disk, and keep its files beside the other nodes'. Call this after the nodes have ended."""
         if self._has_mount:
-            shutil.copytree(place := self._nodes.directory(SMALL_DISK_NODE), kept := place.with_suffix(".kept"))
-            subprocess.run(["umount", "--lazy", place], check=True)
-            kept.rename(place)
+            mount_point = self._nodes.directory(SMALL_DISK_NODE)
+            copy = mount_point.with_suffix(".kept")
+            shutil.copytree(mount_point, copy)
+            subprocess.run(["umount", "--lazy", mount_point], check=True)
+            copy.rename(mount_point)
 
     def strike(self, fault: Fault, round: Round) -> None:
         """Inject a fault, keep it up for its duration, and end it. Record in `round` what a node may have forgotten."""
@@ -178,7 +180,8 @@ class Faults:
         self._set_clock("+0")
 
     def _set_clock(self, offset: str) -> None:
-        (written := self._clock.with_suffix(".new")).write_text(offset)
+        written = self._clock.with_suffix(".new")
+        written.write_text(offset)
         written.rename(self._clock)
 
     @contextlib.contextmanager
@@ -246,7 +249,7 @@ class Faults:
         nodes.kill(FORGETFUL_NODE)
         if fault.variant % 2:
             shutil.rmtree(folder)
-        for added in [each for each in folder.rglob("*") if not (copy / each.relative_to(folder)).exists()]:
+        for added in [path for path in folder.rglob("*") if not (copy / path.relative_to(folder)).exists()]:
             if added.is_file():
                 added.unlink()
         shutil.copytree(copy, folder, dirs_exist_ok=True)
@@ -261,7 +264,7 @@ class Faults:
         nodes, spare = self._nodes, self._nodes.spare
         with contextlib.suppress(*FAILURES):
             tags = [
-                each["Tag"] for each in nodes.ask(1, "GET", "/admin/shards")["Nodes"] if each["Name"] == f"node{spare}"
+                node["Tag"] for node in nodes.ask(1, "GET", "/admin/shards")["Nodes"] if node["Name"] == f"node{spare}"
             ]
             if tags:
                 nodes.ask(1, "DELETE", f"/admin/cluster/node?nodeTag={tags[0]}", timeout_s=1)

@@ -55,12 +55,12 @@ class Clients:
 
     async def work(self, pause_s: float) -> None:
         """Run one client until `is_stopping` is set. `pause_s` is the mean pause between its requests."""
-        known: dict[bytes, Version] = {}
+        last_versions: dict[bytes, Version] = {}
         while not self.is_stopping:
             key = self._random.choice(self.keys)
-            reply = await self.perform(self._request(key, known.get(key, (0, ABSENT))))
+            reply = await self.perform(self._request(key, last_versions.get(key, (0, ABSENT))))
             if reply is not None and reply.outcome == "done":
-                known[key] = reply.version if self.history[-1].value is not None else (0, ABSENT)
+                last_versions[key] = reply.version if self.history[-1].value is not None else (0, ABSENT)
             await asyncio.sleep(self._random.expovariate(1 / pause_s))
 
     def _request(self, key: bytes, known: Version) -> Request:
@@ -76,7 +76,8 @@ class Clients:
 
     async def perform(self, request: Request, send: Send | None = None) -> Reply | None:
         """Send a request, retrying a write, and record it in the history. Return None if no response came."""
-        begin, expected = self.now(), None if request.if_match is None else request.if_match[1]
+        begin = self.now()
+        expected = None if request.if_match is None else request.if_match[1]
         for _ in range(1 if request.kind == "get" else TRIES_MAX):
             reply = await (send or self._send)(request)
             if reply is not None:

@@ -196,10 +196,10 @@ class NamespaceClients(LockClients):
 
     def _condition(self, key: bytes) -> messages.Condition:
         """Return the condition that a key still has the version or the value that was last read."""
-        known = self._known.get(key, KeyValue(key))
-        if known.version is not None and self._random.random() < 0.5:
-            return messages.Condition(key, value=messages.Value(known.value))
-        return messages.Condition(key, known.version or Version())
+        last_read = self._known.get(key, KeyValue(key))
+        if last_read.version is not None and self._random.random() < 0.5:
+            return messages.Condition(key, value=messages.Value(last_read.value))
+        return messages.Condition(key, last_read.version or Version())
 
 
 def _recorded_condition(condition: messages.Condition) -> Condition:

@@ -55,7 +55,9 @@ class Peaks(Workload):
 
         def unequal() -> list[str]:
             totals = [count for node in self.nodes.holders for count in counts(node)]
-            return [f"the nodes have these numbers of documents and index entries: {totals}"] * (len(set(totals)) > 1)
+            if len(set(totals)) > 1:
+                return [f"the nodes have these numbers of documents and index entries: {totals}"]
+            return []
 
         problems = self.nodes.settle(unequal)
         yield Check("replicas and indexes catch up after peaks", 0 if problems else counts(1)[0], problems)

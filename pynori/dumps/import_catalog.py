@@ -56,15 +56,15 @@ class CatalogImport:
     def add_index(self, text: bytes, is_legacy: bool) -> None:
         """Keep an index definition for `finish`. A pending replacement of an index takes the place of the original."""
         self._hold("Indexes", text)
-        found = legacy.index_of(text) if is_legacy and b'"IndexDefinition"' not in text else definition_of(text)
-        if found is None:
+        definition = legacy.index_of(text) if is_legacy and b'"IndexDefinition"' not in text else definition_of(text)
+        if definition is None:
             self._result.skip("Indexes")
-        elif isinstance(found, AutoIndexDefinition):
-            self._automatic.append(found)
+        elif isinstance(definition, AutoIndexDefinition):
+            self._automatic.append(definition)
         else:
-            name = str(found.get("Name") or "").removeprefix(REPLACEMENT_PREFIX)
-            if name not in self._static or name != found.get("Name"):
-                self._static[name] = found | {"Name": name}
+            name = str(definition.get("Name") or "").removeprefix(REPLACEMENT_PREFIX)
+            if name not in self._static or name != definition.get("Name"):
+                self._static[name] = definition | {"Name": name}
 
     def add_identity(self, text: bytes, is_legacy: bool) -> None:
         identity = decoded(text, Identity)

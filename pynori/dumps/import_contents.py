@@ -72,15 +72,17 @@ class ContentImport:
         """Return those attachments of a document or a revision whose contents are available. Report the rest as left
         out.
         """
-        found = []
-        for each in (metadata.attachments or ()) if self._is_wanted else ():
-            self._writes.result.count_attachment(kind, each.size)
-            if each.content in self._recent or self._is_stored(each.content) or self._copy(each.content):
-                found.append(replace(each, content_type=each.content_type or ""))
+        if not self._is_wanted:
+            return []
+        available = []
+        for listed in metadata.attachments or ():
+            self._writes.result.count_attachment(kind, listed.size)
+            if listed.content in self._recent or self._is_stored(listed.content) or self._copy(listed.content):
+                available.append(replace(listed, content_type=listed.content_type or ""))
             else:
-                what = f"attachment '{each.name}' of '{metadata.id}'"
+                what = f"attachment '{listed.name}' of '{metadata.id}'"
                 self._writes.result.leave_out(kind, what, "the dump does not contain its content")
-        return found
+        return available
 
     def _copy(self, content: Content) -> bool:
         """Copy a content from another shard, and return whether one had it."""
@@ -94,4 +96,4 @@ class ContentImport:
         with closing(self._writes.database.snapshot()) as snapshot:
             last = snapshot.extensions(Kind.CONTENT, content.digest.hex(), descending=True, count=1, bodies=False)
             rest_bytes = content.size_bytes - (content.chunk_count - 1) * CHUNK_SIZE_BYTES
-            return is_stored(snapshot, content) and all(each.body_size == rest_bytes for each in last)
+            return is_stored(snapshot, content) and all(chunk.body_size == rest_bytes for chunk in last)

@@ -125,15 +125,17 @@ class DocumentImport:
                 self._writes.add(self._write(metadata, json))
 
     def _write(self, metadata: Metadata, json: bytes) -> Write:
+        """Return the write that stores a document together with its attachments."""
         id, commands = metadata.id, []
         ticks = metadata.ticks if metadata.last_modified else 0
         flags = self._flags_with_history if metadata.has_flag("HasRevisions") else self._flags
-        for each in self._contents.attachments(KIND, metadata):
-            with self._writes.item(KIND, f"attachment '{each.name}' of '{id}'"):
-                commands.append(put_attachment(id, each.name, each.content_type or "", Upload(each.content, b"")))
+        for listed in self._contents.attachments(KIND, metadata):
+            with self._writes.item(KIND, f"attachment '{listed.name}' of '{id}'"):
+                commands.append(put_attachment(id, listed.name, listed.content_type or "", Upload(listed.content, b"")))
 
         def put(batch: Batch) -> None:
-            batch.flags, batch.ticks = flags | Flag.ARCHIVED if metadata.has_flag("Archived") else flags, ticks
+            batch.flags = flags | Flag.ARCHIVED if metadata.has_flag("Archived") else flags
+            batch.ticks = ticks
             batch.put(id, json)
             batch.flags = Flag.INTERIM
             for command in commands:

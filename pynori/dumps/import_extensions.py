@@ -62,6 +62,7 @@ class ExtensionImport:
     def add_counters(self, text: bytes) -> None:
         group = decoded(text, CounterGroup)
         names = group.values.names
+        # A deleted counter is a string. Any other is a list in which values and etags alternate.
         operations: list[CounterOperation] = [
             (CounterAction.DELETE, key, 0) if isinstance(shares, str)
             else (CounterAction.PUT, names.get(key, key), sum(shares[::2]))
@@ -83,7 +84,8 @@ class ExtensionImport:
         """Write the sums of the shares so far. The first sum of a counter replaces its value, and later ones
         add to it.
         """
-        shares, self._shares, begun = self._shares, Counter(), set()
+        shares, self._shares = self._shares, Counter()
+        begun = set()
         for (id, name), value in shares.items():
             with snapshot_with(self._writes.database, id) as snapshot:
                 row = find_named(snapshot, Kind.COUNTER, id, name)

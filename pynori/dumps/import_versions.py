@@ -98,13 +98,13 @@ class VersionImport:
     def flush_revisions(self) -> None:
         revisions, self._revisions, self._revisions_bytes = self._revisions, [], 0
 
-        def each() -> list[Write]:
+        def one_by_one() -> list[Write]:
             return [_write_of("RevisionDocuments", f"a revision of '{id}'", item) for id, item in revisions]
 
         if revisions:
             items = [item for _, item in revisions]
             self._writes.add(
-                Write("RevisionDocuments", "revisions", partial(add_items, items=items), each, items=items)
+                Write("RevisionDocuments", "revisions", partial(add_items, items=items), one_by_one, items=items)
             )
 
     def add_conflict(self, text: bytes) -> None:
@@ -123,7 +123,8 @@ class VersionImport:
             self._writes.result.leave_out("Conflicts", what, "a dump lacks the attachments of documents in conflict")
         ticks = moment_ticks(version.last_modified, "'LastModified'")
         with snapshot_with(self._writes.database, version.id) as snapshot:
-            vector, archived = _vector_of(version.change_vector), json is not None and "Archived" in str(version.flags)
+            vector = _vector_of(version.change_vector)
+            archived = json is not None and "Archived" in str(version.flags)
             item = conflict_item(snapshot, json, version.id, vector, ticks, collection, archived)
         write = _write_of("Conflicts", f"a version of '{version.id}'", item)
         if json is None or lower(version.id) in self._begun:
@@ -172,7 +173,8 @@ class VersionImport:
         ticks = moment_ticks(tombstone.last_modified, "'LastModified'") if tombstone.last_modified else 0
 
         def delete(batch: Batch) -> None:
-            batch.flags, batch.ticks = Flag.INTERIM if last is not None and is_deletion(last) else 0, ticks
+            batch.flags = Flag.INTERIM if last is not None and is_deletion(last) else 0
+            batch.ticks = ticks
             batch.delete(id)
 
         return delete

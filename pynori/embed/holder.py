@@ -228,15 +228,15 @@ class Guest:
 
     def scan_on(self, number: int) -> list[Any]:
         """Return the next items of a scan. An empty list means that the scan has ended and is closed."""
-        found, size_bytes = [], 0
-        for each in islice(self._scans[number], limits.SCAN_DOCUMENTS_STEP):
-            found.append(each)
-            size_bytes += len(each.json)
+        items, size_bytes = [], 0
+        for item in islice(self._scans[number], limits.SCAN_DOCUMENTS_STEP):
+            items.append(item)
+            size_bytes += len(item.json)
             if size_bytes > limits.CHUNK_SIZE_BYTES:
                 break
-        if not found:
+        if not items:
             self._scans.pop(number).close()
-        return found
+        return items
 
 
 def _is_done(held: Held, slot: int, number: int) -> bool:
@@ -244,7 +244,7 @@ def _is_done(held: Held, slot: int, number: int) -> bool:
     return held.store.position(f"joined/{slot}") == number
 
 
-def _numbered(held: Held, batch: Batch, slot: int, number: int) -> Batch:
+def _record_number(held: Held, batch: Batch, slot: int, number: int) -> Batch:
     """Add to a batch the commands that record the write's number, and the last etag before it, under its slot."""
     batch.set_position(f"joined/{slot}", number)
     batch.set_position(f"joined/{slot}/etag", held.store.last_etag)
@@ -259,9 +259,9 @@ def write_once(held: Held, commands: list[Any], slot: int, number: int) -> Seque
 def _write_guarded(held: Held, given: list[Any], checks: dict[str, str], slot: int, number: int) -> Sequence[Written]:
     commands = msgspec.convert(given, list[Command])
     if _is_done(held, slot, number):
-        return _results_again(held, commands, held.store.position(f"joined/{slot}/etag"))
+        return _rebuild_results(held, commands, held.store.position(f"joined/{slot}/etag"))
     transaction = Transaction(commands, checks)
-    _numbered(held, transaction.native, slot, number)
+    _record_number(held, transaction.native, slot, number)
     return held.write(transaction)[: len(commands)]
 
 
@@ -273,7 +273,7 @@ def _increment(held: Held, id: str, collection: str, amounts: Amounts, slot: int
 
 def _add_to_counter(held: Held, id: str, name: str, delta: int, slot: int, number: int) -> int:
     delta = 0 if _is_done(held, slot, number) else delta
-    return held.operations.add_to_counter(id, name, delta, _numbered(held, Batch(), slot, number))
+    return held.operations.add_to_counter(id, name, delta, _record_number(held, Batch(), slot, number))
 
 
 # The calls that must be applied exactly once, even if they are sent again. Their last arguments are a slot and a
@@ -283,16 +283,16 @@ COUNTED: dict[str, Callable[..., Any]] = {
 }  # fmt: skip
 
 
-def _results_again(held: Held, commands: list[Command], etag: int) -> list[Written]:
+def _rebuild_results(held: Held, commands: list[Command], etag: int) -> list[Written]:
     """Rebuild the results of a write that an earlier holder has made. `etag` is the last etag before that write."""
     results: list[Written] = []
     with contextlib.closing(held.snapshot()) as snapshot:
-        deleted = {folded(each.id) for each in snapshot.items_since(etag) if each.kind == "TOMBSTONE"}
+        deleted = {folded(row.id) for row in snapshot.items_since(etag) if row.kind == "TOMBSTONE"}
         for command in commands:
             stored: Stored | None
             if command.body is not None and command.id.endswith("/"):  # such an id gets its etag as its number
                 later = snapshot.by_prefix(command.id, start_after=f"{command.id}{etag:019}.")
-                stored = next((each for each in later if each.etag > etag and shows(command, each)), None)
+                stored = next((row for row in later if row.etag > etag and shows(command, row)), None)
                 if stored is None:
                     raise OutcomeNotKnown(f"the write is stored, but the id generated for '{command.id}' is not known")
                 etag = stored.etag

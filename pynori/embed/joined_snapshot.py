@@ -55,7 +55,7 @@ class JoinedSnapshot:
         return msgspec.convert(self._call("of_snapshot", "counts", [], {}), tuple[int, int, int])
 
     def collections(self) -> list[tuple[str, int, int, int]]:
-        return [tuple(each) for each in self._call("of_snapshot", "collections", [], {})]
+        return [tuple(row) for row in self._call("of_snapshot", "collections", [], {})]
 
     def by_prefix(self, prefix: str, **keywords: Any) -> Generator[ReceivedDocument, None, None]:
         return self._scan(ReceivedDocument, "by_prefix", [prefix], keywords)
@@ -79,8 +79,8 @@ class JoinedSnapshot:
 
         If only the scan refers to this snapshot, dropping the scan closes the channel and so ends the snapshot.
         """
-        while part := self._call("scan_on", number):
-            for fields in part:
+        while page := self._call("scan_on", number):
+            for fields in page:
                 if self._channel.is_closed:
                     raise DatabaseClosed(ENDED)
                 yield kind(*fields)

@@ -90,8 +90,8 @@ def _building(directory: Path) -> Iterator[Path]:
     if (lock := FileLock.take(hidden)) is None:
         raise AlreadyExists(f"another process is restoring to {directory}")
     try:
-        for left in hidden.iterdir():
-            shutil.rmtree(left)
+        for leftover in hidden.iterdir():
+            shutil.rmtree(leftover)
         yield hidden / directory.name
         (hidden / directory.name).rename(directory)
         sync_directory(directory.parent)

@@ -55,18 +55,20 @@ class Preview(msgspec.Struct, rename="pascal"):
 def describe(reader: Reader) -> Description:
     if isinstance(reader, SqlReader):
         return Description(reader.kind, columns=reader.columns)
-    found = Description(reader.kind, reader.source.compression, reader.encoding)
+    description = Description(reader.kind, reader.source.compression, reader.encoding)
     if isinstance(reader, TableReader):
-        found.heading_line = reader.table.heading.line
-        found.columns = {name: kind for name, kind in reader.layout.columns.items() if kind != UNUSED}
+        description.heading_line = reader.table.heading.line
+        description.columns = {name: kind for name, kind in reader.layout.columns.items() if kind != UNUSED}
     if isinstance(reader, CsvReader):
         separator = reader.layout.dialect.separator
-        found.separator = next((name for name, each in SEPARATOR_NAMES.items() if each == separator), separator)
+        description.separator = next(
+            (name for name, character in SEPARATOR_NAMES.items() if character == separator), separator
+        )
     elif isinstance(reader, WorkbookReader):
-        found.sheet = reader.sheet.name
+        description.sheet = reader.sheet.name
     elif isinstance(reader, JsonReader):
-        found.rows_at = ".".join(reader.envelope.path)
-    return found
+        description.rows_at = ".".join(reader.envelope.path)
+    return description
 
 
 def preview(reader: Reader, stored_collection: Callable[[str], str | None] | None = None) -> Preview:
@@ -74,11 +76,11 @@ def preview(reader: Reader, stored_collection: Callable[[str], str | None] | Non
 
     `stored_collection` returns the collection of the target's document with an id, or None if it has none.
     """
-    found = Preview(describe(reader), reader.notes())
+    result = Preview(describe(reader), reader.notes())
     maker = DocumentMaker(reader.options)
     documents = []
     replacing_count = 0
-    for row in _first_rows(reader, found):
+    for row in _first_rows(reader, result):
         try:
             id, body = maker.make(row)
             if id and stored_collection is not None and (collection := stored_collection(id)) is not None:
@@ -87,18 +89,18 @@ def preview(reader: Reader, stored_collection: Callable[[str], str | None] | Non
             documents.append(PreviewRow(row.line, id or None, msgspec.Raw(msgspec.json.format(body, indent=-1))))
         except Rejected as error:
             if row.reason != EMPTY:
-                found.rejected_rows.append(rejection(row, str(error), None))
-    found.rows = documents[: limits.IMPORT_PREVIEW_ROWS]
-    found.file.columns = found.file.columns or _field_types(documents)
-    found.notes += maker.notes()
-    found.rows_without_id = sum(not document.id for document in documents)
+                result.rejected_rows.append(rejection(row, str(error), None))
+    result.rows = documents[: limits.IMPORT_PREVIEW_ROWS]
+    result.file.columns = result.file.columns or _field_types(documents)
+    result.notes += maker.notes()
+    result.rows_without_id = sum(not document.id for document in documents)
     if stored_collection is not None:
-        found.rows_replacing = replacing_count
-    ids = [lower(each.id) for each in documents if each.id]
+        result.rows_replacing = replacing_count
+    ids = [lower(previewed.id) for previewed in documents if previewed.id]
     if repeated := len(ids) - len(set(ids)):
         outcome = "will be rejected" if isinstance(reader, SqlReader) and reader.is_keyed else "will replace it"
-        found.notes.append(f"{repeated} rows have the id of an earlier row, and {outcome}.")
-    return found
+        result.notes.append(f"{repeated} rows have the id of an earlier row, and {outcome}.")
+    return result
 
 
 def _require_collection(id: str, body: bytes, stored: str) -> None:
@@ -113,7 +115,7 @@ def _require_collection(id: str, body: bytes, stored: str) -> None:
         raise Rejected(f"the id '{id}' belongs to a document of the collection '{stored or '@empty'}'")
 
 
-def _first_rows(reader: Reader, found: Preview) -> list[Row]:
+def _first_rows(reader: Reader, result: Preview) -> list[Row]:
     rows: list[Row] = []
     size_bytes = 0
     try:
@@ -124,17 +126,17 @@ def _first_rows(reader: Reader, found: Preview) -> list[Row]:
             rows.append(row)
             size_bytes += len(row.source or row.text)
         else:
-            found.is_whole_file = True
+            result.is_whole_file = True
     except BrokenFile as error:
-        found.error = str(error)
-    found.rows_read = len(rows)
+        result.error = str(error)
+    result.rows_read = len(rows)
     return rows
 
 
 def _field_types(documents: list[PreviewRow]) -> dict[str, str]:
     types: dict[str, set[str]] = {}
-    for each in documents:
-        for name, value in msgspec.json.decode(each.document, type=dict[str, msgspec.Raw]).items():
+    for row in documents:
+        for name, value in msgspec.json.decode(row.document, type=dict[str, msgspec.Raw]).items():
             types.setdefault(name, set()).add(_TYPES_BY_START.get(bytes(value)[:1], "number"))
     types.pop("@metadata", None)
     return {name: " or ".join(sorted(kinds - {"null"})) or "null" for name, kinds in types.items()}

@@ -50,14 +50,14 @@ class SqlReader(Reader):
                 self.kind = f"table {'.'.join(table)} of {address}"
                 self.statement, key = self._sql.select_all(table)
                 options = replace(options, collection=options.collection or table[-1])
-            found = self._sql.columns(self.statement)
-            self.columns = _named(found, options)
+            source_columns = self._sql.columns(self.statement)
+            self.columns = _named(source_columns, options)
         except BaseException:
             self.close()
             raise
         super().__init__(Source(io.BytesIO()), options, "")
         is_keyed = options.id_field is None and not options.new_ids
-        self._key = [[name for name, _ in found].index(column) for column in key if is_keyed]
+        self._key = [[name for name, _ in source_columns].index(column) for column in key if is_keyed]
 
     @property
     def is_keyed(self) -> bool:
@@ -107,14 +107,14 @@ class SqlReader(Reader):
         tables = self._sql.tables()
         if name is None and len(tables) == 1:
             return tables[0]
-        found = None if name is None else self._sql.find(name)
-        if found is None:
-            shown = [".".join(each) for each in tables[:_TABLES_SHOWN_MAX]] + ["..."] * (
-                len(tables) > _TABLES_SHOWN_MAX
-            )
-            wrong = "--table or --query is required" if name is None else f"there is no table {excerpt(name)}"
-            raise InvalidArgument(f"{wrong}. The tables are: {', '.join(shown) or 'none'}.")
-        return found
+        table = None if name is None else self._sql.find(name)
+        if table is None:
+            shown = [".".join(parts) for parts in tables[:_TABLES_SHOWN_MAX]]
+            if len(tables) > _TABLES_SHOWN_MAX:
+                shown.append("...")
+            problem = "--table or --query is required" if name is None else f"there is no table {excerpt(name)}"
+            raise InvalidArgument(f"{problem}. The tables are: {', '.join(shown) or 'none'}.")
+        return table
 
     def _values(self, name: str, cells: list[str], reasons: dict[int, str]) -> list[str]:
         """The JSON of a column, as the options want it."""
@@ -137,11 +137,13 @@ class SqlReader(Reader):
         return values
 
 
-def _named(found: list[tuple[str, str]], options: ImportOptions) -> dict[str, str]:
+def _named(source_columns: list[tuple[str, str]], options: ImportOptions) -> dict[str, str]:
     """The type of each column, by the name of its property."""
-    names = list(options.names or (name for name, _ in found))
-    if not found or len(names) != len(found):
-        raise InvalidArgument(f"the source has {len(found)} columns, but {len(names) or 'at least 1'} are expected")
+    names = list(options.names or (name for name, _ in source_columns))
+    if not source_columns or len(names) != len(source_columns):
+        raise InvalidArgument(
+            f"the source has {len(source_columns)} columns, but {len(names) or 'at least 1'} are expected"
+        )
     for index, name in enumerate(names):
         if name in (*names[:index], "@metadata"):
             raise InvalidArgument(f"the column name {excerpt(name)} is taken. Rename it with AS or --columns.")
@@ -150,11 +152,12 @@ def _named(found: list[tuple[str, str]], options: ImportOptions) -> dict[str, st
             raise InvalidArgument(f"there is no column {excerpt(name)}. The columns are: {', '.join(names)}.")
     if (options.decimal or options.date_formats) and not options.types:
         raise InvalidArgument("on a SQL database, --decimal and --date-format apply only to the columns of --type")
-    kinds = {name: "text" if options.keep_text else kind for name, (_, kind) in zip(names, found, strict=True)}
+    kinds = {name: "text" if options.keep_text else kind for name, (_, kind) in zip(names, source_columns, strict=True)}
     return kinds | dict(options.types)
 
 
 def _text(json: str) -> str:
+    """Return the content of a JSON string, and any other JSON value as it is."""
     if json[0] != '"':
         return json
     try:

@@ -38,7 +38,7 @@ def parse(text: str, *, geographic: bool = True, units: Units = Units.KILOMETERS
         return shapes.point(float(uri[2]), float(uri[1]), geographic=geographic)
     bare = _BARE.match(text)
     if bare is not None:
-        return _bare(text, [float(each) for each in bare.groups() if each is not None], geographic)
+        return _bare(text, [float(number) for number in bare.groups() if number is not None], geographic)
     reader = _Reader(text, geographic, units)
     shape = reader.shape(0)
     if reader.kind != "end":
@@ -47,6 +47,7 @@ def parse(text: str, *, geographic: bool = True, units: Units = Units.KILOMETERS
 
 
 def _bare(text: str, numbers: list[float], geographic: bool) -> Shape:
+    """Return the shape for bare numbers: a box of four, or a point. With a comma, the latitude is first."""
     if len(numbers) == 4:
         return shapes.box(*numbers, geographic=geographic)
     x, y = reversed(numbers) if "," in text else numbers
@@ -64,6 +65,7 @@ class _Reader:
         self.next()
 
     def next(self) -> None:
+        """Advance to the next token."""
         match = _TOKEN.match(self.text, self.here)
         self.start = self.here
         if match is None:
@@ -81,11 +83,13 @@ class _Reader:
         return InvalidArgument(f"expected {expected} at character {self.start} of the WKT string, got '{upcoming}'")
 
     def mark(self, mark: str) -> None:
+        """Consume a punctuation mark that must come next."""
         if self.kind != "mark" or self.value != mark:
             raise self.wrong(f"'{mark}'")
         self.next()
 
     def accept(self, mark: str) -> bool:
+        """Consume a punctuation mark if it comes next, and return whether it did."""
         if self.kind == "mark" and self.value == mark:
             self.next()
             return True
@@ -170,10 +174,10 @@ class _Reader:
         return shapes.many(shapes.point(x, y, geographic=self.geographic) for x, y in pairs)
 
     def lines(self, depth: int) -> Shape:
-        return shapes.many(shapes.line(each, geographic=self.geographic) for each in self.separated(self.pairs))
+        return shapes.many(shapes.line(points, geographic=self.geographic) for points in self.separated(self.pairs))
 
     def polygons(self, depth: int) -> Shape:
-        return shapes.many(shapes.polygon(each, geographic=self.geographic) for each in self.separated(self.rings))
+        return shapes.many(shapes.polygon(rings, geographic=self.geographic) for rings in self.separated(self.rings))
 
     def collection(self, depth: int) -> Shape:
         return shapes.many(self.separated(lambda: self.shape(depth + 1)))

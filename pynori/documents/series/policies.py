@@ -99,8 +99,8 @@ class PolicyRound:
         policies = self._configuration.policies_of(metadata.get("@collection") or "@empty")
         if not policies.has_work:
             return
-        names = (each.partition(ROLLUP_SEPARATOR)[0] for each in metadata.get("@timeseries") or ())
-        for lowered, name in {lower(each): each for each in names}.items():
+        names = (series_name.partition(ROLLUP_SEPARATOR)[0] for series_name in metadata.get("@timeseries") or ())
+        for lowered, name in {lower(series_name): series_name for series_name in names}.items():
 
             def levels(snapshot: DocumentSnapshot, name: str = name) -> Levels:
                 return Levels(Series(snapshot, id, name), policies.chain, self._now)
@@ -169,8 +169,10 @@ def _ranges(
         changed += [(row.start, source.reach(row)) for row in rows if row.series == lower(source.name)]
         # A rollup must have no gaps, so also cover everything after its end. For a new policy, that is all old entries.
         for low, high in sorted([*changed, (levels.written_until(level), TIME_MAX)]):
-            if ranges and ranges[-1][0] == level and low <= ranges[-1][2] + 1:
-                ranges[-1] = level, ranges[-1][1], max(high, ranges[-1][2])
-            else:
-                ranges.append((level, low, high))
+            if ranges:
+                last_level, last_low, last_high = ranges[-1]
+                if last_level == level and low <= last_high + 1:
+                    ranges[-1] = level, last_low, max(high, last_high)
+                    continue
+            ranges.append((level, low, high))
     return ranges

@@ -53,7 +53,9 @@ class Holder:
     connections: dict[Connection, asyncio.Transport] = field(default_factory=dict)
 
     def forget_closed(self) -> None:
-        self.connections = {each: its for each, its in self.connections.items() if not its.is_closing()}
+        self.connections = {
+            connection: transport for connection, transport in self.connections.items() if not transport.is_closing()
+        }
 
 
 class Door:
@@ -97,8 +99,8 @@ class Door:
         connection.caller = replace(caller, address=address_of(transport))
         if caller.certificate not in self._holders:
             self._holders[caller.certificate] = Holder(caller, client_certificate(caller.certificate).not_after)
-            known = self.server.state.certificates.get(caller.id)
-            if known is not None and not known.is_named_by(caller.thumbprint):
+            registration = self.server.state.certificates.get(caller.id)
+            if registration is not None and not registration.is_named_by(caller.thumbprint):
                 self.server.tasks.start("note of a renewal", self._note_renewal(caller))
         self._holders[caller.certificate].connections[connection] = transport
         self.record(caller.name, **about_caller(connection.caller), outcome="accepted")

@@ -38,8 +38,8 @@ async def put(request: Request) -> Response:
     from pynori.server.tasks.etl.cdc_sinks import STATE_NAME, source_address
 
     record, task = record_of(request), etl.definition_of(request, CDC_SINK, request.json_object())
-    if string := CDC_SINK.connection_string(record, task):
-        await asyncio.to_thread(source_address, string, request.server.databases.etl_folders)
+    if connection_string := CDC_SINK.connection_string(record, task):
+        await asyncio.to_thread(source_address, connection_string, request.server.databases.etl_folders)
     await asyncio.to_thread(_compile, request.server.databases.find(request.database_name).database, task)
     postgres, group = task.get("Postgres") or {}, values_id(record)
     task.pop(STATE_NAME, None)
@@ -48,9 +48,9 @@ async def put(request: Request) -> Response:
     if earlier is None:
         # A definition that is copied from another database's task must not take that task's slot.
         is_copy = task.get(OWNER) not in (None, group)
-        asked = {"Postgres": {} if is_copy else postgres, OWNER: group}
-        names = names_of(asked, group, int.from_bytes(request.server.rand.random_bytes(8)))
-        _check_slot_is_free(request, names.slot, string)
+        requested = {"Postgres": {} if is_copy else postgres, OWNER: group}
+        names = names_of(requested, group, int.from_bytes(request.server.rand.random_bytes(8)))
+        _check_slot_is_free(request, names.slot, connection_string)
     else:
         names = names_of(earlier.stored, group, earlier.status_id)
         for field, name in (("SlotName", names.slot), ("PublicationName", names.publication)):
@@ -161,15 +161,15 @@ async def _at_source(
     from pynori.server.tasks.etl.cdc_sinks import source_address
     from pynori.sql.postgresql import Interrupt, Session
 
-    if string := typed(body, Connection=OBJECT).get("Connection"):
+    if connection_string := typed(body, Connection=OBJECT).get("Connection"):
         request.require(Permission.OPERATOR, "a connection string")
-    elif not (string := CDC_SINK.connection_string(record_of(request), naming)):
+    elif not (connection_string := CDC_SINK.connection_string(record_of(request), naming)):
         name = naming.get("ConnectionStringName")
         raise InvalidArgument(f"SQL connection string '{name}' was not found in the database configuration.")
     interrupt = Interrupt()
 
     def run() -> dict[str, Any]:
-        address = source_address(string, request.server.databases.etl_folders)
+        address = source_address(connection_string, request.server.databases.etl_folders)
         with closing(Session(address, interrupt)) as session:
             return work(session)
 

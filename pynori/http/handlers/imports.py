@@ -59,10 +59,10 @@ def options_of(request: Request) -> ImportOptions:
 
     An unknown key is an error too, because a misspelled `dry-run` must not store anything.
     """
-    known = [*OWN_KEYS, *(option.name for option in OPTIONS)]
+    valid_keys = [*OWN_KEYS, *(option.name for option in OPTIONS)]
     for key in request.query:
-        if key not in known:
-            raise InvalidArgument(f"unknown import option '{key}'; expected one of {', '.join(known)}")
+        if key not in valid_keys:
+            raise InvalidArgument(f"unknown import option '{key}'; expected one of {', '.join(valid_keys)}")
     try:
         return parse_options(lambda option: request.texts(option.name))
     except ValueError as error:
@@ -105,8 +105,8 @@ class Upload:
                 if self._request.flag("dry-run"):
                     self.rejected.close()
                     return json_response(preview(reader, self._stored_collection))
-                known_by = name or self._cover.hide(reader.first_row())
-                stem = digest(plain_name(self._request.database_name).lower(), self._options.collection, known_by)
+                file_identity = name or self._cover.hide(reader.first_row())
+                stem = digest(plain_name(self._request.database_name).lower(), self._options.collection, file_identity)
                 run_import(reader, self._target, Place(folder / stem, cover=self._cover), self, self.counts)
         except BrokenFile as error:
             stored = (
@@ -151,6 +151,7 @@ class Upload:
 
 
 def with_rejected_rows(summary: dict[str, Any], rejected: IO[bytes]) -> Iterator[bytes]:
+    """Yield the summary as a JSON object, with the rows in the file `rejected` as its last member."""
     with rejected:
         yield encode_json(summary)[:-1] + b',"RejectedRows":['
         rejected.seek(0)

@@ -135,7 +135,7 @@ class RpcListener(Listener):
     def _families(self) -> Iterator[Metric]:
         connections = self.rpc.connections
         yield GaugeMetricFamily("pynori_rpc_connections", "Open gRPC connections.", len(connections))
-        calls = sum(len(each.calls) for each in connections)
+        calls = sum(len(connection.calls) for connection in connections)
         yield GaugeMetricFamily("pynori_rpc_calls", "Open gRPC calls, including watches.", calls)
         yield GaugeMetricFamily(
             "pynori_rpc_buffered_bytes", "Memory of gRPC messages that are being received or sent.",

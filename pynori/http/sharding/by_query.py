@@ -83,6 +83,7 @@ async def _start_somewhere(orchestrator: Orchestrator, query: QueryRequest) -> R
     if WAIT_FOR_INDEXES in request.query:
         timeout_ms = timespan_ms(request.text(WAIT_FOR_INDEXES))
         is_needed = request.flag("throwontimeoutinwaitforindexes", True)
+        # The fields of `save_waits.Waits` from `replicas_ms` on. The first three say not to wait for replicas.
         index_wait = [None, None, False, timeout_ms, request.texts("waitforspecificindexes"), is_needed]
     id = request.number("operationid", 0)
     order = Order(encode_request(query), options, index_wait, id, request.caller.id, request.url)

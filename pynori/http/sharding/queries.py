@@ -43,12 +43,12 @@ async def run_query(orchestrator: Orchestrator) -> Answer:
     request = orchestrator.request
     clock = request.server.clock
     began_ms = clock.monotonic_ms()
-    asked = await _query_of(request)
-    if asked.debug == "explain":
+    query_request = await _query_of(request)
+    if query_request.debug == "explain":
         return await settle(orchestrator.forward(orchestrator.any_shard()))
-    if aggregates.handles(orchestrator, asked):
-        return await aggregates.respond(orchestrator, asked)
-    query = await open_query(orchestrator, asked)
+    if aggregates.handles(orchestrator, query_request):
+        return await aggregates.respond(orchestrator, query_request)
+    query = await open_query(orchestrator, query_request)
     etag = str(query.facts.result_etag)
     fields = etag_field(etag) + (NO_CACHE if is_volatile(query.plan.query) else b"")
     if request.has_cached(etag):
@@ -63,20 +63,20 @@ async def run_query(orchestrator: Orchestrator) -> Answer:
 async def stream(orchestrator: Orchestrator) -> Answer:
     """Stream the results of a query, as `handlers.queries.stream` does."""
     request = orchestrator.request
-    asked = await _query_of(request, streams=True)
+    query_request = await _query_of(request, streams=True)
     form = queries.stream_format(request)
-    if aggregates.handles(orchestrator, asked):
-        return await aggregates.respond(orchestrator, asked)
+    if aggregates.handles(orchestrator, query_request):
+        return await aggregates.respond(orchestrator, query_request)
     if form == "csv":
-        return await _stream_table(orchestrator, replace(asked, time_series_names=True))
-    tree = parsed(asked)
+        return await _stream_table(orchestrator, replace(query_request, time_series_names=True))
+    tree = parsed(query_request)
     may_fail_late = tree.select is not None or tree.filter is not None
     if may_fail_late and request.flag("checkfirst"):
-        async with aclosing(await open_query(orchestrator, asked)) as first:
-            async for _ in first.results():
+        async with aclosing(await open_query(orchestrator, query_request)) as trial:
+            async for _ in trial.results():
                 pass
         may_fail_late = False  # if it fails after all, the connection is cut
-    query = await open_query(orchestrator, asked)
+    query = await open_query(orchestrator, query_request)
     pieces = (responses.stream_lines if form == "jsonl" else responses.stream_object)(query, request.server.clock)
     if form == "jsonl" and queries.is_from_node(request):
         pieces = responses.with_failure_for_node(pieces, request)

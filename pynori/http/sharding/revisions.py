@@ -50,18 +50,18 @@ async def delete(orchestrator: Orchestrator) -> Response:
     body = typed(orchestrator.request.json_object(), DocumentIds=TEXTS)
     if not body.get("DocumentIds"):
         raise InvalidArgument("request 'DocumentIds' cannot be null or empty.")
-    left = body["DocumentIds"]
+    remaining_ids = body["DocumentIds"]
     total = 0
 
     async def delete_rest() -> None:
         """Go on with the present map, because a resharding may switch between two shards."""
-        nonlocal left, total
+        nonlocal remaining_ids, total
         orchestrator.map = orchestrator.shards.map
-        for shard, ids in orchestrator.by_shard(left):
+        for shard, ids in orchestrator.by_shard(remaining_ids):
             deleted = await orchestrator.json(shard, body=encode_json({**body, "DocumentIds": ids}))
             total += deleted["TotalDeletes"]
             done = set(ids)
-            left = [id for id in left if id not in done]
+            remaining_ids = [id for id in remaining_ids if id not in done]
 
     await orchestrator.shards.retrying(delete_rest)
     return json_response({"TotalDeletes": total})

@@ -176,13 +176,15 @@ async def operation(orchestrator: Orchestrator) -> Answer:
     }
     for instance in instances.values():
         try:
-            found = await network.send(instance, OPERATION_CALL, (id, False))
+            owner_and_state = await network.send(instance, OPERATION_CALL, (id, False))
         except PynoriError:
             continue
-        if found is not None:
-            if not request.caller.may_follow(request.database_name, found[0]):
+        if owner_and_state is not None:
+            if not request.caller.may_follow(request.database_name, owner_and_state[0]):
                 request.refuse(f"operation {id} was not started with this certificate")
-            return _operation_response(await network.send(instance, OPERATION_CALL, (id, True)) if kills else found)
+            return _operation_response(
+                await network.send(instance, OPERATION_CALL, (id, True)) if kills else owner_and_state
+            )
     return await orchestrator.send(orchestrator.any_shard())  # which says that there is none
 
 
@@ -195,9 +197,10 @@ def serve_operation_of(found: Operations | None, id: int, kills: bool) -> tuple[
     return found.owner(id), b"" if kills else encode_json(found.state(id))
 
 
-def _operation_response(found: Sequence[Any] | None) -> Response:
-    assert found is not None
-    return Response(200, found[1]) if found[1] else Response(204)
+def _operation_response(owner_and_state: Sequence[Any] | None) -> Response:
+    """Return the response for a result of `serve_operation_of`: the state, or 204 after a cancellation."""
+    assert owner_and_state is not None
+    return Response(200, owner_and_state[1]) if owner_and_state[1] else Response(204)
 
 
 def register(server: Server) -> None:

@@ -46,14 +46,14 @@ def find_envelope(sample: str, options: ImportOptions, *, is_lines: bool) -> Env
     if options.rows_at == "." or (options.rows_at is None and is_lines):
         return Envelope()
     outline = _outline(sample)
-    known = _known(outline.values)
+    recognized = _known(outline.values)
     if options.rows_at is not None:
         path = (options.rows_at,) if (options.rows_at,) in outline.values else tuple(options.rows_at.split("."))
-        return known if known and known.path == path else Envelope(path)
+        return recognized if recognized and recognized.path == path else Envelope(path)
     if not outline.is_alone or {("@metadata",), ("_id",), (options.id_field,)} & outline.values.keys():
         return Envelope()
-    if known:
-        return known
+    if recognized:
+        return recognized
     _refuse_columns(outline.values)
     lists = [path for path, value in outline.values.items() if value.startswith("[{")]
     if not lists:
@@ -98,6 +98,7 @@ def _outline(sample: str) -> _Outline:
 
 
 def _outline_members(scanner: Scanner, parent: tuple[str, ...], values: dict[tuple[str, ...], str]) -> None:
+    """Add the members of the object at the scanner's position to `values`, as `_Outline` describes them."""
     for name in scanner.members():
         path = (*parent, readable(name))
         values[path] = scanner.peek()
@@ -112,6 +113,8 @@ def _outline_members(scanner: Scanner, parent: tuple[str, ...], values: dict[tup
 
 
 def _known(values: dict[tuple[str, ...], str]) -> Envelope | None:
+    """Return the known envelope that an outline's values match, or None."""
+
     def first_row(name: str) -> str:
         return values.get((name,), "") if values.get((name,), "").startswith("[") else ""
 

@@ -62,24 +62,24 @@ class ColumnSurvey:
         wanted = max(limits.IMPORT_EXAMPLES_MAX - len(self._examples), 0)
         self._examples.update(value[:_EXAMPLE_LENGTH_MAX] for value in distinct[:wanted])
 
-        def place(value: str) -> tuple[int, str]:
-            return next(
-                record.line for record, cell in zip(records, cells, strict=True) if cell.strip() == value
-            ), value
+        def with_first_line(value: str) -> tuple[int, str]:
+            line = next(record.line for record, cell in zip(records, cells, strict=True) if cell.strip() == value)
+            return line, value
 
+        # A cell that a workbook marks as text rules out numbers, unless the user has given --decimal.
         marked = (cell.strip() for cell in cells if type(cell) is TextCell) if TextCell in map(type, cells) else ()
-        text = next((value for value in marked if value in values), None)
+        first_marked = next((value for value in marked if value in values), None)
         for kind, parse in list(self._parsers.items()):
-            misfit = text if kind == "number" and not self._spelling.decimal else None
+            misfit = first_marked if kind == "number" and not self._spelling.decimal else None
             if misfit is None and not (kind == "number" and are_plain_numbers(distinct, self._spelling)):
                 misfit = next((value for value in distinct if parse(value) is None), None)
             if misfit is not None:
-                self._misfits[kind] = place(misfit)
+                self._misfits[kind] = with_first_line(misfit)
                 del self._parsers[kind]
         if "number" in self._parsers and not self.has_decimal_point and "." in "".join(distinct):
             dotted = [value for value in distinct if "." in value]
             self.has_decimal_point = not all(map(_THOUSANDS.fullmatch, dotted))
-            self.doubtful = self.doubtful or place(dotted[0])
+            self.doubtful = self.doubtful or with_first_line(dotted[0])
 
     def fitting_decimals(self) -> list[str]:
         """The values of --decimal that would make numbers of this column of text."""
@@ -105,7 +105,10 @@ class ColumnSurvey:
             return f"{column} stays text: line {line} has {excerpt(value)}. For numbers, use {choices}."
         for kind, (line, value) in self._misfits.items():
             parse = parser_of(kind, self._spelling, is_declared=kind == "number")
-            if 2 * sum(parse(each) is not None for each in self._examples) >= len(self._examples) > (kind != "number"):
+            # Suggest a type that at least half of the examples fit. Only a number is suggested for a single example.
+            fitting_count = sum(parse(sample) is not None for sample in self._examples)
+            examples_min = 1 if kind == "number" else 2
+            if 2 * fitting_count >= len(self._examples) >= examples_min:
                 is_marked = parser_of(kind, self._spelling)(value) is not None  # only the workbook speaks against it
                 what = excerpt(value) + (" in a text cell" if is_marked else "")
                 option = f"--type {excerpt(f'{self.name}={kind}')}"
@@ -121,7 +124,7 @@ class ColumnSurvey:
     def _fitting_date_formats(self) -> list[str]:
         if not all(map(_DATE_LIKE.fullmatch, self._examples)):
             return []
-        has_time = any(":" in each for each in self._examples)
+        has_time = any(":" in example for example in self._examples)
         formats = ["iso", *(day + time for day in _DAYS for time in _TIMES)] if has_time else _DAYS
         spellings = {form: replace(self._spelling, date_formats=(form,)) for form in formats}
         return [form for form in formats if all(map(parser_of("date", spellings[form]), self._examples))]

@@ -81,21 +81,21 @@ def read_records(pieces: Iterable[str], dialect: Dialect, first_line: int = 1) -
 
 def _lines(pieces: Iterable[str]) -> Iterator[str]:
     """The lines with their ends, which are LF, CR LF or CR."""
-    begun: list[str] = []
-    count = begun_size = 0
+    partial_line: list[str] = []
+    count = partial_size = 0
     for piece in pieces:
         lines = io.StringIO(piece, newline="").readlines()
         rest = "" if not lines or piece.endswith(("\n", "\r")) else lines.pop()
         if lines:
-            lines[0] = "".join(begun) + lines[0]
-            begun, begun_size = [], 0
+            lines[0] = "".join(partial_line) + lines[0]
+            partial_line, partial_size = [], 0
             count += len(lines)
             yield from lines
-        begun.append(rest)
-        begun_size += len(rest)
-        if begun_size > limits.IMPORT_ROW_SIZE_BYTES_MAX:
+        partial_line.append(rest)
+        partial_size += len(rest)
+        if partial_size > limits.IMPORT_ROW_SIZE_BYTES_MAX:
             raise BrokenFile(f"line {count + 1} is {too_long()}")
-    if last := "".join(begun).removesuffix("\x1a"):  # the end mark of DOS
+    if last := "".join(partial_line).removesuffix("\x1a"):  # the end mark of DOS
         yield last
 
 
@@ -161,14 +161,14 @@ class _Splitter:
             self._take_line()
             position = 0
         value = "".join(parts)
-        behind, end = self._unquoted(content.end() + 1)
-        if not behind.strip():
+        after_quote, end = self._unquoted(content.end() + 1)
+        if not after_quote.strip():
             return value.replace(quote * 2, quote), end
         if len(parts) > 1:
             raise _WrongQuote(_NEVER_CLOSED)
         if value.endswith("\\"):
             raise _WrongQuote(f"a quote within a value is written \\{quote}; CSV doubles it: {quote * 2}")
-        if self._dialect.separator in value or quote in behind:
+        if self._dialect.separator in value or quote in after_quote:
             raise _WrongQuote("text follows a closing quote; double the quotes within a value, or use --quote none")
         return None
 

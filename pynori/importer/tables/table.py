@@ -114,13 +114,14 @@ class Table:
 
     def _column(self, name: str, option: str) -> str:
         """Return the column that an option names. Case is ignored unless it distinguishes two columns."""
-        alike = [each for each in self._names if each.casefold() == name.strip().casefold()]
+        alike = [column for column in self._names if column.casefold() == name.strip().casefold()]
         if name in alike or len(alike) == 1:
             return name if name in alike else alike[0]
-        known = ", ".join(map(excerpt, self._names[:_NAMES_SHOWN_MAX]))
-        raise BrokenFile(f"{option}: the table has no column {excerpt(name)}. It has {known}")
+        column_names = ", ".join(map(excerpt, self._names[:_NAMES_SHOWN_MAX]))
+        raise BrokenFile(f"{option}: the table has no column {excerpt(name)}. It has {column_names}")
 
     def _kinds_of(self, name: str) -> list[str]:
+        """Return the types to try for a column, in the order of preference. Without any, none is guessed."""
         if self._options.keep_text or name in self._declared or name in ("@id", "@collection", "@metadata.@collection"):
             return []
         kinds = ["date"] if self._options.date_formats else []
@@ -132,6 +133,7 @@ class Table:
         return kinds
 
     def _warning_about(self, records: Sequence[Record]) -> str:
+        """Return a warning about the first record that suggests that the file is not plain CSV, or ""."""
         separator = self.dialect.separator
         trace, words = _NEARLY_CSV.get(separator, (None, ""))
         for record in records:
@@ -144,10 +146,10 @@ class Table:
 
     def _check_decimal(self) -> None:
         """Raise BrokenFile for a number such as 1.234 if the table may use decimal commas, where that means 1234."""
-        numbers = [each for each in self._surveys if each.kind == "number" and each.name != self.id_field]
-        if self._options.decimal or any(each.has_decimal_point for each in numbers):
+        numbers = [column for column in self._surveys if column.kind == "number" and column.name != self.id_field]
+        if self._options.decimal or any(column.has_decimal_point for column in numbers):
             return
-        if self.dialect.separator == ";" or any(each.fitting_decimals() == ["comma"] for each in self._surveys):
+        if self.dialect.separator == ";" or any(column.fitting_decimals() == ["comma"] for column in self._surveys):
             for survey in numbers:
                 if survey.doubtful:
                     line, value = survey.doubtful
