@@ -21,26 +21,26 @@ if TYPE_CHECKING:
 
 async def generate(request: Request) -> Response:
     """Create and register a client certificate, and return it with its key as a zip archive."""
-    registry, definition = registry_of(request), definition_of(request)
+    certificates, definition = registry_of(request), definition_of(request)
     expires_at = given_end(definition, request.server.clock.now())
-    stem, archive = await registry.generate(given_rights(definition), expires_at, definition.get("Password"))
+    stem, archive = await certificates.generate(given_rights(definition), expires_at, definition.get("Password"))
     fields = field("Content-Disposition", f"attachment; filename={quote(stem)}.zip")
     return Response(200, archive, fields + field("Cache-Control", "no-store"), b"application/octet-stream")
 
 
 async def put(request: Request) -> Response:
     """Register a client certificate. It replaces one with the same key and issuer."""
-    registry, definition = registry_of(request), definition_of(request)
+    certificates, definition = registry_of(request), definition_of(request)
     if not definition.get("Certificate"):
         raise InvalidArgument("the body must have 'Certificate': PEM, or the base64 of a DER, PEM or PFX file")
-    await registry.upload(given_rights(definition), definition["Certificate"], definition.get("Password"))
+    await certificates.upload(given_rights(definition), definition["Certificate"], definition.get("Password"))
     return Response(201)
 
 
 async def edit(request: Request) -> Response:
     """Replace the name, the clearance and the permissions of a certificate, or disable it."""
-    registry, definition = registry_of(request), definition_of(request)
-    await registry.edit(checked_thumbprint(definition.get("Thumbprint") or ""), given_rights(definition))
+    certificates, definition = registry_of(request), definition_of(request)
+    await certificates.edit(checked_thumbprint(definition.get("Thumbprint") or ""), given_rights(definition))
     return Response(201)
 
 
