@@ -87,9 +87,10 @@ class Restoration:
 
     def pieces(self, check: Check) -> Iterator[tuple[Piece, bytes, str]]:
         """Yield the packed pieces of the chain, each with the name of its file."""
-        for number, each in enumerate(self._files, 1):
-            self._file_number, name = number, self._backups.address_of(each.path)
-            with self._backups.read(each.path) as file:
+        for number, backup in enumerate(self._files, 1):
+            self._file_number = number
+            name = self._backups.address_of(backup.path)
+            with self._backups.read(backup.path) as file:
                 for piece, packed in FileReader(file, name).pieces(self._backup_key):
                     check()
                     yield piece, packed, name
@@ -147,7 +148,7 @@ class Rows:
         for records in map(read_entries, self.plain(Piece.COLLECTIONS)):
             restore_records(store, True, records)
         for records in map(read_entries, self.plain(Piece.DATABASE)):
-            restore_records(store, False, [each for each in records if not each[0].startswith(_LEFT_BEHIND)])
+            restore_records(store, False, [record for record in records if not record[0].startswith(_LEFT_BEHIND)])
         restore_state(store, self.summary.change_vector.encode(), self.count)
         if indexes is not None:
             adopt_images(indexes, format_database_id(store.database_id), key)
@@ -166,8 +167,8 @@ class Rows:
                 write_piece(indexes, unpack(packed, name))
             elif piece == Piece.ROWS:
                 rows = unpack(packed, name)
-                if alive := bitmaps.get(NUMBER.unpack_from(rows)[0] // ETAGS_PER_BITMAP):
-                    step.append((rows, alive))
+                if live_bitmap := bitmaps.get(NUMBER.unpack_from(rows)[0] // ETAGS_PER_BITMAP):
+                    step.append((rows, live_bitmap))
                     size_bytes += len(rows)
             if size_bytes >= limits.RESTORE_STEP_SIZE_BYTES:
                 yield step

@@ -34,20 +34,20 @@ def command() -> None:
 def status(url: str) -> None:
     """Show the leader, the quorum, and which nodes the node at --url reaches."""
     with server_at(url) as client:
-        known = client.get_json("/cluster/topology?votes=true")
-    abstaining = known.get("CannotVote", ())  # an older server does not tell
-    topology, reached = known["Topology"], known["Status"]
-    leader = name_of(known["Leader"] or "-")
-    show(f"node {name_of(known['NodeTag'])}, {known['CurrentState']} of term {known['CurrentTerm']}; leader {leader}")
+        view = client.get_json("/cluster/topology?votes=true")
+    abstaining = view.get("CannotVote", ())  # an older server does not tell
+    topology, reached = view["Topology"], view["Status"]
+    leader = name_of(view["Leader"] or "-")
+    show(f"node {name_of(view['NodeTag'])}, {view['CurrentState']} of term {view['CurrentTerm']}; leader {leader}")
     voters = len(topology["Members"])
-    live = {tag for tag in topology["Members"] if tag == known["NodeTag"] or _is_live(reached.get(tag))}
-    is_leaderless = not known["Leader"] and known["CurrentState"] != "Passive"
-    margin = _spare(len(live) - known["Quorum"], voters - len(live), len(live.intersection(abstaining)), is_leaderless)
-    show(f"quorum {known['Quorum']} of {voters} members: {margin}")
-    width = max(4, *(len(name_of(tag)) for tag in (known["NodeTag"], *topology["AllNodes"])))
+    live = {tag for tag in topology["Members"] if tag == view["NodeTag"] or _is_live(reached.get(tag))}
+    is_leaderless = not view["Leader"] and view["CurrentState"] != "Passive"
+    margin = _spare(len(live) - view["Quorum"], voters - len(live), len(live.intersection(abstaining)), is_leaderless)
+    show(f"quorum {view['Quorum']} of {voters} members: {margin}")
+    width = max(4, *(len(name_of(tag)) for tag in (view["NodeTag"], *topology["AllNodes"])))
     for role in ("Members", "Promotables", "Watchers"):
         for tag, address in topology[role].items():
-            connected = "this one" if tag == known["NodeTag"] else _reached(reached.get(tag))
+            connected = "this one" if tag == view["NodeTag"] else _reached(reached.get(tag))
             connected += ", cannot vote" if tag in abstaining else ""
             show(f"{name_of(tag):{width}} {role.removesuffix('s'):10} {address:36} {connected}")
 
@@ -190,11 +190,11 @@ def resume_voting(url: str, dry_run: bool) -> None:
     """
     with server_at(url) as client:
         if dry_run:
-            known = client.get_json("/cluster/topology")
-            others = sorted(known["Topology"]["Members"].keys() - {known["NodeTag"]})
-            silent = ", ".join(tag for tag in others if not _is_live(known["Status"].get(tag)))
+            view = client.get_json("/cluster/topology")
+            others = sorted(view["Topology"]["Members"].keys() - {view["NodeTag"]})
+            silent = ", ".join(tag for tag in others if not _is_live(view["Status"].get(tag)))
             losses = [f"any changes that this node has forgotten and only node {silent} has"] if silent else []
-            show_dry_run(f"let node {known['NodeTag']} vote", losses)
+            show_dry_run(f"let node {view['NodeTag']} vote", losses)
             return
         outcome = client.call("POST", "/admin/cluster/resume-voting")
     say("the node votes again" if outcome["WasAbstaining"] else "the node was already voting")

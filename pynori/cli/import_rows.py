@@ -101,7 +101,9 @@ def command(
         raise click.UsageError(str(error)) from None
     try:
         if isinstance(file, str) or table or query or _is_sqlite(file):
-            source_url, file = file, Path("the source") if isinstance(file, str) else file
+            source_url = file
+            if isinstance(file, str):
+                file = Path("the source")  # Error messages name `file`, and a URL may contain a password.
             _import_sql(source_url, Selection(table, query), options, dry_run, database, url, create, given)
             return
         with (
@@ -175,7 +177,8 @@ def _import_dump(source: Source, database: str | None, url: str, create: bool, g
     with dumps.watched(source.packed(), source.size_bytes) as file:
         if database is None:
             with _suggesting_create(create), dumps.folder_at(given, create) as folder:
-                folder.import_dump(file, DumpOptions.from_json(options), counted := DumpResult())
+                counted = DumpResult()
+                folder.import_dump(file, DumpOptions.from_json(options), counted)
             result = counted.to_json()
         else:
             with _server_with(url, database, create, limits.DUMP_ANSWER_WAIT_MS) as client:
@@ -212,6 +215,7 @@ def _texts(value: str | bool | tuple[str, ...] | None) -> Sequence[str]:
 
 @contextmanager
 def _server_with(url: str, database: str, create: bool, timeout_ms: int) -> Iterator[HttpClient]:
+    """Yield a client of a node that has the database. With `create`, first create the database if it is missing."""
     with server_at(url, timeout_ms) as client:
         try:
             if create:
@@ -279,10 +283,10 @@ class ImportRun:
         if file == STANDARD_INPUT or not file.is_file() or file.parent in (Path("/dev"), Path("/dev/fd")):
             name = digest(self._database.lower(), self._options.collection, reader.first_row())
             return Place(_state_folder() / f"pipe-{name}")
-        about = file.stat()
+        status = file.stat()
         if len(os.fsencode(file.name)) > _NAME_SIZE_BYTES_MAX or not os.access(file.parent, os.W_OK):
             file = _state_folder() / f"file-{digest(str(file.resolve()))}"
-        return Place(file, about.st_size, about.st_mtime_ns, file_identity=f"{about.st_ino} {about.st_ctime_ns}")
+        return Place(file, status.st_size, status.st_mtime_ns, file_identity=f"{status.st_ino} {status.st_ctime_ns}")
 
 
 def _state_folder() -> Path:
@@ -294,8 +298,8 @@ def _state_folder() -> Path:
             return folder
     folder = Path(tempfile.gettempdir()) / f"pynori-imports-{os.getuid()}"
     folder.mkdir(0o700, exist_ok=True)
-    about = folder.lstat()
-    if about.st_uid != os.getuid() or not stat.S_ISDIR(about.st_mode):
+    status = folder.lstat()
+    if status.st_uid != os.getuid() or not stat.S_ISDIR(status.st_mode):
         raise BrokenFile(f"{folder} belongs to another user. Set XDG_STATE_HOME to a folder of your own.")
     return folder
 
@@ -309,9 +313,9 @@ class RemoteTarget:
         self._ranges: dict[str, IdRanges] = {}
 
     def facts(self) -> DatabaseFacts:
-        found = self._client.get_json(database_path(self._database, "/stats"))
-        id, vector = found.get("DatabaseId") or "", found.get("DatabaseChangeVector") or ""
-        return DatabaseFacts(self._client.url, self._database, id, vector, found.get("CountOfDocuments", 0))
+        statistics = self._client.get_json(database_path(self._database, "/stats"))
+        id, vector = statistics.get("DatabaseId") or "", statistics.get("DatabaseChangeVector") or ""
+        return DatabaseFacts(self._client.url, self._database, id, vector, statistics.get("CountOfDocuments", 0))
 
     def has(self, id: str) -> bool:
         try:

@@ -197,7 +197,8 @@ def scan(
     with _connected(**server) as kv:
         for entry in kv.scan(start, start_after=after, limit=limit, keys_only=keys_only, stale=stale):
             if not as_json:
-                _row(entry.key) if keys_only else _row(entry.key, entry.value)
+                cells = (entry.key,) if keys_only else (entry.key, entry.value)
+                _row(*cells)
             elif keys_only:
                 _line(text_form("key", entry.key))
             else:
@@ -247,12 +248,14 @@ def namespaces(as_json: bool, address: str, timeout: float) -> None:
 
 @contextmanager
 def _connected(address: str, timeout: float, namespace: str | None) -> Iterator[Client | Namespace]:
+    """Yield the client of a namespace or, without one, of the hashed keys."""
     with _client(address, timeout) as client:
         yield client if namespace is None else client.namespace(namespace)
 
 
 @contextmanager
 def _client(address: str, timeout: float) -> Iterator[Client]:
+    """Yield a connected client. An error in the block ends the program with the exit code for its kind."""
     try:
         with connect(address, timeout=timeout, **tls_keywords()) as kv:
             yield kv

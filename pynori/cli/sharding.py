@@ -60,20 +60,20 @@ def status(url: str, name: str, as_json: bool) -> None:
     The exit code is 7 if a shard is unavailable.
     """
     with server_at(url) as client:
-        found = _status(client, name)
+        report = _status(client, name)
     if as_json:
-        print_json(**found)
+        print_json(**report)
     else:
         headings = ("shard", "state", "buckets", "documents", "size", "nodes")
-        show(*columns.table(headings, map(_row, found["Shards"])))
-        if (resharding := found["Resharding"]) is not None:
+        show(*columns.table(headings, map(_row, report["Shards"])))
+        if (resharding := report["Resharding"]) is not None:
             show(f"resharding, {resharding['Reason']}: {_progress(resharding)}")
-        for shard in found["Shards"]:
+        for shard in report["Shards"]:
             if shard.get("CopyPause"):
                 show(with_names(f"move of shard {shard['Number']}: {shard['CopyPause']}"))
-    errors = [shard["Error"] for shard in found["Shards"] if shard["Error"] and shard["State"] == "Serving"]
-    if found["LostBuckets"]:
-        errors.append(f"the buckets {_ranges(found['LostBuckets'])} were lost with the last node of their shard")
+    errors = [shard["Error"] for shard in report["Shards"] if shard["Error"] and shard["State"] == "Serving"]
+    if report["LostBuckets"]:
+        errors.append(f"the buckets {_ranges(report['LostBuckets'])} were lost with the last node of their shard")
     if errors:
         end(exit_codes.PROBLEMS_FOUND, with_names("\n".join(errors)))
 
@@ -236,10 +236,11 @@ def _show_plan(plan: dict[str, Any]) -> None:
 
 def _follow(client: HttpClient, operation_id: int) -> Any:
     """Print the progress whenever it changes, and return the last state."""
-    said = ""
+    last_shown = ""
     while (state := client.get_json(with_query("/operations/state", id=operation_id)))["Status"] == "InProgress":
-        if state["Progress"] and (progress := _progress(state["Progress"])) != said:
-            say(said := progress)
+        if state["Progress"] and (progress := _progress(state["Progress"])) != last_shown:
+            say(progress)
+            last_shown = progress
         threads.sleep(POLL_MS)
     return state
 

@@ -136,10 +136,10 @@ class ServerOperations:
         return self._operate(self._call("POST", "/schema-validation/validate", order))
 
     def index_state(self, name: str) -> dict[str, Any]:
-        replies = [self._send("GET", f"/indexes/{each}", name=name) for each in ("stats", "errors")]
-        if any(each.status == 404 for each in replies):
+        replies = [self._send("GET", f"/indexes/{report}", name=name) for report in ("stats", "errors")]
+        if any(reply.status == 404 for reply in replies):
             raise IndexDoesNotExist(f"there is no index '{name}'")
-        return {name: value for each in replies for name, value in each.json()["Results"][0].items()}
+        return {name: value for reply in replies for name, value in reply.json()["Results"][0].items()}
 
     def reset_index(self, name: str) -> None:
         self._send("RESET", "/indexes", name=name)
@@ -235,8 +235,10 @@ class ServerOperations:
         except SubscriptionDoesNotExist:
             return []
         states_by_id = {state["SubscriptionId"]: state for state in reply.json()["Results"]}
+        if name or not states_by_id:
+            return list(states_by_id.values())
         others = [node for node in self._router.nodes if node is not first and not node.has_failed]
-        for node in others if states_by_id and not name else ():
+        for node in others:
             with suppress(NoAnswer):
                 if (reply := self._router.exchange(node, call, {})).status == 200:
                     states_by_id |= {
@@ -299,7 +301,7 @@ def restore_on_server(backups: str, url: str, options: Options) -> None:
 
     try:
         points = post("/admin/restore/points?type=Local", {"FolderPath": backups}).json()["List"]
-        if len(names := sorted({each["DatabaseName"] for each in points})) != 1:
+        if len(names := sorted({point["DatabaseName"] for point in points})) != 1:
             kind = InvalidArgument if names else BackupDoesNotExist
             raise kind(f"{backups} must hold backups of one database, got {', '.join(names) or 'none'}")
         order = {

@@ -74,10 +74,11 @@ def _certificate_context(options: Options) -> ssl.SSLContext:
 
 
 def _path(options: Options, keyword: str) -> Path | None:
-    given = getattr(options, keyword) or os.environ.get(variable_of(keyword))
-    if given and (not isinstance(given, str | os.PathLike) or "-----BEGIN" in str(given)):
+    """Return the path that a keyword gives, or else its environment variable, or None."""
+    value = getattr(options, keyword) or os.environ.get(variable_of(keyword))
+    if value and (not isinstance(value, str | os.PathLike) or "-----BEGIN" in str(value)):
         raise InvalidArgument(f"{keyword} must be the path of a file, not its content")
-    return Path(os.path.expanduser(given)) if given else None
+    return Path(os.path.expanduser(value)) if value else None
 
 
 def _showing(certificate: Path, key: Path | None, password: str | None) -> ssl.SSLContext:

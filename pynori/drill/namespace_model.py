@@ -140,6 +140,7 @@ def _expirations(call: Call, state: State, now: float) -> Iterator[State]:
 
 
 def _lock_expirations(first: Lock, now: float) -> list[Lock]:
+    """Return `first` and every lock that can follow from it by expirations and hand-overs up to `now`."""
     locks = [first]
     for lock in locks:  # the list grows meanwhile
         following = [lock.without_waiter(waiter.number) for waiter in lock.waiters if waiter.safe_until <= now]
@@ -156,6 +157,7 @@ def _lock_expirations(first: Lock, now: float) -> list[Lock]:
 
 
 def _if_outcome(call: Call, outcome: str, state: State) -> State | None:
+    """Return `state` if the call had this outcome or got no response, and otherwise None."""
     return state if call.end == NEVER or call.outcome == outcome else None
 
 
@@ -168,6 +170,7 @@ def _read(call: Call, state: State) -> State | None:
 
 
 def _refusal(call: Call, state: State) -> str | None:
+    """Return the code of the error with which a transaction must be refused in this state, or None."""
     if call.token and call.token != state.lock.token:
         return LockLost.code
     if call.lease and state.lease(call.lease) is None:

@@ -157,8 +157,13 @@ class Shards(Workload):
         stored = self._stored_records()
         problems = []
         for transfer in transfers:
-            allowed = (2,) if transfer.status == 201 else (0,) if transfer.status in REFUSALS else (0, 2)
-            if (record_count := len(stored.intersection(transfer.records))) not in allowed:
+            allowed: tuple[int, ...] = (0, 2)  # If its outcome is unknown, it must be stored whole or not at all.
+            if transfer.status == 201:
+                allowed = (2,)
+            elif transfer.status in REFUSALS:
+                allowed = (0,)
+            record_count = len(stored.intersection(transfer.records))
+            if record_count not in allowed:
                 problems.append(f"{transfer} has left {record_count} of its 2 records")
         return problems
 

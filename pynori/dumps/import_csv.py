@@ -57,7 +57,8 @@ def run_csv_import(
             for record in records:
                 progress()
                 result.count("Documents", 1, len(record.text))
-                with writes.item("Documents", what := f"line {record.line}"):
+                what = f"line {record.line}"
+                with writes.item("Documents", what):
                     put = partial(_put, *_document(paths, record, collection), separator)
                     writes.add(Write("Documents", what, put))
             writes.settle()
@@ -87,6 +88,7 @@ def _paths(heading: Record | None) -> list[list[str]]:
         raise BrokenFile("the file is empty" if heading is None else f"line {heading.line}: {heading.problem}")
     names = ["@metadata." + name if name in ("@id", "@collection") else name for name in heading.cells]
     paths = [name.split(".") for name in names]
+    # After sorting, a path comes right before one that repeats or extends it. `@metadata` must always be an object.
     for path, following in pairwise(sorted([*paths, ["@metadata", ""]])):
         if following[: len(path)] == path:
             raise BrokenFile(f"the header has '{'.'.join(path)[:100]}' twice, or as a value and as an object")
@@ -94,6 +96,7 @@ def _paths(heading: Record | None) -> list[list[str]]:
 
 
 def _document(paths: list[list[str]], record: Record, collection: str) -> tuple[str, bytes]:
+    """Return the id, which may be empty, and the JSON of a record's document. Raises InvalidArgument."""
     if record.problem or len(record.cells) != len(paths):
         raise InvalidArgument(record.problem or f"it has {len(record.cells)} values, but the header has {len(paths)}")
     document: dict[str, Any] = {}

@@ -46,11 +46,11 @@ def read_segment(segment: bytes, baseline: int) -> Segment:
     try:
         count, tags_size, width, version = _HEADER.unpack_from(segment)
         offset = _HEADER.size + width * _COLUMN_SIZE_BYTES + tags_size
-        bit_count, packed_size, unpacked_size = _BITS.unpack_from(segment, offset)
+        bit_count, compressed_size, unpacked_size = _BITS.unpack_from(segment, offset)
         tags = _tags_of(segment[offset - tags_size : offset])
         bits = segment[offset + _BITS.size :]
-        if packed_size:
-            bits = decompress(bits[:packed_size], unpacked_size) + bits[packed_size:]
+        if compressed_size:
+            bits = decompress(bits[:compressed_size], unpacked_size) + bits[compressed_size:]
             bit_count += 8 * unpacked_size
         return Segment(count, *read_segment_bits(bits, bit_count, count, width, not version, baseline, tags))
     except FloatingPointError as error:
@@ -61,8 +61,12 @@ def read_segment(segment: bytes, baseline: int) -> Segment:
 
 def _tags_of(table: bytes) -> list[bytes]:
     """Decode a segment's table of tags. It ends with the stored size of each tag, and then their count."""
+    if not table:
+        return []
+    tag_count = table[-1]
+    stored_sizes = table[-1 - tag_count : -1]
     tags, offset = [], 0
-    for stored_size in table[-1 - table[-1] : -1] if table else ():
+    for stored_size in stored_sizes:
         size = table[offset]  # below 256, so a second byte of it is always 1
         start = offset + len(_varint(size))
         tags.append(table[start : start + size].decode().encode())  # it must be UTF-8
@@ -116,8 +120,9 @@ def _stored_tag(tag: bytes) -> bytes | None:
     """Return a tag in its stored form, or None if it is too long or has a control character that RavenDB cannot
     store.
     """
-    places = [place for place, byte in enumerate(tag) if byte in _ESCAPED]
-    gaps = [place - before - 1 for before, place in pairwise([-1, *places])]
+    # The stored form is the size, the tag, and the bytes that JSON escapes: their count, and the gap before each.
+    positions = [position for position, byte in enumerate(tag) if byte in _ESCAPED]
+    gaps = [position - before - 1 for before, position in pairwise([-1, *positions])]
     stored = _varint(len(tag)) + tag + b"".join(map(_varint, [len(gaps), *gaps]))
     has_control = min(tag.translate(None, _ESCAPED), default=32) < 32
     return None if has_control or len(stored) > _TAG_SIZE_BYTES_MAX else stored

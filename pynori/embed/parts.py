@@ -91,9 +91,9 @@ class EmbeddedParts:
         self, store: DocumentStore, writer: DocumentWriter, directory: Path | None, name: str, options: Options
     ) -> None:
         embedder = None if options.embed is None else Embedder(options.embed)
-        chosen = DatabaseOptions(embedder=embedder, key=options.database_key)
+        database_options = DatabaseOptions(embedder=embedder, key=options.database_key)
         async with contextlib.AsyncExitStack() as opened:
-            self.database = database = Database(store, directory, name, chosen, self.clock, writer)
+            self.database = database = Database(store, directory, name, database_options, self.clock, writer)
             opened.push_async_callback(database.close)
             await database.tombstones.stop()  # keep all tombstones: `changes` and `watch` may start at any etag
             self.parts = Parts(database, Host(self.clock, ClockWatch(self.clock)))
@@ -197,7 +197,7 @@ class EmbeddedParts:
 
     def problems(self) -> list[Problem]:
         async def collect() -> list[Problem]:
-            return [each for part in self.parts for each in part.problems()]
+            return [problem for part in self.parts for problem in part.problems()]
 
         return self.on_loop(collect)
 

@@ -99,24 +99,26 @@ class Ledger:
         hide = self._cover.hide
         if self._index is None:
             entry = next(self._in_order)
-            if _is_same_row(entry[0], mark):
+            entry_mark, entry_id = entry
+            if _is_same_row(entry_mark, mark):
                 self.unclaimed_count -= 1
-                return entry[1]
+                return entry_id
             self._index = scratch_database()
             self._index.execute("create table entries (key, text, hashed_values, id)")
-            rest = ([*map(hide, (*_parts(each), id.encode()))] for each, id in chain([entry], self._in_order))
+            rest = ([*map(hide, (*_parts(other), id.encode()))] for other, id in chain([entry], self._in_order))
             self._index.executemany("insert into entries values (?, ?, ?, ?)", rest)
             self._index.execute("create index by_key on entries (key)")
-        found = self._index.execute(
+        match = self._index.execute(
             "select rowid, id from entries where key = ? and (text = ? or hashed_values = ? or text = ?)"
             " order by 1 limit 1",
             [*map(hide, (*_parts(mark), b""))],
         ).fetchone()
-        if found is None:
+        if match is None:
             return ""
-        self._index.execute("delete from entries where rowid = ?", [found[0]])
+        rowid, hidden_id = match
+        self._index.execute("delete from entries where rowid = ?", [rowid])
         self.unclaimed_count -= 1
-        return self._cover.show(found[1]).decode()
+        return self._cover.show(hidden_id).decode()
 
     def unclaimed_example(self) -> str:
         """An id that no row has asked for. Call it once, at the end, if there is one."""

@@ -48,6 +48,7 @@ class SeriesChange:
         self._name = name
         self._grows = False
         self._deletes = False
+        # The payload begins with a byte that says whether the series may be created, and with its name.
         self._parts = [bytes([by_policy or ROLLUP_SEPARATOR not in name]), _packed_name(id, name)]
 
     def append(self, entries: Sequence[Entry]) -> Self:
@@ -76,7 +77,7 @@ class SeriesChange:
         """Add values to those of their time."""
         if entries and not is_incremental(self._name):
             raise self.refused("Cannot perform increment operations on Non Incremental Time Series, named without INC:")
-        if any(isinstance(value, str) or math.isinf(value or 0) for each in entries for value in each.values):
+        if any(isinstance(value, str) or math.isinf(value or 0) for entry in entries for value in entry.values):
             raise self.refused("an increment must be a finite number")
         return self._add(INCREMENT, entries)
 
@@ -84,7 +85,8 @@ class SeriesChange:
         """Replace entries like `append`, but also in an incremental series, where it deletes and then increments."""
         if not is_incremental(self._name):
             return self.append(entries)
-        for time in (each.time if isinstance(each.time, int) else time_of(each.time) for each in entries):
+        for entry in entries:
+            time = entry.time if isinstance(entry.time, int) else time_of(entry.time)
             self.delete(time, time)
         return self.increment(entries)
 

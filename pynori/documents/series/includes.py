@@ -63,7 +63,8 @@ def included_series(
     budget = _Budget(on_loop)
     for id, include in wanted:
         by_name = documents.setdefault(id, {})
-        for series in series_of(snapshot, id) if include.name == ALL_SERIES else [Series(snapshot, id, include.name)]:
+        named = series_of(snapshot, id) if include.name == ALL_SERIES else [Series(snapshot, id, include.name)]
+        for series in named:
             part = include.range_in(series)
             if part is None:
                 continue

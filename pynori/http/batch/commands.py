@@ -48,10 +48,10 @@ class Put(BatchCommand, tag="PUT"):
 
     def body(self) -> bytes:
         """The document as it was sent."""
-        found = bytes_of(self.document)
-        if not found:
+        document = bytes_of(self.document)
+        if not document:
             raise InvalidArgument(f"the PUT command for '{self.id}' must have 'Document'")
-        return found
+        return document
 
     def add(self, batch: Batch) -> None:
         batch.put(self.id or "", self.body(), self.change_vector)
@@ -170,7 +170,7 @@ class PatchMany(Scripted, tag="BatchPATCH"):
 
     def steps(self) -> Sequence[PatchCommand]:
         scripts = self.scripts()
-        return [PatchCommand(each.id, *scripts, expected_change_vector=each.change_vector) for each in self.ids]
+        return [PatchCommand(target.id, *scripts, expected_change_vector=target.change_vector) for target in self.ids]
 
 
 class PatchByJson(Patching, tag="JsonPatch"):
@@ -262,11 +262,11 @@ class Named(msgspec.Struct):
 
 def check_kinds(commands: Sequence[Named]) -> None:
     """Raise UnknownCommand or BadRequest for the first command whose `Type` is unknown or missing."""
-    for each in commands:
-        if each.kind is None:
+    for command in commands:
+        if command.kind is None:
             raise BadRequest("a command must have a 'Type'")
-        if str(each.kind) not in KINDS:
-            raise UnknownCommand(f"unknown command type '{str(each.kind)[:40]}'")
+        if str(command.kind) not in KINDS:
+            raise UnknownCommand(f"unknown command type '{str(command.kind)[:40]}'")
 
 
 class Metadata(msgspec.Struct):

@@ -387,10 +387,12 @@ class Request(RequestBase):
         The cluster has one table of such ids. The id of an authenticated caller is therefore hashed together with the
         caller and the database, so that it cannot collide with anybody else's.
         """
-        given = self.text(REQUEST_ID)
-        if not given or not self.caller.id:
-            return given
-        return sha256(f"{self.caller.id}/{plain_name(self.database_name).lower()}/{given}".encode()).hexdigest()[:32]
+        client_id = self.text(REQUEST_ID)
+        if not client_id or not self.caller.id:
+            return client_id
+        return sha256(f"{self.caller.id}/{plain_name(self.database_name).lower()}/{client_id}".encode()).hexdigest()[
+            :32
+        ]
 
     def begin_audit(self) -> AuditLine | None:
         """Give the request a line, if the server keeps an audit log."""
@@ -434,10 +436,10 @@ class Request(RequestBase):
     def open_database(self) -> OpenDatabase:
         """The database that the path names. Raises DatabaseDoesNotExist or DatabaseDisabled."""
         server = self.listener.server
-        found = server.databases.find(self.database_name)
+        opened = server.databases.find(self.database_name)
         if self.route.operation:  # requests such as statistics do not mark the database as active for the scheduler
-            server.turns.note(found.database.id)
-        return found
+            server.turns.note(opened.database.id)
+        return opened
 
     def refuse_escapes(self, decoded: bytes) -> NoReturn:
         """Raise InvalidArgument for a part of the query string that is not UTF-8 after percent-decoding."""

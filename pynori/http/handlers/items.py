@@ -44,7 +44,8 @@ async def changes(request: Request) -> Response:
     position = position_of(request)
     collection = request.text("collection") or None
     wait_ms = request.number("waitms", 0, 0, limits.WATCH_WAIT_MS)
-    etag, moved = database.last_etag, asyncio.Event()
+    etag = database.last_etag
+    committed = asyncio.Event()
 
     async def read(after: str | None) -> ChangePage:
         page = await asyncio.to_thread(changes_after, database, after, collection)
@@ -53,15 +54,15 @@ async def changes(request: Request) -> Response:
 
     page = await read(position)
     if wait_ms and not page.changes and not page.has_more:
-        database.listen(moved.set)
+        database.listen(committed.set)
         try:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait_ms / 1_000):
                     while database.last_etag == etag:  # commits of other databases wake it too
-                        moved.clear()
-                        await moved.wait()
+                        committed.clear()
+                        await committed.wait()
         finally:
-            database.unlisten(moved.set)
+            database.unlisten(committed.set)
         if database.last_etag != etag:
             page = await read(page.position)
     return json_response(page)
@@ -75,7 +76,7 @@ async def versions(request: Request) -> Response:
         ids = ids_of(request)
         with contextlib.closing(database.snapshot()) as snapshot:
             try:
-                return json_response([each and (each.kind, each.change_vector) for each in map(snapshot.newest, ids)])
+                return json_response([head and (head.kind, head.change_vector) for head in map(snapshot.newest, ids)])
             except ValueError as error:
                 raise InvalidArgument(str(error)) from None
 

@@ -96,7 +96,8 @@ def _pages(snapshot: DocumentSnapshot, collection: str) -> Iterator[Page]:
     for document in snapshot.by_prefix(""):
         if collection and lower(document.collection) != collection:
             continue
-        page.append((key_of(document.id), json := document.json))
+        json = document.json
+        page.append((key_of(document.id), json))
         size_bytes += len(json)
         if size_bytes >= PAGE_SIZE_BYTES:
             yield page

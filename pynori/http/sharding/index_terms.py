@@ -97,6 +97,7 @@ def _find_term(opened: OpenDatabase, name: str, field_name: str, text: str) -> T
 
 
 async def _terms(opened: OpenDatabase, name: str, field_name: str, after: str, last: Term, limit: int) -> Any:
+    """Return a shard's page as (index name, transaction id, whether the field is typed, terms, keys of long terms)."""
     index = opened.indexes.find(name)
 
     def read() -> Any:
