@@ -9,9 +9,10 @@ import pytest
 
 from pynori import errors
 from pynori.replication.outgoing import OutgoingLink
+from pynori.server.parts import replication
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_transactions import open_at
-from tests.replication.test_links import content, database, has, is_accepted, pair, put
+from tests.replication.test_links import content, database, has, is_accepted, is_linked, pair, put
 from tests.waiting import until
 
 USERS = {"@metadata": {"@collection": "Users"}}
@@ -160,6 +161,103 @@ def test_a_counter_on_another_node_is_not_in_conflict_with_a_cluster_wide_write(
         for node in nodes:
             assert has(node, "users/1", by="cluster")
             assert content(node.server, "users/1")["@metadata"]["@counters"] == ["visits"]
+
+    run(tmp_path, steps)
+
+
+def test_the_rules_resolve_a_conflict_that_every_instance_makes_by_itself(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await cluster.of(2)
+        await a.server.databases.create({"DatabaseName": "db", "ConflictSolverConfig": {"ResolveToLatest": True}}, 2)
+        await until(lambda: all(is_linked(node, 1) for node in nodes))
+        holds = a.server.databases.find("db").holds
+        take = holds.take
+
+        async def take_and_write_elsewhere(*arguments):
+            check = await take(*arguments)
+            await put(b, "users/1", by="ordinary", **USERS)
+            await until(lambda: has(a, "users/1", by="ordinary"))
+            pause_all(nodes)
+            return check
+
+        holds.take = take_and_write_elsewhere
+        await write_at(a, lambda db: db.collection("Users").put({"by": "cluster"}, id="users/1"))
+        await converge(nodes)
+        await until(lambda: all(authors_of(node, "users/1") == ["cluster"] for node in nodes))
+
+    run(tmp_path, steps)
+
+
+async def delete_with_precedence(node, id):
+    await node.state.transactions.propose("db", [], [{"id": id, "document": None, "guard": None}], guarded=True)
+
+
+async def delete_checked(node, id):
+    await write_at(node, lambda db: db.delete(id))
+
+
+async def delete_ordinarily(node, id):
+    await database(node).delete(id)
+
+
+@pytest.mark.parametrize("is_cluster_wide", [False, True])
+@pytest.mark.parametrize("delete", [delete_with_precedence, delete_checked, delete_ordinarily])
+def test_a_document_is_created_again_after_one_instance_has_purged_its_tombstone(tmp_path, delete, is_cluster_wide):
+    async def create(node, author):
+        if is_cluster_wide:
+            await write_at(node, lambda db: db.collection("Users").put({"by": author}, id="users/1"))
+        else:
+            await put(node, "users/1", by=author, **USERS)
+
+    async def steps(cluster):
+        nodes = a, _, _ = await pair(cluster, 3)
+        restored = database(a).batch()
+        restored.put("users/1", json.dumps(USERS).encode(), source_change_vector=f"RAFT:5-{'R' * 21}A")
+        await database(a).submit(restored)
+        await write_at(a, lambda db: db.collection("Users").update("users/1", by="first"))
+        await delete(a, "users/1")
+        await apply_transactions(nodes)
+        await put(a, "users/2")
+        await converge(nodes)
+        assert await database(a).tombstones.purge() == 1
+        await create(a, "again")
+        await create(a, "once more")
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [["once more"]] * 3
+
+    run(tmp_path, steps)
+
+
+def test_no_tombstone_is_purged_before_its_receivers_were_heard(tmp_path, monkeypatch):
+    monkeypatch.setattr(replication, "VECTOR_LOOKS_MAX", 2)
+
+    async def steps(cluster):
+        nodes = a, b = await pair(cluster)
+        await put(a, "users/1", by="first", **USERS)
+        await converge(nodes)
+        pause(b)
+        await delete_with_precedence(a, "users/1")
+        await apply_transactions(nodes)
+        await put(a, "users/2")
+        await until(lambda: is_accepted(a))
+        assert await database(a).tombstones.purge() == 0
+
+    run(tmp_path, steps)
+
+
+def test_a_deletion_with_precedence_wins_over_a_write_on_an_instance_that_lags(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await pair(cluster)
+        await put(a, "users/1", by="first", **USERS)
+        await converge(nodes)
+        async with b.server.databases.find("db").transactions.standing_still():
+            pause(a)
+            await delete_with_precedence(a, "users/1")
+            await apply_transactions([a])
+            await put(b, "users/1", by="ordinary", **USERS)
+            await until(lambda: is_accepted(b))
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [[]] * 2
 
     run(tmp_path, steps)
 

@@ -192,7 +192,7 @@ def test_cluster_transactions_on_all_instances(tmp_path: Path) -> None:
 
 
 def test_a_transaction_makes_the_same_items_everywhere(tmp_path: Path) -> None:
-    """Instances with the same versions make the same bytes, vectors and times of a transaction, and send none of it."""
+    """Instances with the same versions make the same bytes, vectors and times, and send only the tombstones."""
 
     async def steps(cluster: Cluster) -> None:
         nodes = await cluster.of(3)
@@ -204,6 +204,8 @@ def test_a_transaction_makes_the_same_items_everywhere(tmp_path: Path) -> None:
         await until(lambda: len({database(node).change_vector for node in nodes}) == 1)
         await asyncio.sleep(3 * limits.REPLICATION_NEWS_MS / 1_000)  # until all have told each other what they have
         sent = [sum(link.sent_items for link in each.outgoing) for each in links]
+        opened = [node.server.databases.find("db") for node in nodes]
+        senders = [(each, link) for each in opened for link in each.replication.outgoing]
         changed = [("users/1", '{"Name":"Bea"}'), ("users/2", "{}"), ("users/1", '{"Name":"Cid"}'), ("users/2", None)]
         for number, (id, body) in enumerate(changed):
             node = nodes[number % 3]
@@ -215,8 +217,8 @@ def test_a_transaction_makes_the_same_items_everywhere(tmp_path: Path) -> None:
             found = [database(node).get(id) for node in nodes]
             assert len({(each.json, each.change_vector, each.last_modified) for each in found if each}) == 1
         assert all(database(node).get("users/2") is None for node in nodes)
-        await asyncio.sleep(0.4)
-        assert [sum(link.sent_items for link in each.outgoing) for each in links] == sent
+        await until(lambda: all(link.accepted == each.database.last_etag for each, link in senders))
+        assert [sum(link.sent_items for link in each.outgoing) for each in links] == [count + 2 for count in sent]
         assert not any(database(node).conflict_count for node in nodes)
         # What is written upon it travels as ever.
         await database(nodes[1]).put("users/1", b'{"Name":"Dan"}')

@@ -100,7 +100,8 @@ def test_a_cluster_wide_deletion_does_not_delete_a_document_that_is_created_afte
     b.put("x", n=2)
     meet(a, b)
     for instance in instances:
-        assert any(b'"n":2' in (version.json or b"") for version in instance.versions("x"))
+        assert instance.get("x")["n"] == 2
+    assert a.items() == b.items()
 
 
 def test_a_cluster_wide_transaction_has_seen_the_version_whose_place_it_takes(instances: list[Instance]) -> None:

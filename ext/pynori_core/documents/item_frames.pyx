@@ -201,7 +201,8 @@ cdef bint stays_here(const Sender* sender, const Item* item, const VectorEntry* 
         return True                    # these come about unasked, and must not stop a link during an upgrade
     if item.header.flags & ITEM_FLAGS_LATE or travels != TRAVELS_ONCE:
         return travels == TRAVELS_NEVER
-    if item.header.kind != ITEM_REVISION and made_there(sender, vector, count):
+    # A tombstone is sent anyway, so that a vector that counts its row proves that it has arrived (`follows_tombstone`).
+    if item.header.kind == ITEM_DOCUMENT and made_there(sender, vector, count):
         return True
     return sender.skip_count > 0 and skipped(sender, vector, count)
 

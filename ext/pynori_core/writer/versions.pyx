@@ -28,7 +28,7 @@ from pynori_core.documents cimport (
     VECTOR_NEWER, VECTOR_OLDER, VERSION_CONFLICT, VERSION_IGNORED, VERSION_STORED, CollectionRecord, ContentHeader,
     Item, ResolveOrder, ResultHeader, VectorOrder, VersionOrder, VersionOutcome, collection_read, conflict_read,
     conflict_write, content_vector, content_vector_count, identifier_key, identifier_spelling, key_order, kind_extends,
-    vector_compare, vector_merge, vector_raft,
+    vector_compare, vector_etag, vector_merge, vector_raft,
 )
 from pynori_core.encoding cimport BLITTABLE_INTEGER, BlittableValue, blittable_equal, blittable_get, blittable_root
 from pynori_core.trees cimport IndexEntry, table_index_put
@@ -222,22 +222,26 @@ cdef int64_t hilo_max(const Version* version) noexcept nogil:
 
 
 cdef Version* winner_by_cluster(const Settled* settled, Version* right) noexcept nogil:
-    """Prefer the version that has seen more cluster-wide transactions, then one written on top of one. Else NULL.
-
-    A deletion never wins over a document in this way. The document may have been created later, on an instance that
-    had already purged the tombstone, and a purged tombstone passes on no cluster entries.
-    """
+    """Prefer the version that has seen more cluster-wide transactions, then one written on top of one. Else NULL."""
     cdef Version* left = settled.winner
-    cdef Version* winner = NULL
     cdef uint64_t left_seen = vector_raft(settled.content.vector, settled.content.count)
     cdef uint64_t right_seen = vector_raft(right.content_vector, right.content_count)
     if left_seen != right_seen:
-        winner = left if left_seen > right_seen else right
-    elif left.content.flags != right.content.flags:
-        winner = right if left.content.flags else left
-    if winner != NULL and winner.body_size == 0 and (left.body_size or right.body_size):
-        return NULL
-    return winner
+        return left if left_seen > right_seen else right
+    if left.content.flags != right.content.flags:
+        return right if left.content.flags else left
+    return NULL
+
+
+cdef bint follows_tombstone(Writer* writer, const Version* arriving, const Version* here) noexcept nogil:
+    """Whether a document was created on an instance that had received this instance's tombstone, and purged it.
+
+    Its vector then lacks the tombstone's cluster entries, which no database vector counts. But it counts this instance
+    up to the tombstone's row, and a tombstone is sent even to an instance that makes it by itself.
+    """
+    if arriving.body_size == 0 or here.body_size != 0:
+        return False
+    return vector_etag(arriving.content_vector, arriving.content_count, writer.tables.database_id) >= here.etag
 
 
 cdef inline bint is_expiry(const Version* version) noexcept nogil:
@@ -322,6 +326,8 @@ cdef int settle(Writer* writer, const Command* command, Version* arriving, Versi
             if here.gone:
                 continue
             order = vector_compare(writer.vector, settled.vector_count, here.vector, here.vector_count)
+            if order == VECTOR_CONFLICT and count == 1 and follows_tombstone(writer, arriving, here):
+                return settle_after_tombstone(writer, settled, here)
             if order == VECTOR_CONFLICT:
                 order = vector_compare(settled.content.vector, settled.content.count, here.content_vector,
                                        here.content_count)
@@ -336,6 +342,15 @@ cdef int settle(Writer* writer, const Command* command, Version* arriving, Versi
                 merged = True      # it has seen more now: others may be older than it
             here.gone = True
     return OK
+
+
+cdef int settle_after_tombstone(Writer* writer, Settled* settled, Version* tombstone) noexcept nogil:
+    """Let the arriving document cover a tombstone. Its content version stays, so its successors still replace it."""
+    settled.vector_count = vector_merge(writer.vector, settled.vector_count, VECTOR_ENTRIES_MAX - 1, tombstone.vector,
+                                        tombstone.vector_count)
+    settled.flags |= ITEM_RESOLVED
+    tombstone.gone = True
+    return E_TOO_LARGE if settled.vector_count < 0 else OK
 
 
 cdef int settle_merge(Writer* writer, const Command* command, Settled* settled, Version* here, Version* winner,

@@ -206,13 +206,13 @@ cdef int delete(Writer* writer, const Command* command, Output* results, Command
             return apply_checked(writer, command, &subject, results, failure)
     if code == OK:
         code = check_expected(writer, command, &subject, failure)
-    if code == OK and not subject.exists and not subject.conflicted:
-        return result_nothing(command, results)
-    if code == OK and unlikely(command.header.exact):
+    if code == OK and unlikely(command.header.exact) and subject.found:
         code = overtaken(writer, command, &subject, results)
         if code != E_NOT_FOUND:
             return code
         code = OK
+    if code == OK and not subject.exists and not subject.conflicted:
+        return result_nothing(command, results)
     if code == OK:
         code = subject_keep_spelling(writer, &subject)
     if unlikely(code != OK):

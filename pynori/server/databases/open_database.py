@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -100,7 +101,7 @@ class OpenDatabase:
         self.prepared_queries_with_names = PreparedQueries(database, self.indexes, clock, time_series_names=True)
         self.prepared_streams = PreparedQueries(database, self.indexes, clock, streams=True)
         self.prepared_entries = PreparedQueries(database, self.indexes, clock, debug="entries")
-        self.transactions = parts.add(ClusterTransactions(database, record, state))
+        self.transactions = parts.add(ClusterTransactions(database, record, state, self._resolve_conflicts))
         self.replication = parts.add(DatabaseReplication(database, record, state, self.transactions, self.tasks, clock))
         self.holds = parts.add(Holds(database, state, self.transactions, lambda: self.replication.is_complete))
         parts.add(ReplicationHealth(database, self.replication, clock))
@@ -163,6 +164,9 @@ class OpenDatabase:
             self.database.tombstones.hold(UNFOLLOWED, 0)
         else:
             self.database.tombstones.release(UNFOLLOWED)
+
+    def _resolve_conflicts(self, ids: Sequence[str]) -> None:
+        self.replication.resolver.found(ids)
 
     def _operation_changed(self, operation: Operation) -> None:
         self.changes.operation_changed(operation)

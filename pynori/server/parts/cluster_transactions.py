@@ -65,7 +65,11 @@ Outcome = tuple[int, list["CommandResult | Seen"]]  # the raft index of a transa
 class ClusterTransactions(Part):
     """Applies the cluster-wide transactions of one database."""
 
-    def __init__(self, database: Database, record: Record, state: ClusterState) -> None:
+    def __init__(
+        self, database: Database, record: Record, state: ClusterState, on_conflicts: Callable[[Sequence[str]], None]
+    ) -> None:
+        """`on_conflicts` gets the ids of documents that a transaction may have brought into conflict."""
+        self._on_conflicts = on_conflicts
         self._database = database
         self._record = record
         self._topology = Topology.of_record(record)
@@ -84,7 +88,6 @@ class ClusterTransactions(Part):
         self._is_due = self._is_closed = False
         self._is_reporting = False
         self._tasks = Tasks()
-        database.tombstones.settle = self._settle_tombstones
 
     async def run(self, proposal: Awaitable[int]) -> Outcome:
         """Wait for a proposed transaction, apply it, and return its raft index and the results of its commands.
@@ -208,7 +211,7 @@ class ClusterTransactions(Part):
         with contextlib.suppress(PynoriError):
             await self.catch_up()
 
-    async def _settle_tombstones(self) -> int:
+    async def settle_tombstones(self) -> int:
         """Apply all committed transactions, and return the etag up to which tombstones may then be purged.
 
         That is the last etag from before this call, or 0 if the transactions cannot be applied now.
@@ -368,6 +371,8 @@ class ClusterTransactions(Part):
     def _note(self, transaction: Transaction, results: list[CommandResult | Seen]) -> None:
         """Record that a transaction has been applied, and keep its results if somebody may ask for them."""
         self._applied = transaction.index
+        if transaction.checked and self._database.conflict_count:
+            self._on_conflicts([command.id for command in transaction.commands])
         if self._waiting or is_shard(self._record):
             if len(self._results) >= limits.STATE_COMMANDS_WAITING_MAX:
                 # Drop the oldest entry. It belongs to another node's transaction, because this node never has that many
