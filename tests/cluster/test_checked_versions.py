@@ -8,6 +8,7 @@ from contextlib import ExitStack, suppress
 import pytest
 
 from pynori import errors
+from pynori.documents.kinds import Flag
 from pynori.replication.outgoing import OutgoingLink
 from pynori.server.parts import replication
 from tests.cluster.cluster_of_nodes import run
@@ -161,6 +162,45 @@ def test_a_counter_on_another_node_is_not_in_conflict_with_a_cluster_wide_write(
         for node in nodes:
             assert has(node, "users/1", by="cluster")
             assert content(node.server, "users/1")["@metadata"]["@counters"] == ["visits"]
+
+    run(tmp_path, steps)
+
+
+def test_checked_writes_follow_one_with_precedence_that_has_met_a_counter(tmp_path):
+    def count_visit(node):
+        with open_at(node) as db:
+            db.collection("Users").counters("users/1").increment("visits")
+
+    async def steps(cluster):
+        nodes = a, b = await pair(cluster)
+        await put(a, "users/1", by="first", **USERS)
+        await converge(nodes)
+        pause_all(nodes)
+        await asyncio.to_thread(count_visit, a)
+        document = {"id": "users/1", "document": json.dumps({"by": "session", **USERS}), "guard": None}
+        await a.state.transactions.propose("db", [], [document], guarded=True)
+        await write_at(b, lambda db: db.collection("Users").update("users/1", by="second"))
+        await write_at(b, lambda db: db.collection("Users").update("users/1", by="third"))
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [["third"]] * 2
+
+    run(tmp_path, steps)
+
+
+def test_a_document_is_deleted_and_created_again_while_another_node_expires_it(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await pair(cluster)
+        await put(a, "users/1", by="first", **USERS)
+        await converge(nodes)
+        pause_all(nodes)
+        expiry = database(a).batch()
+        expiry.flags = Flag.EXPIRED
+        expiry.delete("users/1")
+        await database(a).submit(expiry)
+        await write_at(b, lambda db: db.delete("users/1"))
+        await write_at(b, lambda db: db.collection("Users").put({"by": "again"}, id="users/1"))
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [["again"]] * 2
 
     run(tmp_path, steps)
 

@@ -4,8 +4,8 @@ Adding a counter or an attachment writes a new version of the document, although
 row remembers its *content version*: the change vector and time of the version that wrote the content. It is stored
 in the row's name. A row without a name is its own content version. `documents/tables.pxd` describes the bytes.
 
-Whenever versions are merged, their content versions are joined too. So neither a change of extensions, nor a merge
-that it causes, ever counts as a change of the content.
+When a rule merges two versions, the outcome keeps the content version of the winner. So neither a change of
+extensions, nor a merge, counts as a change of the content.
 """
 
 from libc.stddef cimport size_t

@@ -326,11 +326,11 @@ cdef int settle(Writer* writer, const Command* command, Version* arriving, Versi
             if here.gone:
                 continue
             order = vector_compare(writer.vector, settled.vector_count, here.vector, here.vector_count)
-            if order == VECTOR_CONFLICT and count == 1 and follows_tombstone(writer, arriving, here):
-                return settle_after_tombstone(writer, settled, here)
             if order == VECTOR_CONFLICT:
                 order = vector_compare(settled.content.vector, settled.content.count, here.content_vector,
                                        here.content_count)
+                if order == VECTOR_CONFLICT and count == 1 and follows_tombstone(writer, arriving, here):
+                    order = VECTOR_NEWER
                 if order == VECTOR_CONFLICT:
                     order = order_by_expiry(settled, here)
                 winner = winner_by_rule(writer, command, settled, here, order)
@@ -344,18 +344,13 @@ cdef int settle(Writer* writer, const Command* command, Version* arriving, Versi
     return OK
 
 
-cdef int settle_after_tombstone(Writer* writer, Settled* settled, Version* tombstone) noexcept nogil:
-    """Let the arriving document cover a tombstone. Its content version stays, so its successors still replace it."""
-    settled.vector_count = vector_merge(writer.vector, settled.vector_count, VECTOR_ENTRIES_MAX - 1, tombstone.vector,
-                                        tombstone.vector_count)
-    settled.flags |= ITEM_RESOLVED
-    tombstone.gone = True
-    return E_TOO_LARGE if settled.vector_count < 0 else OK
-
-
 cdef int settle_merge(Writer* writer, const Command* command, Settled* settled, Version* here, Version* winner,
                       VectorOrder contents) noexcept nogil:
-    """What is settled has seen `here` from now on. contents: the order of their content versions."""
+    """What is settled has seen `here` from now on. contents: the order of their content versions.
+
+    The outcome has the content version of the winner, so a version that was written on top of the winner replaces it
+    too. Only two equal contents that nothing orders both stay, and their content versions are joined.
+    """
     cdef Version* loser = settled.winner if winner == here else here
     cdef uint64_t latest = max64(settled.last_modified, here.last_modified)
     cdef uint64_t content_time = settled.content.header.last_modified
@@ -363,7 +358,10 @@ cdef int settle_merge(Writer* writer, const Command* command, Settled* settled, 
                                         here.vector_count)
     if settled.vector_count < 0:
         return E_TOO_LARGE
-    content_join(&settled.content, here.content_vector, here.content_count)
+    if contents == VECTOR_CONFLICT and same_content(winner, loser):
+        content_join(&settled.content, here.content_vector, here.content_count)
+    elif winner == here:
+        content_of_version(here, &settled.content)
     if winner == here:
         settled.last_modified, settled.content.header = here.last_modified, here.content
     if same_content(winner, loser):
