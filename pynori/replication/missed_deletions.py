@@ -27,19 +27,23 @@ _MADE_LATER = Flag.RESOLVED | Flag.CONFLICTED | Flag.FORCED | Flag.FROM_OLD
 class _Received:
     """What the other instance is known to have received, as of some time before the comparison."""
 
-    standing: Standing
-    counts: dict[str, int]
-    etag: int  # of this instance, up to which it has got everything
-    group: str
+    standing: Standing  # the other instance's report of its progress
+    counts: dict[str, int]  # the etags in its change vector, by the id of an instance
+    etag: int  # The other instance has read this instance's item stream up to here.
+    group: str  # the id of the group of both
 
     def includes(self, head: StreamItem, vector: str) -> bool:
-        """Return whether the other instance has certainly received a row, which is judged by `vector`."""
-        # A row has arrived if the peer's change vector counts it, or if this instance's stream has come that far.
+        """Return whether the other instance has certainly received a row, which is judged by `vector`.
+
+        A row has arrived there if that instance's change vector covers it, or if it has read this instance's stream up
+        to the row. Cluster-wide writes are the exception, because each instance applies them from the Raft log. The
+        `RAFT` entry of a vector is the number of such a write, and its `TRXN` entry only names the same write again.
+        """
         is_counted = not (head.kind == "REVISION" and head.item_flags & _MADE_LATER)
         for tag, etag, id in parse_vector(vector):
             if tag == "RAFT" and format_database_id(id) == self.group:
                 if etag >= self.standing.first_command or not self.standing.is_complete:
-                    return False
+                    return False  # It has yet to apply that write, or is still being filled with the earlier ones.
             elif tag != "TRXN" and etag > self.counts.get(format_database_id(id), 0):
                 is_counted = False
         return is_counted or head.etag <= self.etag
@@ -59,14 +63,15 @@ async def apply_missed_deletions(
     totals = await ask_all(sides, lambda side: side.total())
     if totals[_HERE] == totals[_THERE]:
         return 0
+    deleter = f"{tag}:1-{standing.id}"  # A repair names the instance that has deleted a row in this form.
     count = 0
     async for page in differing_rows(sides):
         deleted_etags, doubtful = await here.read(_sort_out, page, received)
         peer_rows = await there.rows([item_key(head) for head in doubtful])
         deleted_etags += [
-            head.etag for head, rows in zip(doubtful, peer_rows, strict=True) if not _is_followed(head, rows)
+            head.etag for head, rows in zip(doubtful, peer_rows, strict=True) if not _is_superseded(head, rows)
         ]
-        await here.repair([Repair(etag, f"{tag}:1-{standing.id}") for etag in sorted(deleted_etags)])
+        await here.repair([Repair(etag, deleter) for etag in sorted(deleted_etags)])
         count += len(deleted_etags)
     return count
 
@@ -88,20 +93,21 @@ def _sort_out(
                 # A later change of its extensions does not keep a deleted document alive.
                 if received.includes(head, content_change_vector(snapshot, head.etag) or head.change_vector):
                     deleted.append(head.etag)
-            elif _may_not_be_followed(head) and received.includes(head, head.change_vector):
+            elif _may_be_concurrent(head) and received.includes(head, head.change_vector):
                 doubtful.append(head)
     return deleted, doubtful
 
 
-def _may_not_be_followed(head: StreamItem) -> bool:
-    """Return whether the other instance's row with the same id might not be a successor of this one.
+def _may_be_concurrent(head: StreamItem) -> bool:
+    """Return whether the other instance's row with the same id might fail to supersede this one.
 
-    A document that is created again follows everything that its instance's vector counts. That need not include
-    versions in conflict, or those of cluster-wide transactions.
+    Suppose that the other instance has deleted the document, purged the tombstone and created the document again. The
+    new vector covers that instance's database vector, so it supersedes an old row with `A:3`, and replication replaces
+    that row. But a database vector has no `RAFT` entries, so `A:3, RAFT:7` stays concurrent. So may a row in conflict.
     """
     return head.kind == "CONFLICT" or (head.kind == "DOCUMENT" and "RAFT:" in head.change_vector)
 
 
-def _is_followed(head: StreamItem, rows: Sequence[Row]) -> bool:
+def _is_superseded(head: StreamItem, rows: Sequence[Row]) -> bool:
     """Return whether one of `rows` is the same version as `head`, or a later one."""
     return any(compare_vectors(row.vector, head.change_vector) in ("equal", "newer") for row in rows)
