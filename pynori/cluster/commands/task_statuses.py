@@ -30,7 +30,7 @@ def put(view: View, fields: Fields, index: int) -> None:
     record = view.get("records", key)
     if record is not None and group_id(record) == fields["group"]:
         etl_ids = (task.status_id for task in inheritance.etl_tasks_of(record))
-        # A shard that resharding has replaced may still report an ETL batch, whose progress its successors need.
+        # A shard that resharding has replaced may still report an ETL batch. Its successors then go back to that batch.
         if state_of(record) is State.RETIRED and fields["task"] in etl_ids:
             inheritance.follow_late_batch(view, record, str(fields["task"]), fields["status"])
         ids = {str(ONE_TIME), *(str(task.status_id) for task in all_tasks(record))}
