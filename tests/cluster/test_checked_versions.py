@@ -10,7 +10,6 @@ import pytest
 from pynori import errors
 from pynori.documents.kinds import Flag
 from pynori.replication.outgoing import OutgoingLink
-from pynori.server.parts import replication
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_transactions import open_at
 from tests.replication.test_links import content, database, has, is_accepted, is_linked, pair, put
@@ -259,7 +258,12 @@ def test_a_document_is_created_again_after_one_instance_has_purged_its_tombstone
         await apply_transactions(nodes)
         await put(a, "users/2")
         await converge(nodes)
+        await until(lambda: len({database(node).change_vector for node in nodes}) == 1)
         assert await database(a).tombstones.purge() == 1
+        pause(a)
+        await create(a, "for a moment")
+        await delete_ordinarily(a, "users/1")
+        await converge(nodes)
         await create(a, "again")
         await create(a, "once more")
         await converge(nodes)
@@ -268,9 +272,7 @@ def test_a_document_is_created_again_after_one_instance_has_purged_its_tombstone
     run(tmp_path, steps)
 
 
-def test_no_tombstone_is_purged_before_its_receivers_were_heard(tmp_path, monkeypatch):
-    monkeypatch.setattr(replication, "VECTOR_LOOKS_MAX", 2)
-
+def test_a_document_is_not_deleted_by_a_tombstone_of_which_its_author_has_not_heard(tmp_path):
     async def steps(cluster):
         nodes = a, b = await pair(cluster)
         await put(a, "users/1", by="first", **USERS)
@@ -280,7 +282,24 @@ def test_no_tombstone_is_purged_before_its_receivers_were_heard(tmp_path, monkey
         await apply_transactions(nodes)
         await put(a, "users/2")
         await until(lambda: is_accepted(a))
-        assert await database(a).tombstones.purge() == 0
+        assert await database(a).tombstones.purge() == 1
+        await put(a, "users/1", by="again", **USERS)
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [["again", "deletion"]] * 2
+
+    run(tmp_path, steps)
+
+
+def test_a_deletion_that_finds_nothing_does_not_delete_a_later_write_on_an_instance_that_lags(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await pair(cluster)
+        async with b.server.databases.find("db").transactions.standing_still():
+            await delete_with_precedence(a, "users/1")
+            await apply_transactions([a])
+            await put(a, "users/1", by="later", **USERS)
+            await until(lambda: has(b, "users/1", by="later"))
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [["later"]] * 2
 
     run(tmp_path, steps)
 

@@ -618,7 +618,7 @@ def test_an_exact_vector_is_taken_as_it_is(engine: Engine) -> None:
     (changed,) = engine.writer.execute(batch)
     assert changed.change_vector.startswith("A:2-") and changed.change_vector.endswith(vector)
     batch = Batch()
-    batch.delete("users/1", source_change_vector=vector, exact=True)
+    batch.delete("users/1", source_change_vector=vector, exact=True, collection="@empty")
     assert engine.writer.execute(batch)[0].change_vector == vector
 
 

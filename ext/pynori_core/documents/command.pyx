@@ -371,23 +371,24 @@ cdef class Batch:
             builder_return(builder)
 
     def delete(self, str id not None, str expected_change_vector=None, *, str source_change_vector=None,
-               bint exact=False, uint64_t ticks=0, str collection not None="@empty"):
+               bint exact=False, uint64_t ticks=0, str collection=None):
         """Replace a document by a tombstone; nothing happens when there is none, unless a change vector is expected.
 
         source_change_vector, exact, ticks: as in put.
-        collection: that of the tombstone which an exact deletion leaves where the document has not arrived yet.
+        collection: that of the tombstone which an exact deletion leaves where it finds no document. One with
+        ITEM_FROM_CLUSTER may go without, and then leaves none.
         Raises: InvalidArgument, TooLarge; nothing is added then.
         """
         cdef AgreedOrder agreed
-        cdef const uint8_t* name
-        cdef Py_ssize_t name_size
-        if not exact:
-            self.add(COMMAND_DELETE, id, expected_change_vector, source_change_vector, NULL, NULL, 0, NULL, 0)
-            return
+        cdef const uint8_t* name = NULL
+        cdef Py_ssize_t name_size = 0
+        if exact and collection is not None:
+            name = utf8_of(collection, &name_size)
+        elif exact and not self.flags & ITEM_FROM_CLUSTER:
+            raise ValueError("an exact deletion without precedence needs a collection")
         agreed.last_modified = ticks
-        name = utf8_of(collection, &name_size)
-        self.add(COMMAND_DELETE, id, expected_change_vector, source_change_vector, &agreed, NULL, 0, name,
-                 <size_t>name_size)
+        self.add(COMMAND_DELETE, id, expected_change_vector, source_change_vector, &agreed if exact else NULL, NULL, 0,
+                 name, <size_t>name_size)
 
     def delete_prefix(self, str prefix not None):
         """Delete every document whose id begins with the prefix, in any letter case, when the command is executed.

@@ -10,7 +10,9 @@ is in conflict:
 - a version that has changed only extensions counts as the one that wrote its content (`content_versions.pyx`), here and
   in the rules below: it gives way to any version that has seen that one;
 - a deletion by expiration gives way to any other write, which may have renewed the document;
-- of one that a cluster-wide transaction wrote and another one, that stays which has seen more of those transactions;
+- a tombstone gives way to a version whose author has received and purged it (`follows_tombstone`);
+- of one that a cluster-wide transaction wrote with precedence and another one, that stays which has seen more of those
+  transactions, except that a deletion does not win over a document;
 - of two documents that count how many numbers were given ("Raven/Hilo/"), the one that counts higher stays;
 - of two deletions, and of two documents with the same content, the greater one stays.
 

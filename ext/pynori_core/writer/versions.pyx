@@ -222,24 +222,31 @@ cdef int64_t hilo_max(const Version* version) noexcept nogil:
 
 
 cdef Version* winner_by_cluster(const Settled* settled, Version* right) noexcept nogil:
-    """Prefer the version that has seen more cluster-wide transactions, then one written on top of one. Else NULL."""
+    """Prefer the version that has seen more cluster-wide transactions, then one written on top of one. Else NULL.
+
+    A deletion never wins over a document in this way. A purge forgets the cluster entries of a tombstone, so a document
+    that was created after it cannot always be told from a concurrent one.
+    """
     cdef Version* left = settled.winner
+    cdef Version* winner = NULL
     cdef uint64_t left_seen = vector_raft(settled.content.vector, settled.content.count)
     cdef uint64_t right_seen = vector_raft(right.content_vector, right.content_count)
     if left_seen != right_seen:
-        return left if left_seen > right_seen else right
-    if left.content.flags != right.content.flags:
-        return right if left.content.flags else left
-    return NULL
+        winner = left if left_seen > right_seen else right
+    elif left.content.flags != right.content.flags:
+        winner = right if left.content.flags else left
+    if winner != NULL and winner.body_size == 0 and (left.body_size or right.body_size):
+        return NULL
+    return winner
 
 
 cdef bint follows_tombstone(Writer* writer, const Version* arriving, const Version* here) noexcept nogil:
-    """Whether a document was created on an instance that had received this instance's tombstone, and purged it.
+    """Whether a version was written on an instance that had received this instance's tombstone, and purged it.
 
     Its vector then lacks the tombstone's cluster entries, which no database vector counts. But it counts this instance
     up to the tombstone's row, and a tombstone is sent even to an instance that makes it by itself.
     """
-    if arriving.body_size == 0 or here.body_size != 0:
+    if here.body_size != 0:
         return False
     return vector_etag(arriving.content_vector, arriving.content_count, writer.tables.database_id) >= here.etag
 

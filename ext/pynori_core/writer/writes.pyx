@@ -8,7 +8,7 @@ its result may already have arrived by replication (`overtaken`). It is one of t
 
 - A *checked* one has a vector that covers the version against which it was checked. Any other version that it finds is
   concurrent, and the two meet as replicated versions do (`apply_checked`).
-- One with ITEM_FROM_CLUSTER takes precedence, as in RavenDB: it replaces whatever it finds.
+- One with ITEM_FROM_CLUSTER takes precedence, as in RavenDB: it replaces whatever it finds when it is applied.
 
 `depart` records a *departure*, which tells the readers of a collection that an id has left it.
 """
@@ -212,7 +212,10 @@ cdef int delete(Writer* writer, const Command* command, Output* results, Command
             return code
         code = OK
     if code == OK and not subject.exists and not subject.conflicted:
-        return result_nothing(command, results)
+        if unlikely(command.header.exact) and command.header.collection_size:
+            # A later document here must cover the deletion, or an instance that has yet to apply it would delete that.
+            code = version_of_exact(writer, command, &subject, failure)
+        return result_nothing(command, results) if code == OK else code
     if code == OK:
         code = subject_keep_spelling(writer, &subject)
     if unlikely(code != OK):

@@ -88,6 +88,7 @@ class ClusterTransactions(Part):
         self._is_due = self._is_closed = False
         self._is_reporting = False
         self._tasks = Tasks()
+        database.tombstones.settle = self._settle_tombstones
 
     async def run(self, proposal: Awaitable[int]) -> Outcome:
         """Wait for a proposed transaction, apply it, and return its raft index and the results of its commands.
@@ -211,7 +212,7 @@ class ClusterTransactions(Part):
         with contextlib.suppress(PynoriError):
             await self.catch_up()
 
-    async def settle_tombstones(self) -> int:
+    async def _settle_tombstones(self) -> int:
         """Apply all committed transactions, and return the etag up to which tombstones may then be purged.
 
         That is the last etag from before this call, or 0 if the transactions cannot be applied now.
@@ -461,14 +462,13 @@ class ClusterTransactions(Part):
                 seen[number - transaction.first] = Seen(command.id, command.document is None, vectors[command.id])
                 continue
             vector = self._vector_of(transaction, number)
+            agreed: dict[str, Any] = {"source_change_vector": vector, "exact": True, "ticks": transaction.ticks}
             before = expected.pop(command.id, None)
             if command.document is None:
-                batch.delete(command.id, before, source_change_vector=vector, exact=True, ticks=transaction.ticks)
+                # Other instances need a tombstone even if there is no document here.
+                batch.delete(command.id, before, collection="@empty" if has_others else None, **agreed)
             else:
-                body = command.document.encode()
-                batch.put(
-                    command.id, body, before, source_change_vector=vector, exact=True, ticks=transaction.ticks
-                )  # fmt: skip
+                batch.put(command.id, command.document.encode(), before, **agreed)
         return seen
 
 

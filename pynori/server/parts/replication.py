@@ -16,12 +16,10 @@ incoming link:
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import Any
 
-from pynori import limits
 from pynori.cluster.model import topology
 from pynori.cluster.model.database_topology import ALL_NODES, Topology
 from pynori.cluster.model.records import Record, group_id
@@ -30,7 +28,6 @@ from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.replica import PASSIVE_TAG
 from pynori.documents.database import Database
-from pynori.documents.wire import Counts, counts_of, covers, merged
 from pynori.errors import Forbidden, InvalidArgument, PynoriError, Unavailable
 from pynori.parts.part import Part
 from pynori.parts.runner import TaskRunner
@@ -53,8 +50,6 @@ from pynori.server.parts.cluster_transactions import ClusterTransactions
 from pynori.server.parts.sharding.feeds import feeds, move_rate
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.responsible import responsible_node
-
-VECTOR_LOOKS_MAX = 20  # A purge that has not heard from the other instances by then leaves its work to the next one.
 
 
 class DatabaseReplication(Replication, Part):
@@ -82,28 +77,6 @@ class DatabaseReplication(Replication, Part):
         self._comparisons = Tasks()
         if database.directory is not None:
             self.lineage.on_publish = HighWater(database.directory, self._group).note
-        database.tombstones.settle = self._settle_tombstones
-
-    async def _settle_tombstones(self) -> int:
-        """Return the etag up to which tombstones may be purged now.
-
-        A document that is created after the purge lacks the cluster entries of its tombstone. Another instance that
-        still has the tombstone takes the document for later only if its vector counts that instance's row. So this
-        database's vector must first cover what the others had when they accepted the tombstones.
-        """
-        etag = await self._transactions.settle_tombstones()
-        if not etag or not self._state.transactions.command_count(self._database.name):
-            return etag
-        awaited: Counts = {}
-        for link in self.outgoing:
-            if link.destination.is_internal:
-                etag = min(etag, link.accepted)
-                awaited = merged(awaited, counts_of(link.receiver_vector))
-        for _ in range(VECTOR_LOOKS_MAX):
-            if covers(counts_of(self._database.change_vector), awaited):
-                return etag
-            await asyncio.sleep(limits.REPLICATION_NEWS_MS / 1_000)
-        return 0
 
     async def close(self) -> None:
         self._closed = True
