@@ -118,6 +118,7 @@ class OutgoingLink:
         self._settled_at = NEVER  # from when on the present connection counts as a recovery
         self.connected_at: datetime | None = None
         self.confirmed_at: datetime | None = None  # when the receiver last told its position, on any connection
+        self.receiver_vector = ""  # of the receiver's database, when it accepted `accepted`
         self.is_throttled = False  # it has a rate limit, and its last batch may have left items behind
         self.sent_items = 0
         self.sent_batches = 0
@@ -469,6 +470,7 @@ class OutgoingLink:
     def _note(self, sender: Sender) -> None:
         """Record the position that the receiver has accepted, which releases the tombstones up to it."""
         self.accepted = sender.accepted
+        self.receiver_vector = sender.vector
         self.complete = max(self.complete, sender.complete)
         self._lineage.confirm(sender.accepted)
         self._database.tombstones.hold(self._owner, sender.accepted)

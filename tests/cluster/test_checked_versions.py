@@ -9,6 +9,7 @@ import pytest
 
 from pynori import errors
 from pynori.documents.kinds import Flag
+from pynori.replication import purges
 from pynori.replication.outgoing import OutgoingLink
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_transactions import open_at
@@ -258,7 +259,6 @@ def test_a_document_is_created_again_after_one_instance_has_purged_its_tombstone
         await apply_transactions(nodes)
         await put(a, "users/2")
         await converge(nodes)
-        await until(lambda: len({database(node).change_vector for node in nodes}) == 1)
         assert await database(a).tombstones.purge() == 1
         pause(a)
         await create(a, "for a moment")
@@ -272,7 +272,9 @@ def test_a_document_is_created_again_after_one_instance_has_purged_its_tombstone
     run(tmp_path, steps)
 
 
-def test_a_document_is_not_deleted_by_a_tombstone_of_which_its_author_has_not_heard(tmp_path):
+def test_no_tombstone_is_purged_before_the_other_members_were_heard(tmp_path, monkeypatch):
+    monkeypatch.setattr(purges, "LOOKS_MAX", 1)
+
     async def steps(cluster):
         nodes = a, b = await pair(cluster)
         await put(a, "users/1", by="first", **USERS)
@@ -282,10 +284,10 @@ def test_a_document_is_not_deleted_by_a_tombstone_of_which_its_author_has_not_he
         await apply_transactions(nodes)
         await put(a, "users/2")
         await until(lambda: is_accepted(a))
-        assert await database(a).tombstones.purge() == 1
-        await put(a, "users/1", by="again", **USERS)
+        assert await database(a).tombstones.purge() == 0
         await converge(nodes)
-        assert [authors_of(node, "users/1") for node in nodes] == [["again", "deletion"]] * 2
+        await until(lambda: database(a).change_vector == database(b).change_vector)
+        assert await database(a).tombstones.purge() == 1
 
     run(tmp_path, steps)
 

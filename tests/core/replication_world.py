@@ -8,6 +8,7 @@ conflict, or lost to a rule that has a name.
 """
 
 import random
+from collections import defaultdict
 from dataclasses import dataclass
 
 from pynori_core.base import CollectionMismatch
@@ -44,6 +45,8 @@ class ReplicationWorld:
         self.transactions: list[tuple[int, str, int]] = []
         self.applied = {one.tag: 0 for one in self.instances}  # cluster-wide transactions
         self.conflicts_seen = 0
+        # By the tags of sender and receiver: each accepted position, with the receiver's vector at that time.
+        self.acceptances: dict[tuple[str, str], list[tuple[int, str]]] = defaultdict(list)
 
     def run(self, steps: int) -> None:
         for kind in self.dice.choices(KINDS, WEIGHTS, k=steps):
@@ -91,6 +94,7 @@ class ReplicationWorld:
         since = receiver.store.position(f"replication/{sender.tag}")
         sent = sender.outgoing(since, receiver.vector, items_max)
         receiver.apply(sent.frame, sent.vector if sent.ended else "", sender.tag, sent.last_etag)
+        self.acceptances[sender.tag, receiver.tag].append((sent.last_etag, receiver.vector))
         self.conflicts_seen += receiver.store.conflict_counts()[0]
         if sent.items:
             self.strays = [*self.strays[-STRAYS_MAX:], sent.frame]
@@ -114,8 +118,14 @@ class ReplicationWorld:
         one.reopen()
 
     def step_purge(self, one: Instance) -> None:
-        """Tombstones go that all others have accepted."""
-        accepted = [other.store.position(f"replication/{one.tag}") for other in self.instances if other is not one]
+        """Tombstones go that all others have accepted, with vectors that this instance's covers (R12)."""
+        accepted = [
+            max(
+                (etag for etag, vector in self.acceptances[one.tag, other.tag] if covers(one.vector, vector)), default=0
+            )
+            for other in self.instances
+            if other is not one
+        ]
         batch = Batch()
         batch.purge_tombstones(min(accepted), 1000)
         one.writer.execute(batch)

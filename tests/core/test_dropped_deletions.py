@@ -104,6 +104,24 @@ def test_a_cluster_wide_deletion_does_not_delete_a_document_that_is_created_afte
     assert a.items() == b.items()
 
 
+def test_a_cluster_wide_deletion_is_in_conflict_with_a_document_whose_author_has_not_heard_of_this_instance(
+    instances: list[Instance],
+) -> None:
+    """The target of an external replication is such an instance."""
+    source, target = instances
+    source.put("x", n=1)
+    batch = Batch()
+    batch.flags = Flag.FROM_CLUSTER
+    batch.delete("x", source_change_vector=f"RAFT:1-{'R' * 21}A", exact=True)
+    source.writer.execute(batch)
+    source.put("y", n=1)
+    target.pull(source)
+    drop_deletions(source)
+    source.put("x", n=2)
+    target.pull(source)
+    assert sorted(version.json is None for version in target.versions("x")) == [False, True]
+
+
 def test_a_cluster_wide_transaction_has_seen_the_version_whose_place_it_takes(instances: list[Instance]) -> None:
     """Otherwise that version would be in conflict with it wherever both arrive, and instances would differ."""
     a, b = instances

@@ -88,7 +88,6 @@ class ClusterTransactions(Part):
         self._is_due = self._is_closed = False
         self._is_reporting = False
         self._tasks = Tasks()
-        database.tombstones.settle = self._settle_tombstones
 
     async def run(self, proposal: Awaitable[int]) -> Outcome:
         """Wait for a proposed transaction, apply it, and return its raft index and the results of its commands.
@@ -212,7 +211,7 @@ class ClusterTransactions(Part):
         with contextlib.suppress(PynoriError):
             await self.catch_up()
 
-    async def _settle_tombstones(self) -> int:
+    async def settle_tombstones(self) -> int:
         """Apply all committed transactions, and return the etag up to which tombstones may then be purged.
 
         That is the last etag from before this call, or 0 if the transactions cannot be applied now.

@@ -37,6 +37,7 @@ from pynori.replication.incoming import IncomingLink
 from pynori.replication.lineage import Recovery, last_purged, start_position, tell_position
 from pynori.replication.missed_deletions import apply_missed_deletions
 from pynori.replication.outgoing import INTERNAL, Destination, owner_of
+from pynori.replication.purges import PurgeLimit
 from pynori.replication.replication import Replication
 from pynori.replication.sides import LocalSide, Side, Standing, remote_side, serve_side
 from pynori.replication.verify import Report, verify
@@ -77,6 +78,17 @@ class DatabaseReplication(Replication, Part):
         self._comparisons = Tasks()
         if database.directory is not None:
             self.lineage.on_publish = HighWater(database.directory, self._group).note
+        self._members: frozenset[str] = frozenset()  # tags
+        self._purge_limit = PurgeLimit(database)
+        database.tombstones.settle = self._settle_tombstones
+
+    async def _settle_tombstones(self) -> int:
+        """Return the etag up to which neither a cluster-wide transaction nor another Member needs the tombstones."""
+        etag = await self._transactions.settle_tombstones()
+        if not etag:
+            return 0
+        internal = (link for link in self.outgoing if link.destination.is_internal)
+        return await self._purge_limit.find(etag, [link for link in internal if link.destination.name in self._members])
 
     async def close(self) -> None:
         self._closed = True
@@ -109,6 +121,7 @@ class DatabaseReplication(Replication, Part):
         if (shard_map := self._state.sharded.maps.get(record["DatabaseName"].lower())) is not None:
             destinations += feeds(shard_map, record["DatabaseName"], node, self._state.node_urls(self._state.url))
         self._follow_retirement(state_of(record) is State.RETIRED)
+        self._members = frozenset(group.members)
         holders = {*group.members, *group.rehabs}
         self._is_holder = node in holders
         if receivers:
