@@ -3,12 +3,13 @@
 import asyncio
 import json
 import random
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 
 import pytest
 
 from pynori import errors
 from pynori.documents.kinds import Flag
+from pynori.documents.revisions import history, is_deletion
 from pynori.replication import purges
 from pynori.replication.outgoing import OutgoingLink
 from tests.cluster.cluster_of_nodes import run
@@ -302,6 +303,47 @@ def test_a_deletion_that_finds_nothing_does_not_delete_a_later_write_on_an_insta
             await until(lambda: has(b, "users/1", by="later"))
         await converge(nodes)
         assert [authors_of(node, "users/1") for node in nodes] == [["later"]] * 2
+        assert "TRXN" not in database(a).head("users/1").change_vector, "no session could save it without its guard"
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("is_purged", [False, True])
+def test_a_second_deletion_keeps_the_revisions_of_the_first(tmp_path, is_purged):
+    rules = {"Default": {"MinimumRevisionsToKeep": 1}, "Collections": {"Users": {"Disabled": False}}}
+
+    def count_revisions(node):
+        with closing(database(node).snapshot()) as snapshot:
+            return sum(not is_deletion(revision) for revision in history(snapshot, "users/1"))
+
+    async def steps(cluster):
+        nodes = a, _ = await cluster.of(2)
+        await a.server.databases.create({"DatabaseName": "db", "Revisions": rules}, 2)
+        await until(lambda: all(is_linked(node, 1) for node in nodes))
+        for number in range(5):
+            await put(a, "users/1", by=number, **USERS)
+        await delete_ordinarily(a, "users/1")
+        await put(a, "users/2")
+        await converge(nodes)
+        if is_purged:
+            assert await database(a).tombstones.purge()
+        await delete_with_precedence(a, "users/1")
+        await converge(nodes)
+        assert [count_revisions(node) for node in nodes] == [5, 5]
+
+    run(tmp_path, steps)
+
+
+def test_a_checked_deletion_replaces_a_session_s_document_whose_vectors_differ(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await pair(cluster)
+        pause_all(nodes)
+        await put(b, "users/1", by="overwritten", **USERS)
+        document = {"id": "users/1", "document": json.dumps({"by": "session", **USERS}), "guard": None}
+        await a.state.transactions.propose("db", [], [document], guarded=True)
+        await delete_checked(a, "users/1")
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [[]] * 2
 
     run(tmp_path, steps)
 

@@ -224,8 +224,8 @@ cdef int64_t hilo_max(const Version* version) noexcept nogil:
 cdef Version* winner_by_cluster(const Settled* settled, Version* right) noexcept nogil:
     """Prefer the version that has seen more cluster-wide transactions, then one written on top of one. Else NULL.
 
-    A deletion never wins over a document in this way. A purge forgets the cluster entries of a tombstone, so a document
-    that was created after it cannot always be told from a concurrent one.
+    A deletion does not win over a document that has seen no such transaction. A purge forgets the cluster entries of a
+    tombstone, so that document may have been created after the deletion.
     """
     cdef Version* left = settled.winner
     cdef Version* winner = NULL
@@ -235,7 +235,8 @@ cdef Version* winner_by_cluster(const Settled* settled, Version* right) noexcept
         winner = left if left_seen > right_seen else right
     elif left.content.flags != right.content.flags:
         winner = right if left.content.flags else left
-    if winner != NULL and winner.body_size == 0 and (left.body_size or right.body_size):
+    if winner != NULL and winner.body_size == 0 and (left.body_size or right.body_size) and not min64(
+            left_seen, right_seen):
         return NULL
     return winner
 
@@ -356,7 +357,7 @@ cdef int settle_merge(Writer* writer, const Command* command, Settled* settled, 
     """What is settled has seen `here` from now on. contents: the order of their content versions.
 
     The outcome has the content version of the winner, so a version that was written on top of the winner replaces it
-    too. Only two equal contents that nothing orders both stay, and their content versions are joined.
+    too. Equal contents that nothing orders both stay, and so do the ranges of two HiLo documents. Those are joined.
     """
     cdef Version* loser = settled.winner if winner == here else here
     cdef uint64_t latest = max64(settled.last_modified, here.last_modified)
@@ -365,7 +366,7 @@ cdef int settle_merge(Writer* writer, const Command* command, Settled* settled, 
                                         here.vector_count)
     if settled.vector_count < 0:
         return E_TOO_LARGE
-    if contents == VECTOR_CONFLICT and same_content(winner, loser):
+    if contents == VECTOR_CONFLICT and (same_content(winner, loser) or is_hilo(command)):
         content_join(&settled.content, here.content_vector, here.content_count)
     elif winner == here:
         content_of_version(here, &settled.content)

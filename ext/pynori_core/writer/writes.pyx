@@ -8,7 +8,7 @@ its result may already have arrived by replication (`overtaken`). It is one of t
 
 - A *checked* one has a vector that covers the version against which it was checked. Any other version that it finds is
   concurrent, and the two meet as replicated versions do (`apply_checked`).
-- One with ITEM_FROM_CLUSTER takes precedence, as in RavenDB: it replaces whatever it finds when it is applied.
+- One with ITEM_FROM_CLUSTER takes precedence, as in RavenDB: it replaces whatever it finds, unless it is overtaken.
 
 `depart` records a *departure*, which tells the readers of a collection that an id has left it.
 """

@@ -5,8 +5,8 @@ the database have applied it. An instance stores the raft index of the last appl
 the documents, so no transaction is applied twice, even after a restart. Small waiting transactions that have no
 document in common share one commit.
 
-Every instance gives a document the same change vector and timestamp. The document thus has the same bytes everywhere,
-and the instances need not replicate it to each other.
+Instances that replace the same version give a document the same change vector and timestamp. They then need not
+replicate it to each other.
 
 The puts and deletes of all transactions, called *document commands*, are numbered consecutively. The number is stored
 in the `RAFT:` entry of the change vector.
@@ -39,6 +39,7 @@ from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch, CommandResult, Database
 from pynori.documents.kinds import Flag
+from pynori.documents.revisions import history
 from pynori.documents.view import key
 from pynori.errors import (
     BadRequest,
@@ -398,7 +399,7 @@ class ClusterTransactions(Part):
     def _present(self, ids: list[str]) -> dict[str, str]:
         """Return the current change vectors of documents by id, with "" for a missing document.
 
-        A document in conflict is left out, because the transaction's write ends the conflict.
+        A document in conflict is left out, because the transaction's write replaces all of its versions.
         """
         vectors = {}
         for id in ids:
@@ -463,12 +464,22 @@ class ClusterTransactions(Part):
             vector = self._vector_of(transaction, number)
             agreed: dict[str, Any] = {"source_change_vector": vector, "exact": True, "ticks": transaction.ticks}
             before = expected.pop(command.id, None)
-            if command.document is None:
-                # Other instances need a tombstone even if there is no document here.
-                batch.delete(command.id, before, collection="@empty" if has_others else None, **agreed)
-            else:
+            if command.document is not None:
                 batch.put(command.id, command.document.encode(), before, **agreed)
+            elif before == "":
+                # There is nothing to delete. But the next document of this id must inherit the command's number, or an
+                # instance that lags would apply the command to it. It has no guard, so it must not inherit `TRXN`.
+                agreed["source_change_vector"] = f"RAFT:{number}-{group}"
+                batch.delete(command.id, before, collection=self._last_collection(command.id), **agreed)
+            else:
+                batch.delete(command.id, before, **agreed)
         return seen
+
+    def _last_collection(self, id: str) -> str:
+        """Return the collection that a missing document was in. Its rules for revisions apply to a new tombstone."""
+        with contextlib.closing(self._database.snapshot()) as snapshot:
+            last = snapshot.newest(id) or next(history(snapshot, id), None)
+            return "@empty" if last is None else last.collection
 
 
 @dataclass(frozen=True, slots=True)
