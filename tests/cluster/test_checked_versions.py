@@ -14,6 +14,7 @@ from pynori.replication import purges
 from pynori.replication.outgoing import OutgoingLink
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_transactions import open_at
+from tests.http.conftest import Api
 from tests.replication.test_links import content, database, has, is_accepted, is_linked, pair, put
 from tests.waiting import until
 
@@ -293,11 +294,13 @@ def test_no_tombstone_is_purged_before_the_other_members_were_heard(tmp_path, mo
     run(tmp_path, steps)
 
 
-def test_a_deletion_that_finds_nothing_does_not_delete_a_later_write_on_an_instance_that_lags(tmp_path):
+@pytest.mark.parametrize("deletion_count", [1, 2])
+def test_a_deletion_that_finds_nothing_does_not_delete_a_later_write_on_an_instance_that_lags(tmp_path, deletion_count):
     async def steps(cluster):
         nodes = a, b = await pair(cluster)
         async with b.server.databases.find("db").transactions.standing_still():
-            await delete_with_precedence(a, "users/1")
+            deletions = [session_write(None)] * deletion_count
+            await a.state.transactions.propose("db", [], deletions, guarded=deletion_count == 1)
             await apply_transactions([a])
             await put(a, "users/1", by="later", **USERS)
             await until(lambda: has(b, "users/1", by="later"))
@@ -330,6 +333,68 @@ def test_a_second_deletion_keeps_the_revisions_of_the_first(tmp_path, is_purged)
         await delete_with_precedence(a, "users/1")
         await converge(nodes)
         assert [count_revisions(node) for node in nodes] == [5, 5]
+
+    run(tmp_path, steps)
+
+
+def session_write(author, id="users/1"):
+    """Return the put of a cluster-wide session, or its deletion if there is no author."""
+    return {"id": id, "document": author and json.dumps({"by": author, **USERS}), "guard": None}
+
+
+@pytest.mark.parametrize("author", ["session", None])
+def test_the_number_of_an_earlier_group_does_not_outrank_a_checked_write(tmp_path, author):
+    async def steps(cluster):
+        nodes = a, b = await pair(cluster)
+        resharded = database(a).batch()
+        resharded.put("users/1", json.dumps(USERS).encode(), source_change_vector=f"RAFT:50-{'R' * 21}A")
+        await database(a).submit(resharded)
+        await converge(nodes)
+        await delete_with_precedence(a, "users/1")
+        await apply_transactions(nodes)
+        await put(a, "users/2")
+        await converge(nodes)
+        assert await database(a).tombstones.purge() == 1
+        pause(b)
+        await a.state.transactions.propose("db", [], [session_write(author)], guarded=False)
+        await write_at(a, lambda db: db.collection("Users").put({"by": "checked"}, id="users/1"))
+        await converge(nodes)
+        for node in nodes:
+            authors = authors_of(node, "users/1")
+            assert authors == ["checked"] if author else "checked" in authors
+
+    run(tmp_path, steps)
+
+
+def test_an_instance_that_was_promoted_without_documents_checks_nothing(tmp_path):
+    async def steps(cluster):
+        a, b = await cluster.of(2)
+        await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A"]}}, 1)
+        await write_at(a, lambda db: db.collection("Users").put({"by": "first"}, id="users/1"))
+        await a.state.transactions.applied("db", a.state.raft_index)
+        api = Api(a.server, a.listener)
+        await api.json("POST", "/databases/db/admin/replication/pause")
+        await api.json("PUT", "/admin/databases/node?name=db&node=B", None, 201)
+        await api.json("POST", "/admin/databases/promote?name=db&node=B")
+        await until(lambda: any(each.replication.is_complete for each in b.server.databases.open_databases()))
+        holds = b.server.databases.find("db").holds
+        with pytest.raises(errors.Unavailable, match="does not have all documents"):
+            await holds.catch_up(a.state.raft_index)
+        await api.json("POST", "/databases/db/admin/replication/pause?value=false")
+        await until(lambda: database(a).id in database(b).change_vector)
+        await holds.catch_up(a.state.raft_index)
+        assert has(b, "users/1", by="first")
+
+    run(tmp_path, steps)
+
+
+def test_a_transaction_that_spells_an_id_in_two_ways_is_applied(tmp_path):
+    async def steps(cluster):
+        nodes = a, _ = await pair(cluster)
+        writes = [session_write("first", "Users/1"), session_write("second")]
+        await a.state.transactions.propose("db", [], writes, guarded=False)
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [["second"]] * 2
 
     run(tmp_path, steps)
 

@@ -221,22 +221,46 @@ cdef int64_t hilo_max(const Version* version) noexcept nogil:
     return value.integer if value.type == BLITTABLE_INTEGER else 0
 
 
-cdef Version* winner_by_cluster(const Settled* settled, Version* right) noexcept nogil:
-    """Prefer the version that has seen more cluster-wide transactions, then one written on top of one. Else NULL.
+cdef int order_in_common_group(const VectorEntry* left, int left_count, const VectorEntry* right,
+                               int right_count) noexcept nogil:
+    """Return 1 if `left` has seen more cluster-wide writes of a group that both name, -1 if `right` has, or else 0.
 
-    A deletion does not win over a document that has seen no such transaction. A purge forgets the cluster entries of a
-    tombstone, so that document may have been created after the deletion.
+    Each group numbers its writes by itself, and a document keeps the numbers of earlier groups, as after a resharding.
+    """
+    cdef const VectorEntry* first
+    cdef const VectorEntry* second
+    cdef int left_index, right_index
+    for left_index in range(left_count):
+        first = &left[left_index]
+        if not vector_raft(first, 1):
+            continue
+        for right_index in range(right_count):
+            second = &right[right_index]
+            if second.tag == first.tag and second.etag != first.etag and not memcmp(
+                    second.id, first.id, DATABASE_ID_SIZE):
+                return 1 if first.etag > second.etag else -1
+    return 0
+
+
+cdef Version* winner_by_cluster(const Settled* settled, Version* right) noexcept nogil:
+    """Prefer the version that has seen more cluster-wide writes, then one written on top of one. Else NULL.
+
+    A deletion wins over a document only if their numbers of one group prove it to be later. A purge forgets the cluster
+    entries of a tombstone, so any other document may have been created after the deletion.
     """
     cdef Version* left = settled.winner
     cdef Version* winner = NULL
     cdef uint64_t left_seen = vector_raft(settled.content.vector, settled.content.count)
     cdef uint64_t right_seen = vector_raft(right.content_vector, right.content_count)
+    cdef int order = order_in_common_group(settled.content.vector, settled.content.count, right.content_vector,
+                                           right.content_count)
+    if order:
+        return left if order > 0 else right
     if left_seen != right_seen:
         winner = left if left_seen > right_seen else right
     elif left.content.flags != right.content.flags:
         winner = right if left.content.flags else left
-    if winner != NULL and winner.body_size == 0 and (left.body_size or right.body_size) and not min64(
-            left_seen, right_seen):
+    if winner != NULL and winner.body_size == 0 and (left.body_size or right.body_size):
         return NULL
     return winner
 
@@ -624,7 +648,7 @@ cdef int version_of_exact(Writer* writer, const Command* command, Subject* subje
     arriving.id_size = command.header.id_size
     arriving.body = subject.body
     arriving.body_size = subject.body_size
-    version_name(&arriving, NULL, 0)
+    version_name(&arriving, <const uint8_t*>b"", 0)
     code = collection_resolve(writer, command, &arriving.collection)
     if code == OK:
         code = versions_load(writer, subject, versions, &count)

@@ -38,6 +38,8 @@ def read_versions(database: Database, writes: Mapping[str, bool], applied_vector
                 vector = purged_vector
             elif newest.kind == "CONFLICT":
                 vector = _vector_of_conflict(database, id, newest.change_vector)
+            elif newest.kind == "TOMBSTONE":  # It may have taken the place of a purged one.
+                vector = merge_vectors(newest.change_vector, purged_vector)
             else:
                 vector = newest.change_vector
             for entry in _entries(vector):

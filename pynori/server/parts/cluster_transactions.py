@@ -456,20 +456,21 @@ class ClusterTransactions(Part):
         has_others = len(self._topology.instances) > 1
         vectors = self._present([command.id for command in transaction.commands]) if has_others else {}
         # A document may appear in a transaction more than once. Only its first command checks the change vector.
-        expected = dict(vectors)
+        expected = {key(id): vector for id, vector in vectors.items()}
         for number, command in enumerate(transaction.commands, transaction.first):
             if counted(vectors.get(command.id, ""), group) >= number:
                 seen[number - transaction.first] = Seen(command.id, command.document is None, vectors[command.id])
                 continue
             vector = self._vector_of(transaction, number)
             agreed: dict[str, Any] = {"source_change_vector": vector, "exact": True, "ticks": transaction.ticks}
-            before = expected.pop(command.id, None)
+            before = expected.pop(key(command.id), None)
             if command.document is not None:
                 batch.put(command.id, command.document.encode(), before, **agreed)
-            elif before == "":
-                # There is nothing to delete. But the next document of this id must inherit the command's number, or an
-                # instance that lags would apply the command to it. It has no guard, so it must not inherit `TRXN`.
-                agreed["source_change_vector"] = f"RAFT:{number}-{group}"
+            elif has_others and not before:
+                # There may be nothing to delete. But the next document of this id must inherit the command's number, or
+                # an instance that lags would apply the command to it. It has no guard, so it should not inherit `TRXN`.
+                if before == "":
+                    agreed["source_change_vector"] = f"RAFT:{number}-{group}"
                 batch.delete(command.id, before, collection=self._last_collection(command.id), **agreed)
             else:
                 batch.delete(command.id, before, **agreed)
