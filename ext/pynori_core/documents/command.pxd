@@ -139,7 +139,7 @@ cdef struct CommandParts:              # what a record is made of; texts are val
     size_t source_size
     bint exact                         # `source` is the new vector; `order` is an AgreedOrder
     bint from_index
-    uint16_t flags                     # ITEM_ARCHIVED, ITEM_REVERTED, ITEM_INTERIM
+    uint16_t flags                     # ITEM_ARCHIVED, ITEM_REVERTED, ITEM_INTERIM; if exact, ITEM_FROM_CLUSTER
     const uint8_t* collection          # of a put; as command_collection says
     size_t collection_size
     const uint8_t* order               # what precedes the body: AgreedOrder, ResolveOrder with its vectors, or NULL
@@ -188,7 +188,7 @@ cdef class Batch:
     cdef Output records                # taken over by the merger
     cdef readonly Py_ssize_t count
     cdef public bint from_index        # puts and deletes from now on are an index's results, and stay on this instance
-    cdef public uint16_t flags         # ITEM_ARCHIVED, ITEM_REVERTED, ITEM_INTERIM: of the commands from now on
+    cdef public uint16_t flags         # of the commands from now on, as in CommandParts
     cdef public uint64_t ticks         # the time of the puts and deletes from now on; 0: that of their commit
     cdef Separator id_separator        # of the puts from now on
     cdef size_t body_bytes
