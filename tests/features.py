@@ -28,6 +28,9 @@ FEATURES = {
     "the verification of ETL": "tests/verify/test_verify.py::test_a_copy_of_documents",
     "ETL to a queue": "tests/etl/test_queues.py::test_kafka_gets_the_events_of_a_document_in_one_partition",
     "compiled expressions": "tests/expr/test_evaluate.py::test_native_and_naive_agree[0]",
+    "the Studio": "tests/studio/test_bulk_changes.py::test_an_import_preview_rejects_the_id_of_another_collection",
+    "the race detector": "tests/concurrency/test_races.py::test_only_unguarded_state_is_reported",
+    "the key-value client": "tests/kv/test_client.py::test_values_conditions_and_expiry",
     "patches by query": (
         "tests/queries/test_by_query.py::test_a_failure_to_prepare_the_next_batch_counts_what_was_written"
     ),
