@@ -366,24 +366,44 @@ def test_the_number_of_an_earlier_group_does_not_outrank_a_checked_write(tmp_pat
     run(tmp_path, steps)
 
 
-def test_an_instance_that_was_promoted_without_documents_checks_nothing(tmp_path):
+def test_instances_that_were_promoted_without_documents_check_nothing(tmp_path):
     async def steps(cluster):
-        a, b = await cluster.of(2)
+        a, b, c = await cluster.of(3)
         await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A"]}}, 1)
         await write_at(a, lambda db: db.collection("Users").put({"by": "first"}, id="users/1"))
         await a.state.transactions.applied("db", a.state.raft_index)
         api = Api(a.server, a.listener)
-        await api.json("POST", "/databases/db/admin/replication/pause")
-        await api.json("PUT", "/admin/databases/node?name=db&node=B", None, 201)
-        await api.json("POST", "/admin/databases/promote?name=db&node=B")
-        await until(lambda: any(each.replication.is_complete for each in b.server.databases.open_databases()))
+        await write_at(a, lambda db: db.collection("Users").put({"by": "still in the state"}, id="users/2"))
+        await api.json("POST", "/databases/db/admin/replication/pause?node=A")
+        for tag in "BC":
+            await api.json("PUT", f"/admin/databases/node?name=db&node={tag}", None, 201)
+            await api.json("POST", f"/admin/databases/promote?name=db&node={tag}")
+        await until(lambda: is_linked(b, 1) and is_linked(c, 1) and database(c).id in database(b).change_vector)
         holds = b.server.databases.find("db").holds
         with pytest.raises(errors.Unavailable, match="does not have all documents"):
             await holds.catch_up(a.state.raft_index)
-        await api.json("POST", "/databases/db/admin/replication/pause?value=false")
-        await until(lambda: database(a).id in database(b).change_vector)
+        await api.json("POST", "/databases/db/admin/replication/pause?value=false&node=A")
+        await until(lambda: not b.server.databases.find("db").replication.late_start.is_waiting)
         await holds.catch_up(a.state.raft_index)
         assert has(b, "users/1", by="first")
+
+    run(tmp_path, steps)
+
+
+def test_a_deletion_that_is_applied_late_spares_later_writes_in_conflict(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await pair(cluster)
+        async with b.server.databases.find("db").transactions.standing_still():
+            await delete_with_precedence(a, "users/1")
+            await apply_transactions([a])
+            await until(lambda: is_accepted(a))
+            pause_all(nodes)
+            await put(a, "users/1", by="a", **USERS)
+            await put(b, "users/1", by="b", **USERS)
+            pause(a, False)
+            await until(lambda: database(b).conflict_count)
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [["a", "b"]] * 2
 
     run(tmp_path, steps)
 

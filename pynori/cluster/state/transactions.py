@@ -120,10 +120,6 @@ class ClusterWideTransactions:
         """How many document commands a database got by transactions."""
         return int(self._replica.tables["cluster_transactions"].get(group_id(self._replica.record(db))) or 0)
 
-    def has_reports(self, db: str) -> bool:
-        """Return whether an instance of a database has reported transactions as applied."""
-        return bool(self._replica.tables["transactions_applied"].get(group_id(self._replica.record(db))))
-
     async def count_from(self, db: str, count: int) -> None:
         """Number the next document commands of a database from after `count`."""
         await self._replica.driver.propose("compare_exchange.count_from", {"database": db, "count": count})

@@ -103,7 +103,7 @@ class OpenDatabase:
         self.prepared_entries = PreparedQueries(database, self.indexes, clock, debug="entries")
         self.transactions = parts.add(ClusterTransactions(database, record, state, self._resolve_conflicts))
         self.replication = parts.add(DatabaseReplication(database, record, state, self.transactions, self.tasks, clock))
-        self.holds = parts.add(Holds(database, state, self.transactions, lambda: self.replication.is_complete))
+        self.holds = parts.add(Holds(database, state, self.transactions, self._has_all_documents))
         parts.add(ReplicationHealth(database, self.replication, clock))
         parts.add(ReplicationStandby(database, record, state, self.replication))
         self.changes = parts.add(ChangeFeed(database, self.indexes, state))
@@ -164,6 +164,9 @@ class OpenDatabase:
             self.database.tombstones.hold(UNFOLLOWED, 0)
         else:
             self.database.tombstones.release(UNFOLLOWED)
+
+    def _has_all_documents(self) -> bool:
+        return self.replication.is_complete and not self.replication.late_start.is_waiting
 
     def _resolve_conflicts(self, ids: Sequence[str]) -> None:
         self.replication.resolver.found(ids)

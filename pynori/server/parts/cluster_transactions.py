@@ -26,6 +26,7 @@ import contextlib
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import reduce
 from typing import Any
 
 import msgspec
@@ -152,7 +153,12 @@ class ClusterTransactions(Part):
     def seen(self, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
         """Return results for a transaction that was applied earlier, made from the documents' current versions."""
         vectors = self._present([each["id"] for each in documents])
-        return [Seen(each["id"], each["document"] is None, vectors.get(each["id"], "")) for each in documents]
+        return [self._seen(document["id"], document["document"] is None, vectors) for document in documents]
+
+    def _seen(self, id: str, is_delete: bool, vectors: dict[str, str]) -> Seen:
+        """Describe a stored document. One in conflict gets no vector, which a client could use to overwrite it."""
+        is_in_conflict = self._database.conflict_count and self._database.conflicts(id)
+        return Seen(id, is_delete, "" if is_in_conflict else vectors[id])
 
     @with_our_errors
     def recall_checked(self, index: int, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
@@ -399,13 +405,16 @@ class ClusterTransactions(Part):
     def _present(self, ids: list[str]) -> dict[str, str]:
         """Return the current change vectors of documents by id, with "" for a missing document.
 
-        A document in conflict is left out, because the transaction's write replaces all of its versions.
+        A document in conflict has the merge of the vectors of its versions.
         """
         vectors = {}
         for id in ids:
-            with contextlib.suppress(DocumentConflict):
+            try:
                 document = self._database.head(id)
                 vectors[id] = "" if document is None else document.change_vector
+            except DocumentConflict:
+                versions = self._database.conflicts(id)
+                vectors[id] = reduce(merge_vectors, (version.change_vector for version in versions), "")
         return vectors
 
     def _add(self, batch: Batch, transaction: Transaction) -> dict[int, Seen]:
@@ -459,7 +468,7 @@ class ClusterTransactions(Part):
         expected = {key(id): vector for id, vector in vectors.items()}
         for number, command in enumerate(transaction.commands, transaction.first):
             if counted(vectors.get(command.id, ""), group) >= number:
-                seen[number - transaction.first] = Seen(command.id, command.document is None, vectors[command.id])
+                seen[number - transaction.first] = self._seen(command.id, command.document is None, vectors)
                 continue
             vector = self._vector_of(transaction, number)
             agreed: dict[str, Any] = {"source_change_vector": vector, "exact": True, "ticks": transaction.ticks}

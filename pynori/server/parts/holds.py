@@ -48,7 +48,6 @@ from pynori.server.parts.cluster_transactions import ClusterTransactions
 PROPOSER_SILENCE_S: Final = 2.0  # If the proposer has not ended a hold by then, the instance revokes it.
 IDLE_S: Final = 5.0  # The note on disk is erased after this long without a hold.
 NOTE: Final = "holds"  # a position of the database: 1 while it may have holds
-JOINED_LATE: Final = "joined late"  # another one: 1 if the cluster had dropped transactions before this instance began
 
 
 class Check(msgspec.Struct, frozen=True, array_like=True):
@@ -86,43 +85,14 @@ class Holds(Part):
         self._taking_count = 0
         self._noted: asyncio.Future[Any] | None = None  # the write of NOTE, unless that has been erased since
         self._idle_timer: asyncio.TimerHandle | None = None
-        self._has_joined_late = bool(database.position(JOINED_LATE))
         self._tasks = Tasks()
 
     def recover(self) -> None:
         """Hold all documents if the last run may have ended with holds. Call it before the instance takes writes."""
-        if self._is_joining_late():
-            self._has_joined_late = True
-            self._tasks.start(f"note of the late start of {self._database.name}", self._note_late_start())
         if self._database.position(NOTE):
             lock = Lock.of_all(Holder.CLUSTER_TRANSACTION)
             self._database.locks.take(lock)
             self._tasks.start(f"end of the earlier holds in {self._database.name}", self._revoke_earlier(lock))
-
-    def _is_joining_late(self) -> bool:
-        """Return whether this instance is empty, and the cluster has dropped transactions that others have applied."""
-        if self._database.last_etag or self._transactions.last_applied or not self._has_others:
-            return False
-        return self._state.transactions.has_reports(self._database.name) and self._transactions.first_command > 1
-
-    async def _note_late_start(self) -> None:
-        batch = Batch()
-        batch.set_position(JOINED_LATE, 1)
-        await self._database.submit_here(batch, is_accepted=True)
-
-    @property
-    def _has_others(self) -> bool:
-        return len(self._state.records.instances(self._database.name)) > 1
-
-    def _has_earlier_transactions(self) -> bool:
-        """Return whether this instance has the documents of the transactions that it could not apply itself.
-
-        Being a Member does not prove that, because an operator can promote an empty instance. But a database vector
-        counts another instance only when that one has sent everything.
-        """
-        if not self._has_joined_late:
-            return True
-        return any(id != self._database.id for id in counts_of(self._database.change_vector))
 
     async def _revoke_earlier(self, lock: Lock) -> None:
         """Revoke any holds from before the restart, retrying until that succeeds, and then release `lock`."""
@@ -139,7 +109,8 @@ class Holds(Part):
     async def catch_up(self, index: int) -> int:
         """Apply all transactions up to a raft index at least, and return the index up to which they are applied."""
         await self._state.wait_for_index(index)
-        if self._has_others and not (self._is_complete() and self._has_earlier_transactions()):
+        has_others = len(self._state.records.instances(self._database.name)) > 1
+        if has_others and not self._is_complete():
             raise Unavailable(f"node {self._state.node_tag} does not have all documents of '{self._database.name}' yet")
         return await self.apply_agreed()
 

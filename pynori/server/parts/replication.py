@@ -48,6 +48,7 @@ from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.time.clock import Clock
 from pynori.server.parts.cluster_transactions import ClusterTransactions
+from pynori.server.parts.late_start import HELLO_FIELD, LateStart
 from pynori.server.parts.sharding.feeds import feeds, move_rate
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.responsible import responsible_node
@@ -81,6 +82,10 @@ class DatabaseReplication(Replication, Part):
         self._members: frozenset[str] = frozenset()  # tags
         self._purge_limit = PurgeLimit(database)
         database.tombstones.settle = self._settle_tombstones
+        self.late_start = LateStart(database, self._tasks)
+        is_new = not database.last_etag and not transactions.last_applied and state.records.has(database.name)
+        if is_new and len(Topology.of_record(record).instances) > 1 and transactions.first_command > 1:
+            self.late_start.begin()
 
     async def _settle_tombstones(self) -> int:
         """Return the etag up to which neither a cluster-wide transaction nor another Member needs the tombstones."""
@@ -97,7 +102,10 @@ class DatabaseReplication(Replication, Part):
 
     def _introduce(self) -> Mapping[str, Any]:
         """Return the fields with which this instance identifies itself in a hello."""
-        return {"node": self._state.node_tag, "url": self._state.url, "group": self._group}
+        fields: dict[str, Any] = {"node": self._state.node_tag, "url": self._state.url, "group": self._group}
+        if self.late_start.is_waiting:
+            fields[HELLO_FIELD] = True
+        return fields
 
     def follow(self, record: Record) -> None:
         """Open and close links, and change the rules that resolve conflicts."""
@@ -226,7 +234,9 @@ class DatabaseReplication(Replication, Part):
         return self._transactions.own
 
     def _received(self, link: IncomingLink) -> None:
-        """After a batch has arrived, note whether its sender has now sent all that a recovering instance needs."""
+        """Note whether the sender of a batch has now sent all that a new or recovering instance needs."""
+        if link.hello.get("kind") == INTERNAL:
+            self.late_start.note_batch(link.hello, link.source_node, self._holders)
         if self.lineage.is_recovering and link.hello.get("kind") == INTERNAL and link.source_node in self._holders:
             etag = link.hello.get("etag", 0)
             if isinstance(etag, int) and link.position >= etag:

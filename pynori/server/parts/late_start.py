@@ -1,0 +1,60 @@
+"""Knows whether an instance still lacks the documents of cluster-wide transactions that it could not apply itself.
+
+The cluster's state drops a transaction when all instances have applied it. An instance that is added after that has
+*joined late*, and gets those documents only by replication. Until then it must not check a cluster-wide write. Being a
+Member proves nothing here, because an operator can promote an empty instance.
+
+The wait ends when an instance that is not waiting itself has sent everything. It also ends when all the others wait
+too, since no copy of those documents is left then.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Set
+from typing import Any, Final
+
+from pynori.documents.database import Batch, Database
+from pynori.documents.wire import counts_of
+from pynori.runtime.scheduling.tasks import Tasks
+
+POSITION: Final = "joined late"  # a position of the database: 1 while it waits
+HELLO_FIELD: Final = "late"
+
+
+class LateStart:
+    """The wait of one instance. Belongs to its event loop."""
+
+    def __init__(self, database: Database, tasks: Tasks) -> None:
+        self._database = database
+        self._tasks = tasks
+        self._fed_by: set[str] = set()  # the tags of the instances that have sent everything since this one opened
+        self.is_waiting = bool(database.position(POSITION))
+
+    def begin(self) -> None:
+        """Start to wait, because this instance is empty and has missed transactions."""
+        self._set_waiting(True)
+
+    def note_batch(self, hello: Mapping[str, Any], node: str, holders: Set[str]) -> None:
+        """End the wait if it is over, after a batch from the instance on `node`, whose link began with `hello`.
+
+        `holders` has the tags of the other Members and Rehabs.
+        """
+        if not self.is_waiting:
+            return
+        sender_etag = hello.get("etag")
+        received_etag = counts_of(self._database.change_vector).get(str(hello.get("source")), 0)
+        if not isinstance(sender_etag, int) or received_etag < sender_etag:
+            return
+        self._fed_by.add(node)
+        lacks_documents = hello.get(HELLO_FIELD) or hello.get("recovering")
+        if not lacks_documents or holders <= self._fed_by:
+            self._set_waiting(False)
+
+    def _set_waiting(self, is_waiting: bool) -> None:
+        self.is_waiting = is_waiting
+        self._tasks.start(f"late start of {self._database.name}", self._store(is_waiting))
+
+    async def _store(self, is_waiting: bool) -> None:
+        batch = Batch()
+        batch.set_position(POSITION, int(is_waiting))
+        await self._database.submit_here(batch, is_accepted=True)
