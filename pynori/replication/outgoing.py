@@ -160,6 +160,10 @@ class OutgoingLink:
                 self._resumed.set()
             self._changed.set()
 
+    def reconnect(self, reason: str) -> None:
+        """End the present connection, so that the next one begins with a new hello."""
+        self._connection.end(reason)
+
     def hurry(self) -> None:
         """Reconnect at once instead of waiting for the backoff, because the receiver is back."""
         self._hurried.set()

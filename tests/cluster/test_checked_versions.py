@@ -366,7 +366,8 @@ def test_the_number_of_an_earlier_group_does_not_outrank_a_checked_write(tmp_pat
     run(tmp_path, steps)
 
 
-def test_instances_that_were_promoted_without_documents_check_nothing(tmp_path):
+@pytest.mark.parametrize("remedy", ["resume", "feed the other one", "remove the source"])
+def test_instances_that_were_promoted_without_documents_check_nothing(tmp_path, remedy):
     async def steps(cluster):
         a, b, c = await cluster.of(3)
         await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A"]}}, 1)
@@ -382,10 +383,19 @@ def test_instances_that_were_promoted_without_documents_check_nothing(tmp_path):
         holds = b.server.databases.find("db").holds
         with pytest.raises(errors.Unavailable, match="does not have all documents"):
             await holds.catch_up(a.state.raft_index)
-        await api.json("POST", "/databases/db/admin/replication/pause?value=false&node=A")
+        if remedy == "resume":
+            await api.json("POST", "/databases/db/admin/replication/pause?value=false&node=A")
+        elif remedy == "feed the other one":
+            links = a.server.databases.find("db").replication.outgoing
+            (link,) = (link for link in links if link.destination.name == "C")
+            link.pause("")
+            link.pause = lambda reason: None
+        else:
+            removal = {"DatabaseNames": ["db"], "HardDelete": True, "FromNodes": ["A"], "Force": True}
+            await api.json("DELETE", "/admin/databases?force=true", removal)
         await until(lambda: not b.server.databases.find("db").replication.late_start.is_waiting)
         await holds.catch_up(a.state.raft_index)
-        assert has(b, "users/1", by="first")
+        assert has(b, "users/1", by="first") == (remedy != "remove the source")
 
     run(tmp_path, steps)
 

@@ -369,7 +369,7 @@ class ClusterTransactions(Part):
             try:
                 (results,) = await self._submit([transaction])
                 break
-            except ConcurrencyError:
+            except (ConcurrencyError, DocumentConflict):
                 # Another instance or a client has written the document since its version was read.
                 if not tries_left:
                     raise

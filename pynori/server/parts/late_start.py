@@ -10,7 +10,7 @@ too, since no copy of those documents is left then.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Set
+from collections.abc import Callable, Mapping, Set
 from typing import Any, Final
 
 from pynori.documents.database import Batch, Database
@@ -24,9 +24,11 @@ HELLO_FIELD: Final = "late"
 class LateStart:
     """The wait of one instance. Belongs to its event loop."""
 
-    def __init__(self, database: Database, tasks: Tasks) -> None:
+    def __init__(self, database: Database, tasks: Tasks, on_end: Callable[[], None]) -> None:
+        self._on_end = on_end
         self._database = database
         self._tasks = tasks
+        self._holders: Set[str] | None = None  # None until the topology is known
         self._fed_by: set[str] = set()  # the tags of the instances that have sent everything since this one opened
         self.is_waiting = bool(database.position(POSITION))
 
@@ -34,11 +36,13 @@ class LateStart:
         """Start to wait, because this instance is empty and has missed transactions."""
         self._set_waiting(True)
 
-    def note_batch(self, hello: Mapping[str, Any], node: str, holders: Set[str]) -> None:
-        """End the wait if it is over, after a batch from the instance on `node`, whose link began with `hello`.
+    def follow(self, holders: Set[str]) -> None:
+        """Wait for these instances from now on: the other Members and Rehabs, by their tags."""
+        self._holders = holders
+        self._end_if_fed_by_all()
 
-        `holders` has the tags of the other Members and Rehabs.
-        """
+    def note_batch(self, hello: Mapping[str, Any], node: str) -> None:
+        """End the wait if it is over, after a batch from the instance on `node`, whose link began with `hello`."""
         if not self.is_waiting:
             return
         sender_etag = hello.get("etag")
@@ -46,9 +50,18 @@ class LateStart:
         if not isinstance(sender_etag, int) or received_etag < sender_etag:
             return
         self._fed_by.add(node)
-        lacks_documents = hello.get(HELLO_FIELD) or hello.get("recovering")
-        if not lacks_documents or holders <= self._fed_by:
-            self._set_waiting(False)
+        if hello.get(HELLO_FIELD) or hello.get("recovering"):
+            self._end_if_fed_by_all()
+        else:
+            self._end()
+
+    def _end_if_fed_by_all(self) -> None:
+        if self.is_waiting and self._holders is not None and self._holders <= self._fed_by:
+            self._end()
+
+    def _end(self) -> None:
+        self._set_waiting(False)
+        self._on_end()
 
     def _set_waiting(self, is_waiting: bool) -> None:
         self.is_waiting = is_waiting

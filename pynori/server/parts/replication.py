@@ -82,7 +82,7 @@ class DatabaseReplication(Replication, Part):
         self._members: frozenset[str] = frozenset()  # tags
         self._purge_limit = PurgeLimit(database)
         database.tombstones.settle = self._settle_tombstones
-        self.late_start = LateStart(database, self._tasks)
+        self.late_start = LateStart(database, self._tasks, self._introduce_again)
         is_new = not database.last_etag and not transactions.last_applied and state.records.has(database.name)
         if is_new and len(Topology.of_record(record).instances) > 1 and transactions.first_command > 1:
             self.late_start.begin()
@@ -106,6 +106,11 @@ class DatabaseReplication(Replication, Part):
         if self.late_start.is_waiting:
             fields[HELLO_FIELD] = True
         return fields
+
+    def _introduce_again(self) -> None:
+        for link in self.outgoing:
+            if link.destination.is_internal:
+                link.reconnect("this instance has caught up, and opens the link again to say so")
 
     def follow(self, record: Record) -> None:
         """Open and close links, and change the rules that resolve conflicts."""
@@ -140,6 +145,7 @@ class DatabaseReplication(Replication, Part):
         )
         self.link_to(destinations, ConflictRules.of_record(record), receivers, holders - {node})
         self._end_recovery(has_everything=False)
+        self.late_start.follow(self._holders)
 
     def _follow_retirement(self, is_replaced: bool) -> None:
         """A shard that others have replaced takes documents only from its own instances."""
@@ -236,7 +242,7 @@ class DatabaseReplication(Replication, Part):
     def _received(self, link: IncomingLink) -> None:
         """Note whether the sender of a batch has now sent all that a new or recovering instance needs."""
         if link.hello.get("kind") == INTERNAL:
-            self.late_start.note_batch(link.hello, link.source_node, self._holders)
+            self.late_start.note_batch(link.hello, link.source_node)
         if self.lineage.is_recovering and link.hello.get("kind") == INTERNAL and link.source_node in self._holders:
             etag = link.hello.get("etag", 0)
             if isinstance(etag, int) and link.position >= etag:
