@@ -9,7 +9,7 @@ document gets. The second is its *other id*, which is nearly always free. Each t
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import islice, repeat
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
@@ -22,8 +22,16 @@ from pynori.api.document import Members
 from pynori.api.documents import Documents
 from pynori.api.models import Key
 from pynori.api.names import folded
+from pynori.api.records import Written
 from pynori.api.results import read_answer, received
-from pynori.errors import ConcurrencyError, InvalidArgument, LimitExceeded
+from pynori.errors import (
+    ConcurrencyError,
+    InvalidArgument,
+    LimitExceeded,
+    OutcomeNotKnown,
+    TimeoutExpired,
+    UnknownOutcome,
+)
 
 if TYPE_CHECKING:
     from pynori.api.round_trip import RoundTrip
@@ -43,15 +51,35 @@ class BulkPut:
         self._table = table
         self._spellings: dict[str, str] = {}  # The string keys so far, by their lower case.
         self._row = 0  # The number of the row that an error would be about, counted from 1.
+        self._sent_count = 0  # The rows of the write that has raised an error, if they are or may be stored.
 
     def run(self, rows: Iterator[Any]) -> list[str]:
         try:
             while part := self._next_part(rows):
                 self._store(part)
         except Exception as error:
-            error.add_note(f"This is row {self._row:,}, counted from 1. The first {len(self.ids):,} rows are stored.")
+            error.add_note(f"This is row {self._row:,}, counted from 1. {self._describe_stored(error)}")
             raise
         return self.ids
+
+    def _describe_stored(self, error: Exception) -> str:
+        """Say which rows are stored after an error. Some errors of a write do not mean that it has failed."""
+        stored_count = len(self.ids)
+        if isinstance(error, TimeoutExpired):
+            stored_count += self._sent_count
+        text = f"The first {stored_count:,} rows are stored."
+        if self._sent_count and isinstance(error, OutcomeNotKnown | UnknownOutcome):
+            text += f" The next {self._sent_count:,} may be stored too."
+        return text
+
+    def _send(self, write: Callable[[Transaction], Sequence[Written]], transaction: Transaction) -> None:
+        """Write a transaction and note the ids of its rows. If an error leaves them stored, note their number."""
+        self._row = len(self.ids) + len(transaction.commands)
+        try:
+            self.ids += map(attrgetter("id"), write(transaction))
+        except (TimeoutExpired, OutcomeNotKnown, UnknownOutcome):
+            self._sent_count = len(transaction.commands)
+            raise
 
     def _next_part(self, rows: Iterator[Any]) -> list[Any]:
         part: list[Any] = []
@@ -82,8 +110,7 @@ class BulkPut:
         for start in range(0, len(commands), count):
             transaction = Transaction()
             transaction.extend(commands[start : start + count])
-            self._row = len(self.ids) + len(transaction.commands)
-            self.ids += map(attrgetter("id"), database.write(transaction))
+            self._send(database.write, transaction)
 
     def _store_each(self, values: list[Any]) -> None:
         """Write a chunk by the general path: encode each value, find its key, and retry after conflicts."""
@@ -201,5 +228,4 @@ class BulkPut:
         self._commit(transaction)
 
     def _commit(self, transaction: Transaction) -> None:
-        self._row = len(self.ids) + len(transaction.commands)
-        self.ids += [written.id for written in self._documents.database.write_short_keys(transaction)]
+        self._send(self._documents.database.write_short_keys, transaction)

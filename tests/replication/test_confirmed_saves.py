@@ -192,3 +192,23 @@ def test_equal_changes_on_two_nodes_do_not_count_once(tmp_path, change):
         await until(lambda: database(b).conflict_count == 1)
 
     run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("id_column", [None, "key"])
+def test_a_write_of_many_documents_says_what_is_stored_when_the_replicas_are_late(tmp_path, id_column):
+    def write(node):
+        with pynori.open(f"{node.server.url}/db", wait_for_replicas=2, timeout=1) as db:
+            items = db.collection("Items")
+            with pytest.raises(errors.TimeoutExpired) as raised:
+                items.put_many([{"key": f"k{number}"} for number in range(10)], id=id_column)
+            assert raised.value.__notes__[-1].endswith("The first 10 rows are stored.")
+            assert database(node).statistics().documents >= 10
+            with pytest.raises(errors.TimeoutExpired) as raised:
+                items.where().update(is_done=True)
+            assert "other matching documents may be unchanged" in raised.value.__notes__[-1]
+
+    async def steps(cluster):
+        a, _ = await pair(cluster)
+        await asyncio.to_thread(write, a)
+
+    run(tmp_path, steps)

@@ -41,7 +41,7 @@ from pynori.api.querying.paths import FieldPath, Reading
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped
 from pynori.api.records import Stored, metadata_of
 from pynori.api.results import Answer, Results, prefix_of
-from pynori.errors import ConcurrencyError, InvalidArgument, InvalidQuery, PynoriError
+from pynori.errors import ConcurrencyError, InvalidArgument, InvalidQuery, PynoriError, TimeoutExpired
 
 T = TypeVar("T")
 
@@ -453,6 +453,8 @@ class Selection(Generic[T]):
         except PynoriError as error:
             if count:
                 error.add_note(f"At least {count} documents were written before this error, and stay written.")
+            if isinstance(error, TimeoutExpired):
+                error.add_note("The call has stopped after that write, so other matching documents may be unchanged.")
             raise
         if self._scope is None:
             self._documents.database.backend.await_replicas()
