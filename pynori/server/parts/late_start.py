@@ -24,8 +24,12 @@ HELLO_FIELD: Final = "late"
 class LateStart:
     """The wait of one instance. Belongs to its event loop."""
 
-    def __init__(self, database: Database, tasks: Tasks, on_end: Callable[[], None]) -> None:
-        self._on_end = on_end
+    def __init__(
+        self, database: Database, tasks: Tasks, tell_again: Callable[[], None], ask_again: Callable[[], None]
+    ) -> None:
+        """`tell_again` and `ask_again` end the links to and from the other instances, so that new hellos are sent."""
+        self._tell_again = tell_again
+        self._ask_again = ask_again
         self._database = database
         self._tasks = tasks
         self._holders: Set[str] | None = None  # None until the topology is known
@@ -37,8 +41,15 @@ class LateStart:
         self._set_waiting(True)
 
     def follow(self, holders: Set[str]) -> None:
-        """Wait for these instances from now on: the other Members and Rehabs, by their tags."""
+        """Wait for these instances from now on: the other Members and Rehabs, by their tags.
+
+        One that has left may have filled another one first, so all must then say again whether they wait.
+        """
+        has_lost_one = self._holders is not None and not self._holders <= holders
         self._holders = holders
+        if self.is_waiting and has_lost_one:
+            self._fed_by.clear()
+            self._ask_again()
         self._end_if_fed_by_all()
 
     def note_batch(self, hello: Mapping[str, Any], node: str) -> None:
@@ -61,7 +72,7 @@ class LateStart:
 
     def _end(self) -> None:
         self._set_waiting(False)
-        self._on_end()
+        self._tell_again()
 
     def _set_waiting(self, is_waiting: bool) -> None:
         self.is_waiting = is_waiting

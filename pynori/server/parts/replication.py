@@ -82,7 +82,7 @@ class DatabaseReplication(Replication, Part):
         self._members: frozenset[str] = frozenset()  # tags
         self._purge_limit = PurgeLimit(database)
         database.tombstones.settle = self._settle_tombstones
-        self.late_start = LateStart(database, self._tasks, self._introduce_again)
+        self.late_start = LateStart(database, self._tasks, self._introduce_again, self._ask_for_introductions)
         is_new = not database.last_etag and not transactions.last_applied and state.records.has(database.name)
         if is_new and len(Topology.of_record(record).instances) > 1 and transactions.first_command > 1:
             self.late_start.begin()
@@ -111,6 +111,12 @@ class DatabaseReplication(Replication, Part):
         for link in self.outgoing:
             if link.destination.is_internal:
                 link.reconnect("this instance has caught up, and opens the link again to say so")
+
+    def _ask_for_introductions(self) -> None:
+        for link in self.incoming:
+            if link.hello.get("kind") == INTERNAL:
+                link.on_position = lambda link: None  # Its hello is out of date.
+                self._tasks.start("end of an outdated link", link.close("the receiver asks for a new hello"))
 
     def follow(self, record: Record) -> None:
         """Open and close links, and change the rules that resolve conflicts."""
