@@ -270,6 +270,16 @@ class IndexStore:
     def write(self) -> IndexWriter:
         """Waits for the writer before."""
 
+    def try_write(self) -> IndexWriter | None:
+        """Like `write`, but return None instead of waiting.
+
+        That happens while another writer is open, while sealed commits are not durable yet, and while changed pages
+        exceed their memory allowance. It goes ahead while `make_durable` or a checkpoint is writing.
+        """
+
+    def make_durable(self) -> None:
+        """Make all published commits durable. Blocks, unless they are already. After DiskFull they stay visible."""
+
     def checkpoint(self) -> None: ...
     def statistics(self) -> dict[str, int]:
         """Of the environment; see Env.statistics."""
@@ -354,6 +364,13 @@ class IndexWriter:
     def seal(self) -> PendingCommit:
         """As commit, but returns before it is durable, which the PendingCommit tells; the next writer may begin at
         once, on top of this one. Snapshots see it when it is durable."""
+
+    def publish(self) -> int:
+        """Commit without writing to the disk, and return the `txn_id` that new snapshots have.
+
+        The commit becomes durable with the next `commit`, `seal`, `make_durable`, checkpoint or `close`. A crash before
+        that loses it. Waits for sealed commits that are not durable yet.
+        """
 
     def abort(self) -> None:
         """Undo everything. Ending twice does no harm."""

@@ -83,6 +83,15 @@ cdef class IndexStore:
         """Begin a write transaction, after waiting for the previous writer to finish."""
         return writer_open(self.env.write(), self.columns)
 
+    def try_write(self):
+        """Begin a write transaction, or return None if that or its `publish` would have to wait."""
+        cdef WriteTxn txn = self.env.try_write()
+        return None if txn is None else writer_open(txn, self.columns)
+
+    def make_durable(self):
+        """Make all published commits durable."""
+        self.env.make_durable()
+
     def checkpoint(self):
         self.env.checkpoint()
 

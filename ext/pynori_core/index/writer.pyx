@@ -27,12 +27,16 @@ from pynori_core.encoding cimport (
     BLITTABLE_ARRAY, BLITTABLE_OBJECT, BlittableValue, FieldSink, blittable_get, blittable_root,
 )
 from pynori_core.storage cimport PAGE_SIZE, Allocation, Env
-from pynori_core.trees cimport PUT_UPSERT, SET_ALL, tree_delete, tree_put
+from pynori_core.trees cimport PUT_UPSERT, SET_ALL, RowScan, scan_next, scan_start, tree_delete, tree_put
 from pynori_core.base import CorruptError
 
 cdef enum:
     DOCUMENTS_DEFAULT = 65536      # of one feed
     FEED_BYTES_DEFAULT = 67108864  # of one feed's batch
+    # So little work keeps the GIL, because getting it back from a busy thread takes far longer.
+    FEW_DOCUMENTS = 16
+    FEW_BATCH_BYTES = 8192
+    FEW_BODY_BYTES = 32768
 
 
 @cython.final
@@ -71,6 +75,8 @@ cdef class IndexWriter:
 
     cdef int flush(self) except -1:
         cdef int code
+        if self.batch.count <= FEW_DOCUMENTS and batch_bytes(&self.batch) <= FEW_BATCH_BYTES:
+            return self.checked(batch_flush(&self.batch, &self.trees, &self.counts))
         with nogil:
             code = batch_flush(&self.batch, &self.trees, &self.counts)
         return self.checked(code)
@@ -313,6 +319,12 @@ cdef class IndexWriter:
         self.finish()
         return self.txn.seal()
 
+    def publish(self):
+        """Commit in memory only, and return the `txn_id` that new snapshots have."""
+        self.live()
+        self.finish()
+        return self.txn.publish()
+
     def abort(self):
         """Undo everything. Ending twice does no harm."""
         self.ended = True
@@ -462,7 +474,9 @@ cdef Fed feed_run(IndexWriter writer, DocumentSnapshot documents, str collection
     try:
         snapshot_view(&documents.snapshot, &view)
         code = feed_set(&view, collection, kind, &set_id, &found)
-        if code == OK and found:
+        if code == OK and found and feed_is_small(feed, set_id):
+            code = feed_items(feed, set_id, kind)
+        elif code == OK and found:
             with nogil:
                 code = feed_items(feed, set_id, kind)
         if code != OK:
@@ -480,6 +494,24 @@ cdef Fed feed_run(IndexWriter writer, DocumentSnapshot documents, str collection
         output_release(&feed.errors)
         documents.leave()
     return fed
+
+
+cdef bint feed_is_small(const Feed* feed, uint64_t set_id) noexcept:
+    """Whether the feed has only a few small items before it. An error is left for the feed itself to find."""
+    cdef RowScan scan
+    cdef uint64_t size_bytes = 0
+    cdef int _count
+    if feed.chosen.etags != NULL:
+        return False
+    if scan_start(&scan, &feed.snapshot.tables.items, set_id, feed.since + 1, False) != OK:
+        return True
+    for _count in range(FEW_DOCUMENTS + 1):
+        if scan_next(&scan) != OK:
+            return True
+        size_bytes += scan.row.size
+        if size_bytes > FEW_BODY_BYTES:
+            break
+    return False
 
 
 cdef int feed_set(Snapshot* view, str collection, uint8_t kind, uint64_t* set_id, bint* found) except? -1:

@@ -38,7 +38,7 @@ cdef struct Member:                # how every Env is allocated; other modules k
     bint trimming                  # a checkpoint has the writer's pools; guarded by env.mutex
     uint64_t unused_from           # no transaction has used this page or one behind it, bitmaps aside (`placing.pyx`)
     uint64_t placed_bytes          # that commits have written to such pages; atomic
-    uint64_t logged_bytes          # these and journal_plain_bytes at the last call of release_quiet_memory
+    uint64_t logged_bytes          # what commits had written or published at the last call of release_quiet_memory
     JournalDraft draft             # of the writer
     uint64_t journals_restored     # after they were deleted (`lost_files.pyx`); atomic
     bint needs_last_checkpoint     # it is poisoned by nothing but a lost journal; guarded by env.mutex
@@ -46,6 +46,14 @@ cdef struct Member:                # how every Env is allocated; other modules k
     uint64_t counted_since
     uint64_t pages_new
     uint64_t pages_changed
+    # Of commits that are published before they are logged (`unlogged.pyx`):
+    uint64_t logged_txn            # of the journal's last record; atomic
+    uint64_t unlogged_txn          # the last such commit; atomic
+    uint64_t unlogged_bytes        # an estimate of what their own records would have held; atomic
+    uint64_t unlogged_pages        # at least as many as the next catch-up record has; guarded by env.mutex
+    uint64_t cut_txn               # of the last attempt at such a record; guarded by env.mutex
+    bint writes_sealed             # the journal step has a sealed transaction; guarded by env.mutex
+    Mutex dirty_mutex              # held to clear dirty bits, and to read them without missing a page
 
 cdef uint64_t budget_bytes = 0     # 0: none; atomic
 cdef Member* members = NULL

@@ -2,8 +2,8 @@
 
 The steps are in the order that the crash argument in FORMAT.md requires. L is the last published transaction.
 
-- Step 1, between two commits: note L, the offset in the journal and the hash chain there. Raise `whole_limit` to L, so
-  that the next change of any page is logged as a whole image.
+- Step 1, between two commits: note L, and log the unlogged commits up to it (`unlogged.pyx`). Note the offset in the
+  journal and the hash chain there. Raise `whole_limit` to L, so that the next change of any page is logged whole.
 - Step 2: wait for readers older than L, which may be reading the pages that are about to be overwritten.
 - Step 3: write the newest version <= L of every dirty page, in page order. Sync. Read back the catalog and the roots.
 - Step 4: write both copies of the header, one after the other. Sync each and read it back.
@@ -98,6 +98,11 @@ cdef inline uint64_t committed_bytes(Env* env) noexcept nogil:
     return env.journal.bytes_written + (<Member*>env).placed_bytes
 
 
+cdef inline bint journal_calls_for_checkpoint(Env* env) noexcept nogil:
+    """Whether commits have written enough since the last checkpoint began. For the journal step."""
+    return committed_bytes(env) - env.checkpoint_journal_bytes >= atomic_load64(&env.checkpoint_threshold)
+
+
 cdef PageVersion* version_at(Env* env, uint64_t page, uint64_t limit) noexcept nogil:
     """The newest version with txn_id <= limit, NULL when the page has none."""
     cdef PageVersion* version = <PageVersion*>atomic_load_pointer(scratch_slot(&env.scratch, page))
@@ -175,6 +180,7 @@ cdef void release_flushed(Env* env, uint64_t limit) noexcept nogil:
     cdef PageVersion* last = NULL
     cdef PageVersion* version
     cdef uint64_t page = scratch_next_dirty(&env.scratch, 0)
+    mutex_lock(&(<Member*>env).dirty_mutex)    # Clearing a bit hides a newer version of the page for a moment.
     while page != UINT64_MAX:
         version = version_at(env, page, limit)
         if version == NULL:
@@ -187,33 +193,51 @@ cdef void release_flushed(Env* env, uint64_t limit) noexcept nogil:
             first = version
             scratch_clear_dirty(&env.scratch, page)
         page = scratch_next_dirty(&env.scratch, page + 1)
+    mutex_unlock(&(<Member*>env).dirty_mutex)
     scratch_retire(&env.scratch, first, last)
 
 
-cdef ReaderSlot* begin(Env* env, FileHeader* header, uint64_t* epoch) noexcept nogil:
+cdef int begin(Env* env, FileHeader* header, uint64_t* epoch, ErrorDetail* error) noexcept nogil:
     """Fill in the new header between two commits, and register the checkpoint as a reader of that snapshot."""
-    cdef ReaderSlot* reader
+    cdef JournalCut cut
+    cdef int result = OK
     journal_acquire(env)
     mutex_lock(&env.mutex)
-    reader = scratch_register(&env.scratch)
-    env.checkpoint_reader = reader
-    mutex_unlock(&env.mutex)
-    if reader != NULL:
-        atomic_store64(&reader.txn_id, env.published_txn)
+    env.checkpoint_reader = scratch_register(&env.scratch)
+    if env.checkpoint_reader != NULL:
+        cut = take_cut(env, env.checkpoint_reader)
         epoch[0] = env.published_epoch
+    mutex_unlock(&env.mutex)
+    if env.checkpoint_reader == NULL:
+        error_set(error, E_BUSY, "too many readers for a checkpoint")
+        result = E_BUSY
+    else:
+        result = log_cut(env, &cut, error)
+        if result != OK and env.poison.code != OK and may_checkpoint(env):
+            error_clear(error)     # The last checkpoint does without the journal.
+            result = OK
+    if result == OK:
         memcpy(header, &env.header, sizeof(FileHeader))
-        header.checkpoint_txn = env.published_txn
+        header.checkpoint_txn = cut.txn_id
         header.user_txn = env.published_user_txn
-        header.file_pages = env.published_file_pages
+        header.file_pages = cut.file_pages
         header.journal_first = env.journal.current.number
         header.journal_offset = env.journal.offset
         header.journal_chain = env.journal.chain
         header.features_incompatible |= atomic_load32(&env.features_wanted)
         header.log_journal, header.log_txn = log_oldest(&env.journal)
-        env.whole_limit = env.published_txn
+        env.whole_limit = cut.txn_id
         env.checkpoint_journal_bytes = committed_bytes(env)
     journal_give(env)
-    return reader
+    return result
+
+
+cdef void unregister_checkpoint(Env* env) noexcept nogil:
+    mutex_lock(&env.mutex)
+    if env.checkpoint_reader != NULL:
+        scratch_unregister(env.checkpoint_reader)
+    env.checkpoint_reader = NULL
+    mutex_unlock(&env.mutex)
 
 
 cdef bint is_closing(Env* env) noexcept nogil:
@@ -287,7 +311,6 @@ cdef int write_all(Env* env, FileHeader* header, uint64_t* pages, ErrorDetail* e
 
 cdef int checkpoint_run(Env* env, uint64_t reader_wait_ms, ErrorDetail* error) noexcept nogil:
     cdef FileHeader header
-    cdef ReaderSlot* reader
     cdef uint64_t pages = 0
     cdef uint64_t threshold
     cdef uint64_t epoch = 0
@@ -295,11 +318,10 @@ cdef int checkpoint_run(Env* env, uint64_t reader_wait_ms, ErrorDetail* error) n
     if not may_checkpoint(env):
         memcpy(error, &env.poison, sizeof(ErrorDetail))
         return error.code
-    reader = begin(env, &header, &epoch)
-    if reader == NULL:
-        error_set(error, E_BUSY, "too many readers for a checkpoint")
-        return E_BUSY
-    result = OK
+    result = begin(env, &header, &epoch, error)
+    if result != OK:
+        unregister_checkpoint(env)
+        return result
     if header.checkpoint_txn != env.header.checkpoint_txn or header.log_journal != env.header.log_journal \
             or header.features_incompatible != env.header.features_incompatible or env.poison.code != OK:
         result = wait_for_readers(env, epoch, reader_wait_ms, error)
@@ -318,8 +340,5 @@ cdef int checkpoint_run(Env* env, uint64_t reader_wait_ms, ErrorDetail* error) n
             atomic_add64(&env.checkpoint_pages, pages)
     else:
         release_flushed(env, header.checkpoint_txn)    # those that lay below a transaction which was undone since
-    mutex_lock(&env.mutex)
-    env.checkpoint_reader = NULL
-    scratch_unregister(reader)
-    mutex_unlock(&env.mutex)
+    unregister_checkpoint(env)
     return result

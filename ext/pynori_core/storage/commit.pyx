@@ -6,7 +6,8 @@
 - The *journal step* (`step_locked`) takes one queued transaction at a time, in order. It writes the record, *publishes*
   the transaction so that new readers see it, and reports the outcome. Whoever has set `journal_busy` runs it.
 
-`env_commit` runs the journal step in the calling thread. `env_seal` leaves it to the journal thread and returns.
+`env_commit` runs the journal step in the calling thread. `env_seal` leaves it to the journal thread and returns. An
+index may also publish a transaction first and log it later (`unlogged.pyx`).
 
 A *visitor* is a thread inside a call that may wait. Closing the environment waits until all visitors have left. A
 failure of the journal step *poisons* the environment, which then refuses all writes.
@@ -47,6 +48,8 @@ cdef int wait_for_scratch(Env* env, ErrorDetail* error) noexcept nogil:
     if spills(env):
         return OK
     atomic_add64(&env.writer_waits, 1)
+    if env_make_durable(env, error) != OK:     # Without that, no checkpoint could end the wait.
+        return error.code
     while atomic_load64(&env.scratch.used_bytes) > budget_allowance(env):
         checkpoint_start(env)
         mutex_lock(&env.mutex)
@@ -110,6 +113,11 @@ cdef void visit_end(Env* env) noexcept nogil:
 
 
 cdef int env_begin_write(Env* env, Txn* txn) noexcept nogil:
+    return begin_write(env, txn, True)
+
+
+cdef int begin_write(Env* env, Txn* txn, bint may_wait) noexcept nogil:
+    """Begin a write transaction. Without `may_wait`, return E_BUSY where it or `env_publish` would have to wait."""
     clear_fast(&txn.error)
     txn.env = NULL
     if is_anothers(env, &txn.error):
@@ -117,7 +125,7 @@ cdef int env_begin_write(Env* env, Txn* txn) noexcept nogil:
     env_confirm(env, &txn.error)
     mutex_lock(&env.mutex)
     env.visitors += 1
-    while (env.writer_active or (<Member*>env).trimming) and not env.closing and env.poison.code == OK:
+    while may_wait and (env.writer_active or (<Member*>env).trimming) and not env.closing and env.poison.code == OK:
         condition_wait(&env.changed, &env.mutex)
     if env.poison.code != OK:
         txn.error = env.poison
@@ -125,6 +133,8 @@ cdef int env_begin_write(Env* env, Txn* txn) noexcept nogil:
         error_set(&txn.error, E_CLOSED, "the environment is closing")
     elif env.read_only:
         error_set(&txn.error, E_INVALID, "the environment is open for reading only")
+    elif not may_wait and (env.writer_active or (<Member*>env).trimming or has_sealed(env)):
+        txn.error.code = E_BUSY
     else:
         env.writer_active = True
     visit_end(env)
@@ -137,6 +147,11 @@ cdef int env_begin_write(Env* env, Txn* txn) noexcept nogil:
         collect(env)
     if atomic_load64(&env.scratch.used_bytes) <= budget_allowance(env):
         env.scratch.spilling = False
+    elif not may_wait:
+        checkpoint_start(env)
+        writer_give(env)
+        txn.error.code = E_BUSY
+        return E_BUSY
     elif wait_for_scratch(env, &txn.error) != OK:
         writer_give(env)
         return txn.error.code
@@ -176,7 +191,9 @@ cdef inline uint64_t log_pages(uint64_t log_size) noexcept nogil:
 cdef int seal_room(Txn* txn, uint64_t pages, SealedTxn* sealed) noexcept nogil:
     """Reserve room in the journal. After that, only a failing disk can keep the transaction from being durable."""
     cdef Env* env = <Env*>txn.env
-    cdef int result
+    cdef int result = env_make_durable(env, &txn.error)
+    if result != OK:
+        return result
     sealed.bound_bytes = record_bound(pages + log_pages(sealed.log_size))
     result = journal_prepare(&env.journal, sealed.bound_bytes, &txn.error)
     if result == E_BUSY:
@@ -186,6 +203,19 @@ cdef int seal_room(Txn* txn, uint64_t pages, SealedTxn* sealed) noexcept nogil:
     if result == OK and sealed.log_size == 0:
         draft_advance(&env.journal, &(<Member*>env).draft)
     return result
+
+
+cdef void end_execution(Txn* txn, SealedTxn* sealed) noexcept nogil:
+    """Describe a finished transaction in `sealed`, and close it. The caller is still the writer."""
+    cdef Env* env = <Env*>txn.env
+    sealed.txn_id = txn.id
+    sealed.file_pages = env.writer.allocation.file_pages
+    sealed.free_pages = env.writer.allocation.free_pages
+    sealed.user_txn_first = txn.user_txn_first
+    sealed.user_txn_last = txn.user_txn_last
+    txn.env = NULL
+    txn.map_pages = 0
+    pager_transaction_ends(&env.pager, &env.scratch.writer_window_time)
 
 
 cdef int seal(Txn* txn, SealedTxn* sealed) noexcept nogil:
@@ -203,15 +233,8 @@ cdef int seal(Txn* txn, SealedTxn* sealed) noexcept nogil:
     if txn.error.code != OK:
         env_abort(txn)
         return txn.error.code
-    sealed.txn_id = txn.id
     sealed.pages = pages
-    sealed.file_pages = env.writer.allocation.file_pages
-    sealed.free_pages = env.writer.allocation.free_pages
-    sealed.user_txn_first = txn.user_txn_first
-    sealed.user_txn_last = txn.user_txn_last
-    txn.env = NULL
-    txn.map_pages = 0
-    pager_transaction_ends(&env.pager, &env.scratch.writer_window_time)
+    end_execution(txn, sealed)
     mutex_lock(&env.mutex)
     while env.queue_count + env.journal_busy >= SEALED_MAX - 1:
         condition_wait(&env.changed, &env.mutex)
@@ -232,10 +255,12 @@ cdef int seal(Txn* txn, SealedTxn* sealed) noexcept nogil:
 cdef int env_commit(Txn* txn, ErrorDetail* error) noexcept nogil:
     cdef Env* env = <Env*>txn.env
     cdef SealedTxn sealed
+    cdef int result
     memset(&sealed, 0, sizeof(sealed))
     if env != NULL and nothing_to_write(txn):
+        result = env_make_durable(env, error)
         env_abort(txn)
-        return OK
+        return result
     return commit_sealed(txn, &sealed, error)
 
 
@@ -363,7 +388,7 @@ cdef int write_record(Env* env, SealedTxn* sealed, ErrorDetail* outcome) noexcep
         error_set(outcome, E_ASSERTION, "the record of transaction %llu cannot be compressed to its end",
                   <unsigned long long>sealed.txn_id)
         return E_ASSERTION
-    header.txn_id = sealed.txn_id
+    record_set_txn(&header, sealed.txn_id, (<Member*>env).logged_txn)
     header.user_txn_first = sealed.user_txn_first
     header.user_txn_last = sealed.user_txn_last
     header.file_pages = sealed.file_pages
@@ -375,6 +400,7 @@ cdef int write_record(Env* env, SealedTxn* sealed, ErrorDetail* outcome) noexcep
         outcome.errno_ = cause.errno_
         outcome.offset = cause.offset
         return E_UNKNOWN_OUTCOME
+    atomic_store64(&(<Member*>env).logged_txn, sealed.txn_id)
     if sealed.log != NULL:
         log_note(&env.journal, sealed.txn_id, sealed.log_position)
     atomic_add64(&env.commits, 1)
@@ -395,6 +421,7 @@ cdef void step_locked(Env* env) noexcept nogil:
     env.queue_first = (env.queue_first + 1) % SEALED_MAX
     env.queue_count -= 1
     env.journal_busy = True
+    (<Member*>env).writes_sealed = True
     if env.poison.code != OK:
         outcome = env.poison
     mutex_unlock(&env.mutex)
@@ -402,7 +429,7 @@ cdef void step_locked(Env* env) noexcept nogil:
         if write_record(env, &sealed, &outcome) == OK:
             budget_count(env, sealed.first)
             publish(env, &sealed)
-            due = committed_bytes(env) - env.checkpoint_journal_bytes >= atomic_load64(&env.checkpoint_threshold) \
+            due = journal_calls_for_checkpoint(env) \
                 or budget_is_tight(env, atomic_load64(&env.scratch.used_bytes)) or budget_has_grown(env)
         else:
             env_poison(env, &outcome)
@@ -417,6 +444,7 @@ cdef void step_locked(Env* env) noexcept nogil:
         sealed.outcome[0] = outcome
         sealed.done[0] = True
     env.journal_busy = False
+    (<Member*>env).writes_sealed = False
     condition_broadcast(&env.changed)
     journal_thread_call(env)
 
@@ -487,12 +515,16 @@ cdef void checkpoint_end(Env* env, const ErrorDetail* error) noexcept nogil:
 cdef void checkpoint_start(Env* env) noexcept nogil:
     """Start a checkpoint in a new thread unless one is running. If that fails, the next commit tries again."""
     mutex_lock(&env.mutex)
+    checkpoint_start_locked(env)
+    mutex_unlock(&env.mutex)
+
+
+cdef void checkpoint_start_locked(Env* env) noexcept nogil:
     if not env.checkpoint_running and not env.closing and may_checkpoint(env):
         if env.checkpoint_thread_started:
             thread_join(&env.checkpoint_thread)
         env.checkpoint_thread_started = thread_start(&env.checkpoint_thread, checkpoint_thread_main, env) == 0
         env.checkpoint_running = env.checkpoint_thread_started
-    mutex_unlock(&env.mutex)
 
 
 cdef int env_checkpoint(Env* env, ErrorDetail* error) noexcept nogil:

@@ -46,6 +46,7 @@ cdef void release(Env* env) noexcept nogil:
     condition_destroy(&env.journal_work)
     condition_destroy(&env.changed)
     mutex_destroy(&env.mutex)
+    mutex_destroy(&(<Member*>env).dirty_mutex)
     free(env.largest_free)
     free(env)
 
@@ -69,6 +70,7 @@ cdef Env* env_new(const EnvOptions* options, ErrorDetail* error) noexcept nogil:
         error_set(error, E_NO_MEMORY, "no memory for an environment")
         return NULL
     mutex_init(&env.mutex)
+    mutex_init(&(<Member*>env).dirty_mutex)
     condition_init(&env.changed)
     condition_init(&env.journal_work)
     env.own_disk = options.disk == NULL
@@ -259,6 +261,7 @@ cdef int set_state(Env* env, ErrorDetail* error) noexcept nogil:
     env.checkpoint_txn = env.header.checkpoint_txn
     env.whole_limit = env.published_txn
     env.sealed_txn = env.published_txn
+    (<Member*>env).logged_txn = env.published_txn
     env.sealed.file_pages = (<Member*>env).unused_from = env.published_file_pages
     env.bitmap_count = (env.sealed.file_pages + BITMAP_PAGES - 1) // BITMAP_PAGES
     env.largest_free = <uint32_t*>calloc(env.bitmap_count, sizeof(uint32_t))

@@ -155,6 +155,31 @@ cdef class Environment:
         txn.owner = self
         return txn
 
+    def try_write(self):
+        """A WriteTxn that can be published without waiting, or None. This call keeps the GIL."""
+        cdef WriteTxn txn = WriteTxn.__new__(WriteTxn)
+        cdef int code = begin_write(self.enter(), &txn.memory, False)
+        self.leave()
+        if code == E_BUSY:
+            return None
+        if code != OK:
+            raise_error(&txn.memory.error)
+        txn.txn = &txn.memory
+        txn.owner = self
+        return txn
+
+    def make_durable(self):
+        """Make all published transactions durable. Raises as `WriteTxn.commit`, but DiskFull undoes nothing."""
+        cdef ErrorDetail error
+        cdef Env* env = self.enter()
+        cdef int code
+        error_clear(&error)
+        with nogil:
+            code = env_make_durable(env, &error)
+        self.leave()
+        if code != OK:
+            raise_error(&error)
+
     def checkpoint(self, uint64_t reader_wait_ms=CHECKPOINT_READER_WAIT_MS):
         """Write every page to the data file now. Raises Busy when a read transaction stays older than that."""
         cdef ErrorDetail error
@@ -364,8 +389,23 @@ cdef class WriteTxn(Transaction):
             raise_error(&self.memory.error)
         return pending
 
+    def publish(self):
+        """End the transaction of an index, let new readers see it before it is durable, and return its number."""
+        cdef int code
+        if self.memory.env == NULL:
+            raise ValueError("the transaction has ended")
+        if publishing_waits(<Env*>self.memory.env):
+            with nogil:
+                code = env_publish(&self.memory)
+        else:
+            code = env_publish(&self.memory)
+        self.checked(code == OK)
+        return self.memory.id
+
     def abort(self):
         """Undo everything. Nothing happens when the transaction has ended already."""
+        if self.memory.env == NULL:
+            return
         with nogil:
             env_abort(&self.memory)
 

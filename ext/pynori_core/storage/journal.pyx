@@ -403,7 +403,7 @@ cdef int journal_append(Journal* journal, RecordHeader* header, uint8_t* record,
     cdef uint64_t seal_size = 0 if journal.cipher == NULL else sizeof(Seal)
     cdef int result
     if record_size(header.stored_size + seal_size) > room(journal.current, journal.offset):
-        result = roll(journal, header.txn_id - 1, error)
+        result = roll(journal, record_previous_txn(header), error)
         if result != OK:
             return result
     return append_bytes(journal, header, record, error)

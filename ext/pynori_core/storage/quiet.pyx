@@ -66,7 +66,7 @@ cdef bint is_quiet(Member* member) noexcept nogil:
     """Whether the environment holds far more memory than its writes since the last call need."""
     cdef uint64_t held = atomic_load64(&member.env.scratch.reserved_bytes)
     cdef uint64_t logged = atomic_load64(&member.env.journal_plain_bytes) + atomic_load64(&member.placed_bytes) \
-        - member.logged_bytes
+        + atomic_load64(&member.unlogged_bytes) - member.logged_bytes
     member.logged_bytes += logged
     if logged == 0:
         return held != 0

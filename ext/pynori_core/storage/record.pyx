@@ -34,6 +34,7 @@ cdef enum:
     REPETITIVE_SHARE = 4           # such a record shrinks to this part at least
     REPETITIVE_REST = 31           # records that are not tried after one that has not
     HALVED_PAGES_MIN = 2048        # of a record that takes long enough for a second thread
+    JOURNAL_FLAG_SKIPS = 16        # RecordHeader.flags: `reserved` counts the transactions before that it holds too
 
 cdef extern from *:
     """
@@ -387,6 +388,18 @@ cdef uint64_t record_header_hash(const RecordHeader* header) noexcept nogil:
 cdef bint record_header_valid(const RecordHeader* header, const uint8_t* env_id) noexcept nogil:
     return header.magic == MAGIC_RECORD and memcmp(header.env_id, env_id, 16) == 0 \
         and header.header_hash == record_header_hash(header)
+
+
+cdef inline uint64_t record_previous_txn(const RecordHeader* header) noexcept nogil:
+    """Return the transaction of the record that must come before this one."""
+    return header.txn_id - 1 - (header.reserved if header.flags & JOURNAL_FLAG_SKIPS else 0)
+
+
+cdef inline void record_set_txn(RecordHeader* header, uint64_t txn_id, uint64_t previous_txn) noexcept nogil:
+    header.txn_id = txn_id
+    header.reserved = <uint32_t>(txn_id - 1 - previous_txn)
+    if header.reserved != 0:
+        header.flags |= JOURNAL_FLAG_SKIPS
 
 
 cdef bint record_sizes_valid(const RecordHeader* header) noexcept nogil:

@@ -191,14 +191,14 @@ cdef bint continues(Recovery* recovery, const RecordHeader* header) noexcept nog
         return False
     if header.flags & JOURNAL_FLAG_NEXT:
         return header.txn_id == recovery.last_txn
-    return header.txn_id == recovery.last_txn + 1
+    return record_previous_txn(header) == recovery.last_txn
 
 
 cdef int refuse_unknown(Recovery* recovery, const RecordHeader* header, ErrorDetail* error) noexcept nogil:
     """A whole record in its place that a newer build wrote must not be taken for a torn one."""
     cdef unsigned int sealed = 0 if recovery.env.pager.cipher == NULL else JOURNAL_FLAG_SEALED
     cdef unsigned int log = JOURNAL_FLAG_LOG if recovery.env.header.features_incompatible & FEATURE_STORES else 0
-    cdef unsigned int flags = header.flags & ~(JOURNAL_FLAG_LZ4 | JOURNAL_FLAG_NEXT | sealed | log)
+    cdef unsigned int flags = header.flags & ~(JOURNAL_FLAG_LZ4 | JOURNAL_FLAG_NEXT | JOURNAL_FLAG_SKIPS | sealed | log)
     if header.previous_hash != recovery.chain or not record_header_valid(header, recovery.env.pager.env_id) \
             or (header.version == FORMAT_VERSION and flags == 0):
         return OK
@@ -447,7 +447,7 @@ cdef bint is_later(Recovery* recovery, JournalReader* reader, const RecordHeader
     if not record_header_valid(header, recovery.env.pager.env_id) or header.txn_id <= recovery.last_txn:
         return False
     return not (reader == &recovery.reader and offset == recovery.offset
-                and header.txn_id == recovery.last_txn + 1 and header.previous_hash == recovery.chain)
+                and record_previous_txn(header) == recovery.last_txn and header.previous_hash == recovery.chain)
 
 
 cdef int misplaced(Recovery* recovery, JournalReader* reader, const RecordHeader* header, uint64_t offset,

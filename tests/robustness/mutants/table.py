@@ -38,7 +38,9 @@ NO_CHAIN = Edit(
     "if not record_sizes_valid(header):",
 )
 NO_NUMBER = Edit("storage/recovery", " or header.journal != recovery.reader.number:", ":")
-NO_CONTIGUITY = Edit("storage/recovery", "    return header.txn_id == recovery.last_txn + 1\n", "    return True\n")
+NO_CONTIGUITY = Edit(
+    "storage/recovery", "    return record_previous_txn(header) == recovery.last_txn\n", "    return True\n"
+)
 NO_ZERO_TAIL = Edit(
     "storage/recovery", "    if recovery.tail_clean:\n        return OK\n    zeros", "    return OK\n    zeros"
 )
@@ -396,7 +398,7 @@ CHECKPOINT = (
     one(
         "first change after a checkpoint not logged whole",
         "storage/checkpoint",
-        "        env.whole_limit = env.published_txn\n",
+        "        env.whole_limit = cut.txn_id\n",
         "",
     ),
     one(
@@ -410,7 +412,7 @@ CHECKPOINT = (
     Mutant(
         "whole images asked for after the pages are written",
         (
-            Edit("storage/checkpoint", "        env.whole_limit = env.published_txn\n", ""),
+            Edit("storage/checkpoint", "        env.whole_limit = cut.txn_id\n", ""),
             Edit(
                 "storage/checkpoint",
                 "            atomic_store64(&env.checkpoint_txn, header.checkpoint_txn)\n",
@@ -428,7 +430,7 @@ CHECKPOINT = (
     one(
         "length of the file not in the header",
         "storage/checkpoint",
-        "        header.file_pages = env.published_file_pages\n",
+        "        header.file_pages = cut.file_pages\n",
         "",
     ),
     one(
