@@ -17,6 +17,7 @@ from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.sharding_option import SHARD
 from pynori.cli.terminal import end, say, show, show_bytes
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path, with_query
+from pynori.errors import DatabaseDoesNotExist
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.scheduling import threads
 from pynori.runtime.sharding.shard_names import describe_group, split_name
@@ -210,12 +211,22 @@ def set_limits(url: str, name: str, priority: str | None, background_mb: int | N
     requested = {"Limits.Priority": priority, "Limits.MaxBackgroundMbPerSecond": background_mb}
     changed = {key: str(value) for key, value in requested.items() if value is not None}
     with server_at(node_with(url, name)) as client:
-        stored = client.get_json(with_query("/admin/databases", name=name))["Settings"]
+        stored = _read_settings(client, name)
         settings = {key: value for key, value in stored.items() if key.lower() not in map(str.lower, changed)} | changed
         if changed:
             client.call("PUT", database_path(name, "/admin/configuration/settings"), settings)
             _say_if_shard(name, "limits")
     show(*(f"{key} = {value}" for key, value in settings.items() if key.lower().startswith("limits.")))
+
+
+def _read_settings(client: HttpClient, name: str) -> dict[str, str]:
+    """Return the settings in the record of a database, or end the program if there is no such database."""
+    try:
+        return dict(client.get_json(with_query("/admin/databases", name=name))["Settings"])
+    except RequestFailed as error:
+        if error.status == 404:  # RavenDB's clients expect this response to have no body.
+            end(exit_codes.NOT_FOUND, DatabaseDoesNotExist(name).message)
+        raise
 
 
 @click.command("try-merge")

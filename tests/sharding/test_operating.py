@@ -117,6 +117,12 @@ def test_what_all_shards_share_is_not_changed_in_the_name_of_one(cluster, db):
         assert code == 0 and f"changed the whole database {db.name}" in output
 
 
+def test_the_limits_of_a_missing_database_are_refused_with_its_name(cluster):
+    code, output = command(cluster.nodes[0], "limit", "nope", "--priority", "low")
+    assert code and "'nope'" in output
+    assert (code, output) == command(cluster.nodes[0], "move-task", "nope", "feed", "A")
+
+
 def test_a_server_can_shard_every_new_database(tmp_path):
     with running_cluster(tmp_path, 1, "--default-shards", "3") as cluster:
         db = Db(cluster.nodes[0].url, "shop")
