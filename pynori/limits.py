@@ -589,6 +589,7 @@ SHARD_LOCK_WAIT_MS_MAX: Final = 15_000  # for which a write waits while a batch 
 # ---- the cluster's state
 STATE_COMMANDS_WAITING_MAX: Final = 10_000  # commands that wait for a commit; more are refused
 STATE_COMMAND_SIZE_BYTES_MAX: Final = 4 * MIB  # one command as JSON, such as a database's record with its indexes
+STATE_CHECKS_SIZE_BYTES_MAX: Final = 48 * MIB  # in addition, the ids, versions and collections that were checked for it
 STATE_LOOP_SIZE_BYTES_MAX: Final = 64 * KIB  # of commands that the event loop applies at once; a thread takes more
 STATE_SCRATCH_BYTES_MAX: Final = 96 * MIB  # changed pages in memory; beyond it, writers wait for a checkpoint
 STATE_CHECKPOINT_BYTES: Final = 32 * MIB  # bytes of the journal after which a checkpoint begins
@@ -904,7 +905,12 @@ def check() -> None:
         ("what was applied lately is in the log", RAFT_REPEAT_WINDOW <= RAFT_LOG_ENTRIES_KEPT),
         (
             "a part of the state fits a frame",
-            STATE_PART_SIZE_BYTES + 2 * STATE_COMMAND_SIZE_BYTES_MAX < CHANNEL_FRAME_SIZE_BYTES_MAX,
+            STATE_PART_SIZE_BYTES + 2 * (STATE_COMMAND_SIZE_BYTES_MAX + STATE_CHECKS_SIZE_BYTES_MAX)
+            < CHANNEL_FRAME_SIZE_BYTES_MAX,
+        ),
+        (
+            "a checked transaction may wait for a quorum",
+            STATE_COMMAND_SIZE_BYTES_MAX + STATE_CHECKS_SIZE_BYTES_MAX < RAFT_UNCOMMITTED_BYTES_MAX,
         ),
         (
             "a batch of items fits a frame",

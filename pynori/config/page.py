@@ -230,6 +230,11 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("REPLICAS_WAIT_MS_MAX", "the wait of a save for other nodes", "Check whether they have the document."),
         Limit("STATE_COMMANDS_WAITING_MAX", "changes that wait for the cluster", "Retry the change later."),
         Limit("STATE_COMMAND_SIZE_BYTES_MAX", "one change of the cluster's state", "Send smaller changes."),
+        Limit(
+            "STATE_CHECKS_SIZE_BYTES_MAX",
+            "the ids and versions that are checked for a cluster-wide transaction",
+            "Use fewer documents in one transaction.",
+        ),
         Limit("READ_BARRIERS_MAX", "reads that wait for the leader", "Retry the read later."),
         Limit("REQUEST_ID_SIZE_BYTES_MAX", "the id of a repeatable request", "Use a shorter id."),
         Limit("COMPARE_EXCHANGE_KEY_SIZE_BYTES_MAX", "the key of a compare-exchange value", "Use a shorter key."),

@@ -179,6 +179,20 @@ def test_the_clients_own_batches_fit_the_limit_of_the_cluster(url):
         assert db.put("large/huge", {}, collection="Large") and large.where().delete() == len(sizes) + 1
 
 
+@pytest.mark.parametrize("connect", ["server"], indirect=True)
+def test_the_checks_of_a_batch_do_not_count_against_its_size(connect):
+    """The ids alone nearly fill a command of the cluster, and the checks name each of them again."""
+    wide = connect(**WIDE)
+    ids = [f"users/{number}".ljust(500, "x") for number in range(7_950)]
+    with wide.batch() as batch:
+        for id in ids[:4_000]:
+            batch.put(id, {}, collection="Users")
+    with wide.batch() as batch:
+        for id in ids:
+            batch.delete(id)
+    assert wide.get(ids[0]) is None
+
+
 def test_a_session_of_an_official_client_cannot_delete_what_another_has_deleted(connect):
     """Such a session names the version that it has loaded, and an ordinary document has no guard."""
     db = connect()

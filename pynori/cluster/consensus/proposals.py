@@ -23,6 +23,25 @@ from pynori.errors import LimitExceeded, NoLeader, OutcomeNotKnown, Overloaded, 
 Agreed = tuple[int, Any]  # raft index of the command, and what it returned
 
 
+def _check_size(size_bytes: int, fields: Fields) -> None:
+    """Raise LimitExceeded if a proposal of `size_bytes` for a command with these fields is too large.
+
+    The bases of a transaction have a limit of their own. The server adds them, so a client cannot allow for their size.
+    """
+    bases_bytes = len(encode_proposal("bases")) + len(encode_proposal(fields["bases"])) if "bases" in fields else 0
+    change_bytes = size_bytes - bases_bytes
+    if change_bytes > limits.STATE_COMMAND_SIZE_BYTES_MAX:
+        raise LimitExceeded(
+            f"a change of {change_bytes} bytes exceeds STATE_COMMAND_SIZE_BYTES_MAX: "
+            f"at most {limits.STATE_COMMAND_SIZE_BYTES_MAX} are allowed"
+        )
+    if bases_bytes > limits.STATE_CHECKS_SIZE_BYTES_MAX:
+        raise LimitExceeded(
+            f"the checks of a transaction have {bases_bytes} bytes and exceed STATE_CHECKS_SIZE_BYTES_MAX: "
+            f"at most {limits.STATE_CHECKS_SIZE_BYTES_MAX} are allowed"
+        )
+
+
 class _Waiting:
     """A proposal that is not applied yet."""
 
@@ -68,10 +87,7 @@ class Proposals:
         proposal = Proposal(self._process, number, 0, COMMANDS[(name, version)].name, version, dict(fields))
         data = encode_proposal(proposal)
         if len(data) > limits.STATE_COMMAND_SIZE_BYTES_MAX:
-            raise LimitExceeded(
-                f"a change of {len(data)} bytes exceeds STATE_COMMAND_SIZE_BYTES_MAX: "
-                f"at most {limits.STATE_COMMAND_SIZE_BYTES_MAX} are allowed"
-            )
+            _check_size(len(data), fields["fields"] if name == "once" else fields)
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._wait_s
         self._waiting[number] = _Waiting(proposal, loop.create_future(), deadline)
