@@ -12,6 +12,8 @@ from pynori.documents.kinds import Flag
 from pynori.documents.revisions import history, is_deletion
 from pynori.replication import purges
 from pynori.replication.outgoing import OutgoingLink
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.parts.late_start import LateStart
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_transactions import open_at
 from tests.http.conftest import Api
@@ -366,36 +368,144 @@ def test_the_number_of_an_earlier_group_does_not_outrank_a_checked_write(tmp_pat
     run(tmp_path, steps)
 
 
+def replication_of(node):
+    return node.server.databases.find("db").replication
+
+
+def resume_link(node, tag):
+    (link,) = (link for link in replication_of(node).outgoing if link.destination.name == tag)
+    OutgoingLink.pause(link, "")
+    link.pause = lambda reason: None
+
+
+async def add_empty_instances(cluster, promoted="BC"):
+    """Return three nodes. Only the first has `users/1`, which the cluster's state has dropped, and it sends nothing."""
+    a, b, c = await cluster.of(3)
+    await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A"]}}, 1)
+    await write_at(a, lambda db: db.collection("Users").put({"by": "first"}, id="users/1"))
+    await a.state.transactions.applied("db", a.state.raft_index)
+    api = Api(a.server, a.listener)
+    await write_at(a, lambda db: db.collection("Users").put({"by": "still in the state"}, id="users/2"))
+    await api.json("POST", "/databases/db/admin/replication/pause?node=A")
+    for tag in "BC":
+        await api.json("PUT", f"/admin/databases/node?name=db&node={tag}&mentor=A", None, 201)
+        if tag in promoted:
+            await api.json("POST", f"/admin/databases/promote?name=db&node={tag}")
+    await until(lambda: all(node.server.databases.find("db") and has(node, "users/2") for node in (b, c)))
+    if promoted == "BC":
+        await until(lambda: is_linked(b, 1) and is_linked(c, 1) and database(c).id in database(b).change_vector)
+    return a, b, c
+
+
+async def remove_source(a, witness):
+    """Remove the instance on node A by force, and wait until the instance on `witness` has followed."""
+    removal = {"DatabaseNames": ["db"], "HardDelete": True, "FromNodes": ["A"], "Force": True}
+    await Api(a.server, a.listener).json("DELETE", "/admin/databases?force=true", removal)
+    await until(lambda: "A" not in replication_of(witness).accepted_etags())
+
+
 @pytest.mark.parametrize("remedy", ["resume", "feed the other one", "remove the source"])
 def test_instances_that_were_promoted_without_documents_check_nothing(tmp_path, remedy):
     async def steps(cluster):
-        a, b, c = await cluster.of(3)
-        await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A"]}}, 1)
-        await write_at(a, lambda db: db.collection("Users").put({"by": "first"}, id="users/1"))
-        await a.state.transactions.applied("db", a.state.raft_index)
-        api = Api(a.server, a.listener)
-        await write_at(a, lambda db: db.collection("Users").put({"by": "still in the state"}, id="users/2"))
-        await api.json("POST", "/databases/db/admin/replication/pause?node=A")
-        for tag in "BC":
-            await api.json("PUT", f"/admin/databases/node?name=db&node={tag}", None, 201)
-            await api.json("POST", f"/admin/databases/promote?name=db&node={tag}")
-        await until(lambda: is_linked(b, 1) and is_linked(c, 1) and database(c).id in database(b).change_vector)
+        a, b, _ = await add_empty_instances(cluster)
         holds = b.server.databases.find("db").holds
         with pytest.raises(errors.Unavailable, match="does not have all documents"):
             await holds.catch_up(a.state.raft_index)
         if remedy == "resume":
-            await api.json("POST", "/databases/db/admin/replication/pause?value=false&node=A")
+            await Api(a.server, a.listener).json("POST", "/databases/db/admin/replication/pause?value=false&node=A")
         elif remedy == "feed the other one":
-            links = a.server.databases.find("db").replication.outgoing
-            (link,) = (link for link in links if link.destination.name == "C")
-            link.pause("")
-            link.pause = lambda reason: None
+            resume_link(a, "C")
         else:
-            removal = {"DatabaseNames": ["db"], "HardDelete": True, "FromNodes": ["A"], "Force": True}
-            await api.json("DELETE", "/admin/databases?force=true", removal)
-        await until(lambda: not b.server.databases.find("db").replication.late_start.is_waiting)
+            await remove_source(a, b)
+        await until(lambda: not replication_of(b).late_start.is_waiting)
         await holds.catch_up(a.state.raft_index)
         assert has(b, "users/1", by="first") == (remedy != "remove the source")
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("promoted", ["BC", "B"])
+def test_a_late_instance_waits_for_a_peer_that_the_removed_source_has_filled(tmp_path, promoted):
+    async def steps(cluster):
+        a, b, c = await add_empty_instances(cluster, promoted)
+        pause(c)
+        resume_link(a, "C")
+        await until(lambda: not replication_of(c).late_start.is_waiting)
+        await remove_source(a, b)
+        assert replication_of(b).late_start.is_waiting or has(b, "users/1", by="first")
+        pause(c, False)
+        await until(lambda: not replication_of(b).late_start.is_waiting)
+        assert has(b, "users/1", by="first")
+
+    run(tmp_path, steps)
+
+
+def test_a_late_instance_does_not_count_a_peer_that_has_not_seen_the_removal(tmp_path):
+    async def steps(cluster):
+        a, b, c = await add_empty_instances(cluster)
+        replication_of(c).follow = lambda record: None
+        await remove_source(a, b)
+        earlier_links = replication_of(b).incoming
+        for link in replication_of(c).outgoing:
+            link.reconnect("the test asks for a new hello")
+        await until(lambda: any(link not in earlier_links and link.position for link in replication_of(b).incoming))
+        assert replication_of(b).late_start.is_waiting
+        del replication_of(c).follow
+        await until(lambda: "A" not in c.state.records.instances("db"))
+        replication_of(c).follow(c.state.records.shared("db"))
+        await until(lambda: not replication_of(b).late_start.is_waiting)
+
+    run(tmp_path, steps)
+
+
+def test_a_late_instance_that_has_stayed_empty_does_not_wait_again(tmp_path):
+    async def steps(cluster):
+        a, _ = await pair(cluster)
+        tasks = Tasks()
+        late_start = LateStart(database(a), tasks, lambda: None, has_missed=True)
+        assert late_start.is_waiting
+        late_start.follow(set(), 1)
+        await tasks.finish()
+        assert not LateStart(database(a), tasks, lambda: None, has_missed=True).is_waiting
+
+    run(tmp_path, steps)
+
+
+def test_a_late_instance_takes_nothing_more_from_a_removed_one(tmp_path):
+    async def steps(cluster):
+        _, b, c = await add_empty_instances(cluster)
+        replication_of(b).follow = lambda record: None  # B goes on sending, like a node that is cut off.
+        (link,) = (link for link in replication_of(b).outgoing if link.destination.name == "C")
+        record = c.state.records.shared("db")
+        replication_of(c).follow({**record, "Topology": {**record["Topology"], "Members": ["A", "C"]}})
+        replication_of(c).follow = lambda record: None
+        await until(lambda: "not an instance of the database" in link.failure and not replication_of(c).incoming)
+        with pytest.raises(errors.Unavailable, match="not an instance of the database"):
+            replication_of(c).accept({**replication_of(b)._hello(), "kind": "Internal", "version": 1})
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("is_source_kept", [True, False])
+def test_a_late_instance_and_a_recovering_one_do_not_vouch_for_each_other(tmp_path, is_source_kept):
+    async def steps(cluster):
+        a, b, c = await add_empty_instances(cluster)
+        pause(c)
+        resume_link(a, "C")
+        await until(lambda: not replication_of(c).late_start.is_waiting)
+        pause(a)
+        await until(lambda: all(link.source_node != "A" for link in replication_of(c).incoming))
+        await replication_of(c).lineage.begin_recovery()
+        pause(c, False)
+        await put(b, "users/3", by="b")
+        await until(lambda: replication_of(b).accepted_etags()["C"] == database(b).last_etag and has(b, "users/1"))
+        await until(lambda: replication_of(c).accepted_etags()["B"] == database(c).last_etag)
+        assert replication_of(c).lineage.is_recovering and replication_of(b).late_start.is_waiting
+        if is_source_kept:
+            resume_link(a, "C")
+        else:
+            await remove_source(a, b)
+        await until(lambda: not replication_of(b).late_start.is_waiting)
 
     run(tmp_path, steps)
 

@@ -53,6 +53,8 @@ from pynori.server.parts.sharding.feeds import feeds, move_rate
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.responsible import responsible_node
 
+NOT_IN_GROUP = "the sender is not an instance of the database, as far as the receiver knows"
+
 
 class DatabaseReplication(Replication, Part):
     """Replication of an open database, as its record and the cluster's topology say."""
@@ -82,10 +84,10 @@ class DatabaseReplication(Replication, Part):
         self._members: frozenset[str] = frozenset()  # tags
         self._purge_limit = PurgeLimit(database)
         database.tombstones.settle = self._settle_tombstones
-        self.late_start = LateStart(database, self._tasks, self._introduce_again, self._ask_for_introductions)
+        self._topology = Topology.of_record(record)
         is_new = not database.last_etag and not transactions.last_applied and state.records.has(database.name)
-        if is_new and len(Topology.of_record(record).instances) > 1 and transactions.first_command > 1:
-            self.late_start.begin()
+        has_missed = is_new and len(self._topology.instances) > 1 and transactions.first_command > 1
+        self.late_start = LateStart(database, self._tasks, self._introduce_again, has_missed)
 
     async def _settle_tombstones(self) -> int:
         """Return the etag up to which neither a cluster-wide transaction nor another Member needs the tombstones."""
@@ -102,21 +104,31 @@ class DatabaseReplication(Replication, Part):
 
     def _introduce(self) -> Mapping[str, Any]:
         """Return the fields with which this instance identifies itself in a hello."""
-        fields: dict[str, Any] = {"node": self._state.node_tag, "url": self._state.url, "group": self._group}
-        if self.late_start.is_waiting:
-            fields[HELLO_FIELD] = True
-        return fields
+        identity = {"node": self._state.node_tag, "url": self._state.url, "group": self._group}
+        return identity | self.late_start.hello_fields()
 
     def _introduce_again(self) -> None:
         for link in self.outgoing:
             if link.destination.is_internal:
-                link.reconnect("this instance has caught up, and opens the link again to say so")
+                link.reconnect("this instance opens the link again, because its hello is out of date")
 
-    def _ask_for_introductions(self) -> None:
-        for link in self.incoming:
-            if link.hello.get("kind") == INTERNAL:
-                link.on_position = lambda link: None  # Its hello is out of date.
-                self._tasks.start("end of an outdated link", link.close("the receiver asks for a new hello"))
+    def _is_shut_out(self, hello: Mapping[str, Any]) -> bool:
+        """Return whether a sender has left the group, and this instance may have promised to take nothing from it."""
+        has_left = hello.get("kind") == INTERNAL and hello.get("node") not in self._topology.instances
+        return has_left and self.late_start.has_waited
+
+    def _follow_late_start(self) -> None:
+        """End the links of senders that are shut out. When the last one has ended, tell `late_start` the topology."""
+        links = [link for link in self.incoming if self._is_shut_out(link.hello)]
+        for link in links:
+            self._tasks.start("end of a link from a former instance", link.close(NOT_IN_GROUP))
+        if not links:
+            self.late_start.follow(set(self._topology.instances) - {self._state.node_tag}, self._topology.stamp)
+
+    def _ended(self, link: IncomingLink) -> None:
+        super()._ended(link)
+        if not self._closed and self._is_shut_out(link.hello):
+            self._follow_late_start()
 
     def follow(self, record: Record) -> None:
         """Open and close links, and change the rules that resolve conflicts."""
@@ -151,7 +163,8 @@ class DatabaseReplication(Replication, Part):
         )
         self.link_to(destinations, ConflictRules.of_record(record), receivers, holders - {node})
         self._end_recovery(has_everything=False)
-        self.late_start.follow(self._holders)
+        self._topology = group
+        self._follow_late_start()
 
     def _follow_retirement(self, is_replaced: bool) -> None:
         """A shard that others have replaced takes documents only from its own instances."""
@@ -203,6 +216,8 @@ class DatabaseReplication(Replication, Part):
             return tell_position(self._database, hello)
         if hello.get("kind") == INTERNAL:
             self._check_node(hello)
+            if self._is_shut_out(hello):
+                raise Unavailable(NOT_IN_GROUP)
             self._check_forks(hello)
             self._check_deletions(hello)
         return super().accept(hello)
@@ -253,12 +268,14 @@ class DatabaseReplication(Replication, Part):
             etag = link.hello.get("etag", 0)
             if isinstance(etag, int) and link.position >= etag:
                 self._fed_by.add(link.source_node)
-                self._end_recovery(has_everything=not link.hello.get("recovering"))
+                # Only a Member hears from all the others. Any other instance has to rely on its mentor.
+                is_late = link.hello.get(HELLO_FIELD) and self._state.node_tag in self._members
+                self._end_recovery(has_everything=not link.hello.get("recovering") and not is_late)
 
     def _end_recovery(self, has_everything: bool) -> None:
         """End the recovery if all holders have sent everything, or if `has_everything` is set.
 
-        `has_everything` means that a holder which is not itself recovering has done so.
+        `has_everything` means that a holder which is not itself recovering or late has done so.
         """
         if self.lineage.is_recovering and not self._has_recovered and (has_everything or self._holders <= self._fed_by):
             self._has_recovered = True
@@ -267,6 +284,7 @@ class DatabaseReplication(Replication, Part):
     async def _note_recovery(self) -> None:
         try:
             await self.lineage.finish_recovery()
+            self._introduce_again()
             log.info("replication", "this instance has caught up", db=self._database.name)
         except PynoriError:
             self._has_recovered = False  # the next batch tries again
