@@ -289,8 +289,6 @@ SERVING_SLICE_US: Final = 300
 SWITCH_INTERVAL_MS: Final = 0.2  # the event loop waits so long for a thread that runs Python, several times a request
 LEFT_CLIENT_WAIT_MS: Final = 25  # between two looks for the client of a query, once it has stopped sending
 QUERY_SHORT_MS: Final = 1.0  # a query with a shorter mean time is answered without a thread
-QUERY_SHORT_RUNS: Final = 16  # answers from which that mean is taken
-QUERY_DOUBTED_RUNS: Final = 256  # runs in threads after which a query that was slow on the loop may try the loop again
 QUERY_SHORT_TEXTS: Final = 1_024  # queries whose mean time is remembered
 QUERY_SHORT_TEXT_SIZE_MAX: Final = 4 * KIB  # characters; the time of longer queries is not remembered
 QUERY_BRIEF_MS: Final = 0.05  # a prepared query with more CPU time on average goes from a busy event loop to a worker
@@ -298,7 +296,9 @@ QUERY_BRIEF_MS_MAX: Final = 2  # the highest mean for a worker, since workers ne
 QUERY_WORKER_MS_MAX: Final = 50  # after this time in a worker, a query begins again in a thread
 QUERY_ROWS_BATCH: Final = 256  # rows that become results together
 QUERY_PIECES_SIZE_BYTES: Final = 256 * KIB  # a thread hands an answer over in pieces of this size
-QUERY_PREPARED_SIZE_BYTES_MAX: Final = 1 * MIB  # of a prepared query's response; a larger one takes the general path
+QUERY_NATIVE_SIZE_BYTES_MAX: Final = (
+    1 * MIB
+)  # of a response that the engine writes at once; a larger one goes in pieces
 QUERY_SCAN_SIZE_BYTES: Final = 768 * KIB  # such a piece of a whole collection, which is made fastest
 QUERY_INCLUDED_DOCUMENTS_MAX: Final = 100_000
 QUERY_SORTED_STEP: Final = 4_096  # entries whose values are read together, for a sorter of the user's

@@ -80,8 +80,8 @@ class HeldOperations:
 
     def change_matching(self, query: bytes, patches: bool) -> int:
         from pynori.queries import by_query
+        from pynori.queries.plan.parsing import parsed
         from pynori.queries.request import from_body
-        from pynori.queries.service import parsed
         from pynori.queries.threads import QueryThreads
 
         queries, parts = self._held.loaded_queries(), self._held.parts()

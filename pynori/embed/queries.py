@@ -1,35 +1,63 @@
 """Runs the queries and the indexes of an embedded database, with the server's code but without a socket.
 
-A query goes to the first of three places that can run it: a prepared query in the caller's thread, a prepared query on
-the database's event loop, or the general path. On the general path the loop plans the query and waits for its index,
-and the caller's thread then reads the results.
+A query runs in the caller's thread, because the switch to the database's event loop and back costs more than a small
+query. Only what belongs to the loop goes there: finding the index, and waiting for its worker.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
-from pynori_core.plans import PreparedResult
+from pynori_core.plans import Binding, Finished
 
 from pynori import limits
 from pynori.api.cancellation import CANCELLED, on_cancel
+from pynori.documents.database import Database
 from pynori.embed.definitions import FolderDefinitions
-from pynori.embed.direct_queries import DirectQueries
 from pynori.embed.parts import CLOSED, EmbeddedParts
-from pynori.errors import DatabaseClosed, OperationCanceled
+from pynori.errors import DatabaseClosed, InvalidQuery, OperationCanceled
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.part import Part
-from pynori.queries.prepared.cache import PreparedQueries
+from pynori.queries.pipeline.cache import NO_FLAGS, Pipelines
+from pynori.queries.pipeline.planned import PlannedQuery, plan_query
+from pynori.queries.pipeline.shape import Shape
 from pynori.queries.request import QueryRequest, from_body
 from pynori.queries.running import RunningQueries
-from pynori.queries.service import PlannedQuery, plan_query
+from pynori.queries.threads import timed
+from pynori.runtime.scheduling.loop_thread import OnLoop
+from pynori.runtime.time.clock import Clock
+
+T = TypeVar("T")
+
+
+class _PipelinesForAnyThread(Pipelines):
+    """Forwards to the event loop what belongs to it. An embedded database has no compare-exchange values."""
+
+    lock_wait_s = 0.005
+
+    def __init__(
+        self, database: Database, indexes: Indexes, clock: Clock, running: RunningQueries, on_loop: OnLoop
+    ) -> None:
+        super().__init__(database, indexes, clock, running)
+        self._on_loop = on_loop
+
+    def block_on(self, work: Callable[[], Awaitable[T]]) -> T:
+        return self._on_loop(work)
+
+    def bind(self, shape: Shape, parameters: Mapping[str, Any]) -> Binding | None:
+        bind = super().bind
+
+        async def bind_on_loop() -> Binding | None:
+            return bind(shape, parameters)
+
+        return self._on_loop(bind_on_loop)
 
 
 class EmbeddedQueries(Part):
@@ -54,8 +82,7 @@ class EmbeddedQueries(Part):
         except BaseException:
             await self.indexes.close()
             raise
-        self._prepared = PreparedQueries(database, self.indexes, self._clock)
-        self._direct = DirectQueries(database, self.indexes, self._clock, self._on_loop)
+        self._pipelines = _PipelinesForAnyThread(database, self.indexes, self._clock, self._running, self._on_loop)
         database.note_commit()
         self._embedded.parts.add(self)
 
@@ -81,17 +108,24 @@ class EmbeddedQueries(Part):
             raise
 
     def _answer(self, body: bytes) -> bytes:
-        response = self._direct.run_directly(body)
-        if response is not None:
-            return response
-        response_or_plan = self._on_loop(partial(self._run_prepared_or_plan, body))
-        if isinstance(response_or_plan, bytes):
-            return response_or_plan
-        return self._execute(response_or_plan)
+        outcome = self._pipelines.try_run(body, NO_FLAGS)
+        if isinstance(outcome, Finished):
+            return outcome.body
+        planned = None
+        try:
+            if outcome is not None:
+                planned = PlannedQuery.of_call(self._pipelines, outcome)
+                return self._run(planned)
+        except InvalidQuery:
+            if planned is not None and not planned.has_lifted_literals:
+                raise
+        return self._run(self._on_loop(partial(self.plan, from_body(msgspec.json.decode(body), body))))
 
-    def _execute(self, planned: PlannedQuery) -> bytes:
+    def _run(self, planned: PlannedQuery) -> bytes:
         """Read the whole response of a planned query, within the limit of CPU time."""
-        read = partial(_read_response, planned)
+        if not planned.is_ready:
+            self._on_loop(planned.wait)
+        read = partial(timed, planned, partial(_read_response, planned))
         step = partial(planned.job.step, read, limits.QUERY_TIME_MS_DEFAULT, _timeout_error, of_cpu=True)
         if asyncio._get_running_loop() is None:
             with on_cancel(partial(planned.job.cancel, OperationCanceled(CANCELLED))):
@@ -103,22 +137,9 @@ class EmbeddedQueries(Part):
         finally:
             planned.job.cancel(OperationCanceled("the query was cancelled"))
 
-    async def _run_prepared_or_plan(self, body: bytes) -> PlannedQuery | bytes:
-        """Return the response of a prepared query, or else plan the query for the general path."""
-        outcome = self._prepared.try_run(body)
-        if isinstance(outcome, PreparedResult):
-            return outcome.body
-        return await self.plan(from_body(msgspec.json.decode(body), body))
-
     async def plan(self, request: QueryRequest) -> PlannedQuery:
-        """Plan a query and wait for its index.
-
-        An embedded database has no compare-exchange values, so the planner gets a lookup that finds none.
-        """
-        database = self._database
-        return await plan_query(
-            database, self.indexes, request, database.scripts, self._clock, lambda key: None, 0, self._running
-        )
+        """Plan a query and wait for its index."""
+        return await plan_query(self._pipelines, request)
 
     def definitions(self) -> list[dict[str, Any]]:
         async def read() -> list[dict[str, Any]]:
@@ -137,8 +158,8 @@ class EmbeddedQueries(Part):
 
 
 def _read_response(planned: PlannedQuery) -> bytes:
-    with contextlib.closing(planned.begin()) as execution:
-        return b"".join(execution.pieces())
+    with contextlib.closing(planned.respond(planned.open())) as response:
+        return b"".join(response.pieces())
 
 
 def _timeout_error() -> Exception:

@@ -58,15 +58,18 @@ class AutoMapFeeder:
         self._options.update({name: FieldOptions(vector=options) for name, (_, options) in self._vectors.items()})
         self._embedder = embedder
         self._vectors_max = EMBEDDING_BATCH_DOCUMENTS_MAX if definition.may_embed else VECTOR_BATCH_DOCUMENTS_MAX
-        self._native = not (self._places or self._vectors)  # The engine has the analyzer that searches use.
+        self.is_native = not (self._places or self._vectors)  # The engine has the analyzer that searches use.
         self.declared_fields: frozenset[str] | None = frozenset((*definition.fields, *self._options))
         self._paths: FieldPaths | None = None
+        self._numbers: list[tuple[int | None, str]] = []  # of the fields for which `_paths` was made, with their paths
         self._entries: EntryWriter | None = None
 
     def start(self, writer: IndexWriter) -> None:
-        if self._native:
+        if self.is_native:
             numbers = [(native_field(writer, name, options), path) for name, path, options in self._fields]
-            self._paths = FieldPaths([(number, path) for number, path in numbers if number is not None])
+            if self._paths is None or numbers != self._numbers:
+                self._paths = FieldPaths([(number, path) for number, path in numbers if number is not None])
+                self._numbers = numbers
         else:
             self._entries = EntryWriter(writer, lambda name: self._options.get(name, PLAIN), self._embedder)
 

@@ -7,7 +7,7 @@ disappears. The old collection then has a *departure* record for the id, which t
 
 A batch that finds nothing new advances the progress only in memory, without a commit or a sync. A batch that leaves
 more to read is *sealed*: it is committed without waiting for the sync, which runs while the next batch is built. It
-does not count as done until it is durable.
+does not count as done until it is durable. A last batch may be *published* instead (`indexer.py`).
 
 Each commit rewrites the existing pages that it changes, and *scattered* changes touch most of the index. So a batch
 that has enough documents still continues while it rewrites many pages, or while it would only have to wait for the
@@ -25,7 +25,7 @@ from pynori import limits
 from pynori.indexes.backlog import Backlog
 from pynori.indexes.definition import ARCHIVED_RULES
 from pynori.indexes.extension_feeder import ExtensionFeeder
-from pynori.indexes.feeding import Feeder, FeedResult, collections_to_read
+from pynori.indexes.feeding import Feeder, FeedResult, collections_to_read, last_changes
 from pynori.indexes.progress import ERRORS_KEY, IndexingError, IndexProgress, decode_errors, with_errors, write_errors
 from pynori.indexes.refeeding import Refeeding
 from pynori.indexes.references import References
@@ -46,7 +46,8 @@ class BatchOutcome:
     """The result of a batch.
 
     more: a limit ended the batch, so there is more to read.
-    sealed: the pending commit, to wait for. None if the batch is already durable.
+    sealed: the pending commit, to wait for. None if readers already see the batch.
+    is_published: readers see the batch, but it is not durable.
     values_seen: the number of the last change of compare-exchange values that the index has accounted for, as
     `Database.value_changes` counts them.
     """
@@ -60,6 +61,8 @@ class BatchOutcome:
     committed: bool = False
     sealed: PendingCommit | None = None
     backlog: Backlog | None = None  # for the next batch
+    is_published: bool = False
+    has_new_errors: bool = False
 
 
 def settled(outcome: BatchOutcome) -> BatchOutcome:
@@ -82,6 +85,9 @@ def run_batch(
     before: PendingCommit | None = None,
     archived: str = ARCHIVED_RULES[0],
     backlog: Backlog | None = None,
+    documents: DocumentSnapshot | None = None,
+    publishes: bool = False,
+    writer: IndexWriter | None = None,
 ) -> BatchOutcome:
     """Run one batch. Errors of the disk or the engine propagate, and leave the index unchanged.
 
@@ -89,13 +95,17 @@ def run_batch(
     before: the pending commit of the previous batch, if that was sealed. It is durable when this function returns.
     archived: the rule that says whether the index holds archived documents.
     backlog: what the previous batch has left to be indexed in page order.
+    documents: the snapshot to read. It must not be older than that of any earlier batch. None: a new one.
+    publishes: if the batch leaves nothing to read, do not wait until it is durable.
+    writer: the transaction to use, if the caller has begun it.
     """
     started_ms = clock.monotonic_ms()
     value_changes = database.value_changes
-    documents = database.snapshot()
+    snapshot = documents or database.snapshot()
     try:
-        documents.index_archived(ARCHIVED_RULES.index(archived))
-        batch = _Batch(documents, store, feeder, references, progress.copied(), wire_time(clock.now()), settings)
+        snapshot.index_archived(ARCHIVED_RULES.index(archived))
+        batch = _Batch(snapshot, feeder, references, progress.copied(), wire_time(clock.now()), settings)
+        batch.publishes = publishes
         if settings.batch_time_ms is not None:
             end_ms = started_ms + settings.batch_time_ms
             batch.is_late = lambda: clock.monotonic_ms() >= end_ms
@@ -106,16 +116,19 @@ def run_batch(
         if feeder.reads_values and value_changes != values_seen:
             batch.values_seen = values_seen
             batch.values = (database.value_of, value_changes)
-        sealed = batch.run()
+        sealed = batch.run(writer or store.write())
     finally:
-        documents.close()
+        if documents is None:
+            snapshot.close()
     if before is not None:
         before.wait()
     outcome = BatchOutcome(batch.progress, errors, batch.values_seen, batch.documents, batch.more)
     outcome.committed = batch.committed
     outcome.sealed = sealed
     outcome.backlog = batch.backlog
+    outcome.is_published = batch.committed and publishes and not batch.more
     if batch.errors:
+        outcome.has_new_errors = True
         outcome.errors = batch.kept_errors(errors)
     outcome.duration_ms = clock.monotonic_ms() - started_ms
     return outcome
@@ -127,7 +140,6 @@ class _Batch:
     def __init__(
         self,
         documents: DocumentSnapshot,
-        store: IndexStore,
         feeder: Feeder,
         references: References | None,
         progress: IndexProgress,
@@ -135,7 +147,6 @@ class _Batch:
         settings: WorkSettings,
     ) -> None:
         self._snapshot = documents
-        self._store = store
         self._feeder = feeder
         self._references = references
         self._now = now
@@ -143,6 +154,7 @@ class _Batch:
         # Set only if compare-exchange values have changed: a function that reads one, and the latest change's number.
         self.values: tuple[Callable[[str], bytes | None], int] | None = None
         self.values_seen = 0
+        self.publishes = False
         self.before: PendingCommit | None = None
         self.backlog: Backlog | None = None
         self._unfinished: str | None = None  # The collection in which the batch left documents unread.
@@ -154,12 +166,12 @@ class _Batch:
         self.committed = False
         self.errors: list[IndexingError] = []
         self._last_etag = documents.counts()[2]
-        self._changed = {lower(name): etag for name, _, _, etag in documents.collections()}
+        self._changed = last_changes(feeder, documents)
         self._read_collections = {lower(name) for name in collections_to_read(feeder, documents)}
 
-    def run(self) -> PendingCommit | None:
+    def run(self, writer: IndexWriter) -> PendingCommit | None:
         """Index the pending changes and commit them. Return the pending commit if it was only sealed."""
-        with self._store.write() as writer:
+        with writer:
             self._feeder.start(writer)
             for collection in collections_to_read(self._feeder, self._snapshot):
                 self._index_collection(writer, collection)
@@ -177,7 +189,10 @@ class _Batch:
             self.committed = True
             if self.more and self._references is None:
                 return writer.seal()
-            writer.commit()
+            if self.publishes and not self.more:
+                writer.publish()
+            else:
+                writer.commit()
             return None
 
     def _step_size(self, writer: IndexWriter) -> int:

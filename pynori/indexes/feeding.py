@@ -181,6 +181,17 @@ def documents_of(
             yield document
 
 
+def last_changes(feeder: Feeder, documents: DocumentSnapshot) -> dict[str, int]:
+    """Return the etag of the last change of each collection that a feeder reads or loads from, by lower-case name."""
+    if feeder.collections is None or feeder.loaded_collections:
+        return {lower(name): etag for name, _, _, etag in documents.collections()}
+    etags = {}
+    for name in map(lower, feeder.collections):
+        if (counts := documents.collection_counts(name.encode())) is not None:
+            etags[name] = counts[2]
+    return etags
+
+
 def collections_to_read(feeder: Feeder, documents: DocumentSnapshot) -> list[str]:
     """Return the collections that the feeder names. If it reads all documents, return all that exist but `@hilo`."""
     if feeder.collections is not None:

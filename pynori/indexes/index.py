@@ -1,6 +1,7 @@
 """One index of a database as the rest of the server sees it: its state, its progress, and how to read or wait for it.
 
-An Index belongs to the event loop. Any thread may call `read`. An index can be replaced while somebody holds it. Then
+An Index belongs to the event loop, but its progress and its errors are set by its `Indexer`. Any thread may call `read`
+and `moment`. An index can be replaced while somebody holds it. Then
 reading and waiting go on with its successor, so that nobody fails because a definition has changed.
 """
 
@@ -8,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import threading
 from collections import deque
 from collections.abc import Callable, Collection, Mapping
 from contextlib import closing
@@ -24,12 +26,12 @@ from pynori import limits
 from pynori.documents.statistics import directory_size_bytes
 from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationFailed
 from pynori.indexes.auto import AutoIndexDefinition
-from pynori.indexes.batch import BatchOutcome
 from pynori.indexes.definition import REPLACEMENT_PREFIX, IndexDefinition
 from pynori.indexes.extension_feeder import ExtensionFeeder
 from pynori.indexes.feeders import has_output
-from pynori.indexes.feeding import HILO, Feeder
+from pynori.indexes.feeding import HILO, Feeder, last_changes
 from pynori.indexes.fields import FieldOptions
+from pynori.indexes.moment import Moment
 from pynori.indexes.output import OutputPermit
 from pynori.indexes.progress import IndexingError, IndexProgress, read_errors, with_errors, write_errors
 from pynori.indexes.references import References
@@ -41,7 +43,10 @@ from pynori.runtime.time.clock import wire_time
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot
+
     from pynori.documents.database import Database
+    from pynori.indexes.indexer import Indexer
     from pynori.runtime.time.clock import Clock
     from pynori.vectors.embedder import Embedder
 
@@ -142,7 +147,12 @@ class Index:
         self._measured: tuple[IndexProgress, float, int] | None = None
         self.written_summary: WrittenSummary | None = None  # the cache of `statistics.summary_json`
         self._snapshots: SharedWeakSet[IndexSnapshot] = SharedWeakSet()  # the snapshots that `read` has handed out
-        self.progress = IndexProgress()
+        self.indexer: Indexer | None = None  # None until it has a worker
+        self.progress = IndexProgress()  # of the last commit that readers see
+        self.durable_progress: IndexProgress | None = None  # what a crash would leave, if that may be less
+        # Documents with this last etag are known to need nothing more than readers see. The engine reads it, too.
+        self.current_etag: int | None = None
+        self._current_etag_lock = threading.Lock()
         # How many changes of compare-exchange values it has seen. -1 means that those made while it was closed are
         # still to be found.
         self.values_seen = -1
@@ -284,6 +294,51 @@ class Index:
                 raise DatabaseClosed(f"the database '{self._database.name}' is closed") from None
             raise IndexDoesNotExist(f"There is no index with '{index.name}' name.") from None
 
+    def moment(self) -> Moment:
+        """Return the index as it is, with the present documents. Any thread may call this. Raises as `read` does.
+
+        This is the index itself, not its successor: the caller starts again if `successor` is set afterwards.
+        """
+        # In this order: the entries have at least this progress, and the documents have all that the entries show.
+        current_etag = self.current_etag
+        progress = self.progress
+        misses_values = self._misses_values(None)
+        entries = self.read()
+        try:
+            documents = self._database.snapshot()
+        except BaseException:
+            entries.close()
+            raise
+        moment = Moment(entries, documents, 0, is_stale=True)
+        try:
+            moment.last_etag = documents.counts()[2]
+            is_known = moment.last_etag == current_etag
+            moment.is_stale = not is_known and (misses_values or self._lags_behind(progress, documents))
+        except BaseException:
+            moment.close()
+            raise
+        if not (is_known or moment.is_stale):
+            self._note_current(moment.last_etag)
+        return moment
+
+    @property
+    def is_known_current(self) -> bool:
+        """Whether nothing has been written since the index last had all documents."""
+        return self.current_etag == self._database.last_etag
+
+    def exact_moment(self, documents: DocumentSnapshot) -> Moment:
+        """Return the moment of documents that the index has caught up with. The caller keeps it from going further."""
+        last_etag = documents.counts()[2]
+        moment = Moment(self.read(), documents, last_etag, is_stale=False)
+        self._note_current(last_etag)
+        return moment
+
+    def _note_current(self, last_etag: int) -> None:
+        """Set `current_etag`, unless the index can become stale without a new etag."""
+        if self.feeder is not None and not self.feeder.reads_values and self.successor is None:
+            with self._current_etag_lock:
+                self.current_etag = last_etag
+
     def isolate(self, error: CorruptError) -> NoReturn:
         """Called when a reader meets damage in the files: from now on nobody reads or writes them. From any thread.
 
@@ -338,6 +393,21 @@ class Index:
             return True
         return self._covered_etag(last_etag) < math.inf
 
+    def is_behind(self, documents: DocumentSnapshot) -> bool:
+        """Return whether a batch over these documents would find something to do."""
+        return self._misses_values(None) or self._lags_behind(self.progress, documents)
+
+    def _lags_behind(self, progress: IndexProgress, documents: DocumentSnapshot) -> bool:
+        feeder = self.feeder
+        if feeder is None:
+            return True
+        changed = last_changes(feeder, documents)
+        if isinstance(feeder, ExtensionFeeder):
+            return bool(self._lags_in(progress, changed, dict.fromkeys(changed, feeder.last_etag(documents))))
+        if feeder.collections is None or feeder.loaded_collections:
+            return bool(self._lags_in(progress, changed, changed))
+        return any(etag > progress.etag_of(name) for name, etag in changed.items())
+
     def _covered_etag(self, last_etag: int) -> float:
         """Return the etag up to which no document is missing, or infinity if none is."""
         # Every query and every waiting save needs this, so it is cached until something is written or indexed.
@@ -372,7 +442,11 @@ class Index:
         Each tuple has the kind of pending work, the collection, its last etag, and the etag that the index has reached.
         """
         changed = self._database.collection_etags()
-        source_etags = self.source_etags(changed)
+        return self._lags_in(progress, changed, self.source_etags(changed))
+
+    def _lags_in(
+        self, progress: IndexProgress, changed: Mapping[str, int], source_etags: Mapping[str, int]
+    ) -> list[tuple[str, str, int, int]]:
         loaded = frozenset() if self.feeder is None else self.feeder.loaded_collections
         names: Collection[str] = changed if None in loaded else [name for name in loaded if name is not None]
         positions = [
@@ -409,13 +483,18 @@ class Index:
 
     @property
     def tombstones_needed_from(self) -> int:
-        """The etag up to which the index has read tombstones. It still needs the later ones."""
-        if not self.is_stale():
-            return self._database.last_etag
+        """The etag up to which the index has read tombstones for good. It may still need the later ones."""
+        last_etag = self._database.last_etag
+        progress = self.progress
+        is_stale = self.is_stale()
+        durable_progress = self.durable_progress  # read last, since a batch sets it first
+        if not is_stale and durable_progress is None:
+            return last_etag
+        progress = durable_progress or progress
         names = self._read_collection_names(self._database.collection_etags())
-        etags = [self.progress.etag_of(name) for name in names]
+        etags = [progress.etag_of(name) for name in names]
         if self.feeder is not None:
-            etags += [self.progress.references.get(name, 0) for name in self.feeder.loaded_collections if name]
+            etags += [progress.references.get(name, 0) for name in self.feeder.loaded_collections if name]
         return min(etags, default=0)
 
     # ------------------------------------------------------------ waiting
@@ -474,19 +553,14 @@ class Index:
         new = [IndexingError(now, "", "Reduce", message) for message in messages if message not in recorded_messages]
         self.merge_errors = with_errors(self.merge_errors, new)
 
-    def take(self, outcome: BatchOutcome) -> None:
-        """Take over the results of a batch."""
-        self.progress = outcome.progress
-        self.values_seen = outcome.values_seen
-        self.errors = outcome.errors
-        if outcome.documents:
-            number = self.batches[-1].number + 1 if self.batches else 1
-            began = outcome.progress.last_indexing or ""
-            self.batches.append(BatchReport(number, began, outcome.documents, outcome.duration_ms, outcome.more))
-            self.mapped_per_second = outcome.documents * 1_000.0 / max(outcome.duration_ms, 0.001)
-            log.debug("indexes", f"a batch of {self.name}", db=self._database.name, documents=outcome.documents,
-                      ms=round(outcome.duration_ms, 1))  # fmt: skip
-        self.move()
+    def report_batch(self, document_count: int, duration_ms: float, was_full: bool) -> None:
+        """Add a batch to the statistics. The batches of queries between two announcements count as one."""
+        number = self.batches[-1].number + 1 if self.batches else 1
+        began = self.progress.last_indexing or ""
+        self.batches.append(BatchReport(number, began, document_count, duration_ms, was_full))
+        self.mapped_per_second = document_count * 1_000.0 / max(duration_ms, 0.001)
+        fields = {"db": self._database.name, "documents": document_count, "ms": round(duration_ms, 1)}
+        log.debug("indexes", f"a batch of {self.name}", **fields)
 
     def retire(self, successor: Index | None) -> None:
         """Redirect everyone who holds this index to its successor. None means that the index was deleted."""

@@ -1,7 +1,8 @@
 """The worker that keeps one index up to date, and the threads on which all workers run their batches.
 
-A worker sleeps until the database has changes, and then runs batches (`batch.py`) until the index has caught up. All
-databases share a small pool of threads, with a lower priority than the threads that serve requests.
+A worker sleeps until the database has changes, and then runs batches (`indexer.py`) until the index has caught up. All
+databases share a small pool of threads, with a lower priority than the threads that serve requests. Queries that wait
+for the index run batches too. The worker *announces* all batches on the event loop, and makes published ones durable.
 
 Unless somebody waits for the index, the worker pauses between commits. A steady stream of writes thus costs a few syncs
 a second, not one for each write. During a heavy stream the pauses are longer still, because each commit rewrites mostly
@@ -20,20 +21,17 @@ import itertools
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from typing import TypeVar
 from weakref import WeakValueDictionary
 
-import msgspec
-from pynori_core.base import CorruptError, EngineError, InvariantError, Poisoned, TooLarge, UnknownOutcome
-from pynori_core.storage import page_budget
+from pynori_core.base import CorruptError, EngineError, InvariantError, Poisoned, UnknownOutcome
 
 from pynori import limits
 from pynori.documents.database import Database
-from pynori.errors import Corrupt, DatabaseClosed, OperationCanceled, PynoriError
-from pynori.indexes.backlog import Backlog
-from pynori.indexes.batch import BatchOutcome, run_batch, settled
+from pynori.errors import Corrupt, DatabaseClosed, OperationCanceled
 from pynori.indexes.index import Index
+from pynori.indexes.indexer import BATCH_ERRORS, Indexer
 from pynori.indexes.progress import IndexingError, IndexProgress
-from pynori.indexes.settings import WorkSettings
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.background import background_of
 from pynori.runtime.scheduling.jobs import Job
@@ -44,6 +42,9 @@ from pynori.runtime.time.clock import Clock, wire_time
 RANKS = {"High": 0, "Normal": 1, "Low": 2}
 _PAGE_SIZE_BYTES = 8_192
 STOPS = "the index is stopping"
+SYNC_INTERVAL_MS = 1_000  # after which a published batch is made durable
+
+Result = TypeVar("Result")
 
 
 class IndexThreads:
@@ -76,14 +77,12 @@ class IndexThreads:
         return running >= max(1, processors() - 1)
 
     async def run(
-        self, call: Callable[[], BatchOutcome], priority: str, job: Job | None = None, database_id: str = ""
-    ) -> BatchOutcome:
+        self, call: Callable[[], Result], priority: str, job: Job | None = None, database_id: str = ""
+    ) -> Result:
         """Run a batch when a thread is free. The priority of the database counts before that of the index.
 
-        job: the job of which the call is a step. Its `close` ends the wait for a thread with OperationCanceled.
+        job: its `close` ends the wait for a thread with OperationCanceled.
         """
-        if job is not None:
-            call = functools.partial(job.step, call)
         if self._free:
             self._free -= 1
         else:
@@ -134,23 +133,22 @@ class IndexWorker:
         self._reopen = reopen  # Called when the store accepts no more writes. It stops this worker.
         self._database = database
         self._threads = threads
-        self._job = Job(f"indexes/{database.id}")  # Makes batches with scripts cancellable. Others are short.
         self._clock = clock
-        self._on_moved = moved  # called after each batch
+        self._on_moved = moved  # called after each announcement
         self._woken = asyncio.Event()
+        self._hurried = asyncio.Event()  # somebody waits for the index, or the worker is to stop
         self._task: asyncio.Task[None] | None = None
         self._stopping = False
         self._last_commit_ms = -1e9
         self._is_streaming = False  # the last batch has caught up with many writes
         # The bytes that the store had written when `_throttle_writes` last counted them.
         self._written_bytes: int | None = None
-        self._changed_bytes_max: int = limits.INDEX_BATCH_CHANGED_BYTES_MAX
-        # The outcome of the last batch while its commit is not yet durable. The index has not been told of it.
-        self._sealed: BatchOutcome | None = None
-        self._backlog: Backlog | None = None  # as the last batch has left it
-        self._failure: str | None = None  # why the index has stopped for its errors
+        self._sync_timer: asyncio.TimerHandle | None = None  # runs while published batches are not durable
+        self._is_sync_due = False
+        call_on_loop = asyncio.get_running_loop().call_soon_threadsafe
+        self._indexer = index.indexer = Indexer(index, database, clock, functools.partial(call_on_loop, self.wake))
         index.wake = self.wake
-        index.tell_broken = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, self._report_stopped)
+        index.tell_broken = functools.partial(call_on_loop, self._report_stopped)
 
     def start(self) -> None:
         self.wake()
@@ -159,6 +157,8 @@ class IndexWorker:
     def wake(self) -> None:
         """Look for something to do."""
         self._woken.set()
+        if self._index.hurry:
+            self._hurried.set()
 
     @property
     def is_idle(self) -> bool:
@@ -167,25 +167,37 @@ class IndexWorker:
     async def stop(self) -> None:
         """Stop; returns when no batch is running."""
         self._stopping = True
-        self._job.cancel(OperationCanceled(STOPS))
-        if self._job.close is not None:
-            self._job.close()
+        job = self._indexer.job
+        job.cancel(OperationCanceled(STOPS))
+        if job.close is not None:
+            job.close()
         self._woken.set()
+        self._hurried.set()
+        while not self._indexer.try_stop():
+            await asyncio.sleep(limits.INDEX_WAKE_MS / 1_000)
         if self._task is not None:
             await asyncio.wait({self._task})
             self._task = None
+        if self._sync_timer is not None:
+            self._sync_timer.cancel()
 
     async def _run(self) -> None:
         while not self._stopping:
             await self._woken.wait()
             self._woken.clear()
-            while not self._stopping and self._has_work():
+            while not self._stopping and (self._has_news or self._is_sync_due or self._has_work()):
                 await self._wait_for_interval()
                 await self._let_writes_gather()
                 await self._throttle_writes()
-                if self._stopping or not await self._batch():
+                if self._stopping or not await self._step():
                     break
             await self._settle()
+        await self._settle()
+
+    @property
+    def _has_news(self) -> bool:
+        """Whether batches have not been announced yet."""
+        return self._indexer.done is not self._indexer.announced
 
     def _has_work(self) -> bool:
         try:
@@ -202,16 +214,17 @@ class IndexWorker:
             # While somebody waits for the index, only the interval of its settings applies.
             interval_ms = index.settings.interval_ms if index.hurry else self._interval_ms()
             left_ms = self._last_commit_ms + interval_ms - self._clock.monotonic_ms()
-            if left_ms <= 0:
+            if left_ms <= 0 or not await self._pause(left_ms):
                 return
-            try:
-                async with asyncio.timeout(left_ms / 1_000):
-                    await self._woken.wait()  # A caller may have started to wait for the index.
-                    self._woken.clear()
-                    if not index.hurry:
-                        await asyncio.sleep(left_ms / 1_000)
-            except TimeoutError:
-                return
+
+    async def _pause(self, time_ms: float) -> bool:
+        """Sleep for some time. Return True early if a caller begins to wait for the index, or the worker must stop."""
+        self._hurried.clear()
+        try:
+            async with asyncio.timeout(time_ms / 1_000):
+                return await self._hurried.wait()
+        except TimeoutError:
+            return False
 
     async def _let_writes_gather(self) -> None:
         """During a stream of writes, wait longer for as long as writes keep coming and nobody waits for the index."""
@@ -251,91 +264,105 @@ class IndexWorker:
         usual = {"High": 0, "Normal": limits.INDEX_BATCH_INTERVAL_MS, "Low": limits.INDEX_BATCH_INTERVAL_LOW_MS}
         return max(self._index.settings.interval_ms, usual[self._index.definition.priority])
 
+    async def _step(self) -> bool:
+        """Do what is due next, and return whether the worker should go on."""
+        if self._is_sync_due:
+            return await self._sync()
+        if not self._has_news:
+            return await self._batch() if self._has_work() else True
+        # While queries run the batches, one of the worker's would only keep them waiting.
+        self._last_commit_ms = self._clock.monotonic_ms()
+        self._is_streaming = False
+        self._announce()
+        return True
+
     async def _batch(self) -> bool:
         """Run one batch, and return whether the worker should go on."""
         index = self._index
-        store, feeder = index.store, index.feeder
-        if store is None or feeder is None:
+        indexer = self._indexer
+        if index.store is None or index.feeder is None:
             return False
-        previous: BatchOutcome | Index = self._sealed or index
-        before = None if self._sealed is None else self._sealed.sealed
-        call = functools.partial(
-            run_batch, self._database, store, feeder, index.references, previous.progress, previous.errors, self._clock,
-            _within_budget(index, self._changed_bytes_max), previous.values_seen, before, index.definition.archived,
-            self._backlog,
-        )  # fmt: skip
         try:
-            if index.definition.type.startswith("JavaScript") or index.definition.may_embed:
-                threads = self._threads.for_scripts(self._job.owner)
-                outcome = await threads.run(call, index.definition.priority, self._job)
+            if indexer.may_take_long:
+                threads = self._threads.for_scripts(indexer.job.owner)
+                outcome = await threads.run(indexer.run_next, index.definition.priority, indexer.job)
             else:
-                outcome = await self._threads.run(call, index.definition.priority, None, self._database.id)
-        except (EngineError, PynoriError, OSError, MemoryError) as error:
-            if index.references is not None:
-                index.references.drop()
-            if isinstance(error, TooLarge) and self._changed_bytes_max > limits.INDEX_BATCH_CHANGED_BYTES_MIN:
-                self._changed_bytes_max //= 2
-                return True
+                outcome = await self._threads.run(indexer.run_next, index.definition.priority, None, self._database.id)
+        except BATCH_ERRORS as error:
             return not isinstance(error, OperationCanceled) and await self._handle_failure(error)
         except Exception as error:
             # A defect of ours in one index must not end the others.
             log.error("indexes", f"index {index.name} failed: {error}", error=error, db=self._database.name)
             self._mark_broken(f"{type(error).__name__}: {error}")
             return False
+        if outcome is None:  # a query is running a batch
+            if not (self._stopping or self._has_news):
+                await self._pause(limits.INDEX_STREAM_STEP_MS)
+            return True
         self._last_commit_ms = self._clock.monotonic_ms()
         self._is_streaming = not outcome.more and outcome.documents >= limits.INDEX_STREAM_DOCUMENTS_MIN
-        if self._sealed is not None:
-            self._take(self._sealed)
-        self._sealed = outcome
-        self._backlog = outcome.backlog
-        if outcome.sealed is None or self._fails_too_often(outcome):
-            return await self._settle()
+        self._announce()
         return True
 
-    async def _settle(self) -> bool:
-        """Wait until the last batch is durable, and take over its results. Return whether the worker should go on."""
-        if self._sealed is None:
-            return True
+    async def _settle(self) -> None:
+        """Wait until readers see the last batch, and announce it."""
+        if self._indexer.is_settled:
+            return
         try:
-            outcome = self._sealed
-            if outcome.sealed is not None:
-                await self._threads.run(functools.partial(settled, outcome), self._index.definition.priority)
+            await self._threads.run(self._indexer.settle, self._index.definition.priority)
         except EngineError as error:
+            if await self._handle_failure(error):
+                self.wake()
+        self._announce()
+
+    async def _sync(self) -> bool:
+        """Make the published batches durable, and return whether the worker should go on."""
+        indexer = self._indexer
+        self._is_sync_due = False
+        self._sync_timer = None
+        indexer.is_syncing = True
+        try:
+            await asyncio.get_running_loop().run_in_executor(None, indexer.sync)
+        except BATCH_ERRORS as error:
             return await self._handle_failure(error)
-        self._sealed = None
-        self._take(outcome)
+        finally:
+            indexer.is_syncing = False
+            self._schedule_sync()
+        self._on_moved(self._index)
         return True
 
-    def _take(self, outcome: BatchOutcome) -> None:
-        """Take over the results of a batch."""
-        index = self._index
-        if outcome.committed and self._fails_too_often(outcome):
-            self._note_failure(outcome.progress, outcome.errors)
-        if self._failure is not None:
-            outcome.progress.failure = self._failure
-        index.batch_failure = None
-        index.take(outcome)
-        self._on_moved(index)
+    def _schedule_sync(self) -> None:
+        if self._sync_timer is None and self._index.durable_progress is not None:
+            self._sync_timer = asyncio.get_running_loop().call_later(SYNC_INTERVAL_MS / 1_000, self._note_sync_due)
 
-    def _fails_too_often(self, outcome: BatchOutcome) -> bool:
-        """Return whether the index must stop. In a shard, the documents of all shards decide that: see `give_up`."""
-        return self._database.options.buckets is None and outcome.progress.fails_too_often(outcome.more)
+    def _note_sync_due(self) -> None:
+        self._is_sync_due = self._index.broken is None
+        self.wake()
+
+    def _announce(self) -> None:
+        """Tell the rest of the server of the batches since the last announcement, whoever has run them."""
+        index = self._index
+        indexer = self._indexer
+        before = indexer.announced
+        done = indexer.done
+        if done is before:
+            return
+        indexer.announced = done
+        if document_count := done.document_count - before.document_count:
+            index.report_batch(document_count, done.duration_ms - before.duration_ms, done.was_full)
+        index.batch_failure = None
+        self._schedule_sync()
+        index.move()
+        self._on_moved(index)
 
     def give_up(self, counts: IndexProgress) -> None:
         """Stop the index, because of the attempts and errors of all shards together."""
-        self._note_failure(counts, self._index.errors)
-        self._index.progress.failure = self._failure
+        self._indexer.give_up(counts)
         self._report_stopped()
-
-    def _note_failure(self, counts: IndexProgress, errors: list[IndexingError]) -> None:
-        self._failure = _describe_too_many_errors(counts, errors)
-        log.error("indexes", f"index {self._index.name}: {self._failure}", db=self._database.name)
 
     async def _handle_failure(self, error: Exception) -> bool:
         """Record the failure of a batch, and return whether to try again, after a pause."""
         index = self._index
-        # The batch that was not yet durable may be lost. If it is not, indexing its documents again is harmless.
-        self._sealed = self._backlog = None
         if self._stopping:
             return False
         log.error("indexes", f"a batch of index {index.name} failed: {error}", db=self._database.name)
@@ -369,26 +396,3 @@ class IndexWorker:
         """Notify waiters and the owner of the indexes that this index has stopped."""
         self._index.move()
         self._on_moved(self._index)
-
-
-def _within_budget(index: Index, changed_bytes_max: int) -> WorkSettings:
-    """Return the index's settings with a batch size that fits the memory budget.
-
-    A transaction holds all its pages in memory until it is written.
-    """
-    settings, budget, parts = index.settings, page_budget(), limits.INDEX_BATCH_BUDGET_PARTS
-    if index.definition.is_map_reduce:
-        settings = msgspec.structs.replace(settings, documents_enough=limits.INDEX_BATCH_DOCUMENTS_MANY)
-        parts *= limits.INDEX_REDUCE_BATCH_PARTS
-        changed_bytes_max //= 2  # the pages of its entries come when the batch has ended
-    if budget < limits.INDEX_DOCUMENT_BUDGET_BYTES:
-        return msgspec.structs.replace(settings, changed_bytes_max=changed_bytes_max)
-    documents_max = min(settings.documents_max, budget // limits.INDEX_DOCUMENT_BUDGET_BYTES)
-    return msgspec.structs.replace(
-        settings, documents_max=documents_max, changed_bytes_max=min(changed_bytes_max, budget // parts)
-    )
-
-
-def _describe_too_many_errors(progress: IndexProgress, errors: list[IndexingError]) -> str:
-    last = errors[-1].error if errors else "unknown"
-    return f"{progress.describe_failures()}. The last error: {last}"

@@ -29,14 +29,15 @@ from pynori.errors import (
 )
 from pynori.limits import BY_QUERY_AHEAD_SIZE_BYTES, BY_QUERY_BATCH, BY_QUERY_DETAILS_MAX
 from pynori.queries.json_text import decode, encode
-from pynori.queries.service import PlannedQuery
+from pynori.queries.pipeline.planned import PlannedQuery
 from pynori.queries.threads import QueryThreads
 from pynori.rql.ast import FunctionDeclaration, Path, Query
 from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
-    from pynori.queries.results.execution import Execution, Facts
+    from pynori.queries.facts import Facts
+    from pynori.queries.results.execution import Execution
     from pynori.runtime.time.clock import Clock
 
 # A transaction that loses a race shrinks by this factor. Other patches wait during each attempt, so there must be few.

@@ -7,7 +7,7 @@ duration is a .NET TimeSpan string or a number of milliseconds.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Any
@@ -16,7 +16,7 @@ import msgspec
 
 from pynori.errors import InvalidArgument, InvalidQuery
 from pynori.limits import LOOP_ITEMS_MAX, QUERY_SHORT_TEXT_SIZE_MAX, QUERY_WAIT_MS_DEFAULT, QUERY_WAIT_MS_MAX
-from pynori.queries.json_text import encode, fields_of, strict
+from pynori.queries.json_text import encode, strict
 from pynori.runtime.time.durations import timespan_ms
 
 PAGE_SIZE_MAX = 2**31 - 1  # what clients send when they want everything
@@ -55,6 +55,7 @@ class QueryRequest:
     written: Mapping[str, msgspec.Raw] = field(default_factory=dict)
     exact_numbers: bool = False  # conditions compare those digits too
     creates_index: bool = True  # False: raise IndexDoesNotExist instead of creating an automatic index
+    native_stages: bool = True  # False: every stage runs in its Python form
     trace_id: str = ""  # of the caller, for the slow-query log
 
     @property
@@ -79,6 +80,13 @@ class QueryRequest:
         return _encode(replace(self, trace_id="") if self.trace_id else self)
 
 
+class _SentParameters(msgspec.Struct, rename="pascal", gc=False):
+    """The JSON of each parameter in the body of a request."""
+
+    query_parameters: dict[str, msgspec.Raw] | None = None
+
+
+_decode_sent = msgspec.json.Decoder(_SentParameters).decode
 _encode: Callable[[QueryRequest], bytes] = msgspec.json.Encoder().encode
 
 
@@ -103,7 +111,7 @@ def from_body(body: Mapping[str, Any], json: bytes = b"") -> QueryRequest:
         disable_caching=bool(body.get("DisableCaching")),
         skip_duplicate_checking=bool(body.get("SkipDuplicateChecking")),
         projection=_projection(body.get("ProjectionBehavior")),
-        written=_written(text, parameters, json, is_exact),
+        written=written_digits(_names_passed_on(text, is_exact), parameters, json, is_exact) if json else {},
         exact_numbers=is_exact,
         creates_index=not body.get("DisableAutoIndexCreation"),
     )
@@ -124,29 +132,33 @@ def parameters_from_text(text: str) -> tuple[dict[str, Any], bytes]:
     return value, b'{"QueryParameters":%b}' % json
 
 
-def _names_passed_on(text: str) -> set[str]:
-    """The parameters that a projection or a patch may use."""
+def _names_passed_on(text: str, is_exact: bool) -> set[str]:
+    """The parameters that a projection or a patch may use. With `is_exact`, also those of conditions."""
+    if is_exact:
+        return set(_PARAMETER.findall(text))
     clause = _PASSES_ON.search(text)
     return set() if clause is None else set(_PARAMETER.findall(text, clause.end()))
 
 
-def _written(text: str, parameters: Mapping[str, Any], json: bytes, is_exact: bool) -> dict[str, msgspec.Raw]:
-    """Return the original JSON of the parameters that a projection or a patch may use, where decoding has changed it.
+def written_digits(
+    wanted: Collection[str] | None, parameters: Mapping[str, Any], json: bytes, is_exact: bool
+) -> dict[str, msgspec.Raw]:
+    """Return the original JSON of the wanted parameters (None: all), where decoding has changed it.
 
-    With `is_exact`, all parameters that may hold decimals are included, also those of conditions.
+    `json` is the body of the request. With `is_exact`, all of them that may hold decimals are included.
     """
-    names = [name for name, value in parameters.items() if isinstance(value, float | list | dict)]
-    if not names or not json:
-        return {}
-    passed_on = set(_PARAMETER.findall(text)) if is_exact else _names_passed_on(text)
-    names = [name for name in names if name.removeprefix("$") in passed_on]
+    names = [
+        name
+        for name, value in parameters.items()
+        if isinstance(value, float | list | dict) and (wanted is None or name.removeprefix("$") in wanted)
+    ]
     if not names:
         return {}
-    texts = fields_of(bytes(fields_of(json)["QueryParameters"]))
+    texts = _decode_sent(json).query_parameters or {}
     written = {}
-    for name in names:
+    for name in filter(texts.__contains__, names):  # any other is a short literal of the query's text
         spelling = msgspec.json.format(bytes(texts[name]), indent=-1)
-        if is_exact or spelling != encode(parameters[name]):  # otherwise a prepared query has the same etag
+        if is_exact or spelling != encode(parameters[name]):
             written[name.removeprefix("$")] = msgspec.Raw(spelling)
     return written
 

@@ -1,6 +1,6 @@
-"""Runs queries in threads, or on the event loop if they are known to be short.
+"""Runs queries on the event loop, or in threads if they are known to be slow.
 
-`Pace` remembers which query texts have been short. A query that turns out to be long on the loop starts again in a
+The shape of a query has the mean time of its runs. A query that turns out to be long on the loop starts again in a
 thread. Each database gets a *share* of a few threads, so a long query delays only other long queries of the same
 database.
 
@@ -14,26 +14,24 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import cached_property, partial
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
 from pynori_core.base import EngineError
-from pynori_core.plans import Workers
+from pynori_core.plans import CacheEntry, Workers
 
 from pynori.errors import OperationCanceled, from_engine
 from pynori.js.scripts import ScriptWouldBlock
 from pynori.limits import (
     QUERY_LOOP_MS_MAX,
     QUERY_PIECES_SIZE_BYTES,
-    QUERY_SHORT_MS,
-    QUERY_SHORT_RUNS,
     QUERY_THREADS_MAX,
     QUERY_TIME_MS_DEFAULT,
 )
 from pynori.runtime.scheduling.jobs import Job
-from pynori.runtime.scheduling.query_threads import Pace, QueryShares, cpu_ms
+from pynori.runtime.scheduling.query_threads import QueryShares
 from pynori.runtime.system.resources import processors
-from pynori.runtime.time.clock import Clock
 
 Result = TypeVar("Result")
 
@@ -42,26 +40,50 @@ class TooLongForTheLoop(Exception):
     """A query has used up its time on the event loop."""
 
 
+class WouldBlock(TooLongForTheLoop):
+    """A query has to wait for something, which says nothing about the time of its shape."""
+
+
 def leave_the_loop() -> None:
     """If the event loop runs this query, make it begin again in a thread."""
     if asyncio._get_running_loop() is not None:
-        raise TooLongForTheLoop
+        raise WouldBlock
+
+
+class TimedQuery(Protocol):
+    """A request whose CPU time, divided by `time_divisor`, counts towards the mean of its shape."""
+
+    @property
+    def shape(self) -> CacheEntry: ...
+    @property
+    def job(self) -> Job: ...
+    @property
+    def time_divisor(self) -> int: ...
+    @property
+    def needs_thread(self) -> bool: ...
+
+
+def timed(query: TimedQuery, call: Callable[[], Result]) -> Result:
+    """Run the call for a query in this thread, and count its time."""
+    began_ms = query.shape.start_timing()
+    result = call()
+    query.shape.end_timing(began_ms, query.time_divisor)
+    return result
 
 
 class QueryThreads:
-    """The threads for the queries of a server. `pace` knows which queries are short enough to need none."""
+    """The threads for the queries of a server."""
 
     def __init__(self, time_ms: int = QUERY_TIME_MS_DEFAULT) -> None:
         """`time_ms` limits the CPU time of one call in a thread."""
-        self.pace = Pace()
         self._time_ms = time_ms
         self._executor = ThreadPoolExecutor(QUERY_THREADS_MAX, thread_name_prefix="pynori-query")
         self.shares = QueryShares()
-        self._waiting: Counter[str] = Counter()  # How many queries of each text wait for a share.
+        self._waiting: Counter[CacheEntry] = Counter()  # How many queries of each shape wait for a share.
 
     @cached_property
     def workers(self) -> Workers | None:
-        """The engine's threads for short prepared queries.
+        """The engine's threads for short queries whose stages are all native.
 
         None with one processor, or without a free file descriptor.
         """
@@ -125,60 +147,57 @@ class QueryThreads:
             "Narrow the query, or raise the setting."
         )
 
-    async def answer(self, text: str, clock: Clock, call: Callable[[], Result], job: Job | None = None) -> Result:
-        """Run the call for a query: on the event loop if its text has been short before, and otherwise in a thread."""
-        job = job or Job()
-        self.shares.note(job.owner)
-        text = job.owner + text
-        taken_ms = used_ms = 0.0  # the elapsed time of the call, and its CPU time if it runs in a thread
-        is_in_thread = False
-
-        def timed() -> Result:
-            nonlocal taken_ms, used_ms
-            began_ms = clock.monotonic_ms()
-            began_cpu_ms = cpu_ms() if is_in_thread else 0.0
-            try:
-                return call()
-            finally:
-                taken_ms = clock.monotonic_ms() - began_ms
-                used_ms = cpu_ms() - began_cpu_ms if is_in_thread else 0.0
-
-        give_back = None
+    def run_on_loop(self, query: TimedQuery, call: Callable[[], Result]) -> Result:
+        """Run the call for a query on the event loop. Raise TooLongForTheLoop if it has to begin again in a thread."""
+        shape = query.shape
+        self.shares.note(query.job.owner)
+        began_ms = shape.start_timing()
         try:
-            if text in self._waiting or not self.pace.is_short(text):
-                give_back = await self._wait_for_share(text, job)
-                is_in_thread = not self.pace.is_short(text)  # the verdict may have changed during the wait
-                if is_in_thread:
-                    return await self._in_thread(timed, job, give_back)
-            try:
-                return job.step(timed, QUERY_LOOP_MS_MAX, TooLongForTheLoop)
-            except EngineError as error:
-                raise from_engine(error) from error
-            except TooLongForTheLoop:
-                penalty_ms = 0.0
-            except ScriptWouldBlock:
-                penalty_ms = QUERY_SHORT_MS * QUERY_SHORT_RUNS  # so that the next ones go to the threads at once
-            finally:
-                if give_back is not None:
-                    give_back()
-            result = await self.run(timed, job)
-            taken_ms += penalty_ms
-            return result
-        finally:
-            self.pace.note(text, taken_ms, used_ms if is_in_thread else None)
+            result = query.job.step(call, QUERY_LOOP_MS_MAX, TooLongForTheLoop)
+        except EngineError as error:
+            raise from_engine(error) from error
+        except WouldBlock:
+            raise
+        except (TooLongForTheLoop, ScriptWouldBlock):
+            shape.note_timeout(QUERY_LOOP_MS_MAX)
+            raise TooLongForTheLoop from None
+        shape.end_timing(began_ms, query.time_divisor)
+        return result
 
-    async def _wait_for_share(self, text: str, job: Job) -> Callable[[], None]:
+    async def answer(self, query: TimedQuery, call: Callable[[], Result], needs_thread: bool = False) -> Result:
+        """Run the call for a query: in a thread if it needs one or its shape is slow, or else on the event loop."""
+        shape = query.shape
+        job = query.job
+        timed_call = partial(timed, query, call)
+        if needs_thread or query.needs_thread:
+            self.shares.note(job.owner)
+            return await self.run(timed_call, job)
+        give_back = None
+        if shape.is_slow or shape in self._waiting:
+            self.shares.note(job.owner)
+            give_back = await self._wait_for_share(shape, job)
+            if shape.is_slow:  # the verdict may have changed during the wait
+                return await self._in_thread(timed_call, job, give_back)
+        try:
+            with suppress(TooLongForTheLoop):
+                return self.run_on_loop(query, call)
+        finally:
+            if give_back is not None:
+                give_back()
+        return await self.run(timed_call, job)
+
+    async def _wait_for_share(self, shape: CacheEntry, job: Job) -> Callable[[], None]:
         """Wait for a share of the threads, and return the function that releases it.
 
-        Later queries with this text queue behind this one. If they overtook it on the loop, they would starve it.
+        Later queries of this shape queue behind this one. If they overtook it on the loop, they would starve it.
         """
-        self._waiting[text] += 1
+        self._waiting[shape] += 1
         try:
             return await self.shares.take(job.owner)
         finally:
-            self._waiting[text] -= 1
-            if not self._waiting[text]:
-                del self._waiting[text]
+            self._waiting[shape] -= 1
+            if not self._waiting[shape]:
+                del self._waiting[shape]
 
     def close(self) -> None:
         self._executor.shutdown(wait=False)

@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any
 
-from pynori.rql.ast import Query, included
 from pynori.runtime.time.clock import Clock
 
 SPAN_DEPTH_MAX = 16
@@ -39,9 +38,13 @@ class Timings:
             span.total_ms += self._clock.monotonic_ms() - began_ms
             self._path.pop()
 
+    def add(self, name: str, time_ms: float) -> None:
+        """Count a span that was measured elsewhere."""
+        self._root.parts.setdefault(name, _Span()).total_ms += time_ms
+
     def add_earlier(self, name: str, time_ms: float) -> None:
         """Count a span that has ended before the stopwatch began."""
-        self._root.parts.setdefault(name, _Span()).total_ms += time_ms
+        self.add(name, time_ms)
         self._root.began_ms -= time_ms
 
     def as_json(self) -> dict[str, Any]:
@@ -69,8 +72,3 @@ class _Span:
     def as_json(self) -> dict[str, Any]:
         parts = {name: span.as_json() for name, span in self.parts.items()}
         return {"DurationInMs": round(self.total_ms, 3), "Timings": parts or None}
-
-
-def timings_of(query: Query, clock: Clock) -> Timings | None:
-    """A running stopwatch, if the query includes timings()."""
-    return Timings(clock) if included(query, "timings") else None

@@ -21,6 +21,7 @@ from pynori.rql.functions import Role, refused
 
 Scalar = None | bool | int | float | str
 CompareExchange = Callable[[str], dict[str, Any] | None]  # looks up a compare-exchange value by its key
+UNUSED_TIME: Final = datetime.min.replace(tzinfo=UTC)  # given as the present time to what never reads it
 _UNITS: Final = ("y|years?", "mo|months?", "d|days?", "h|hours?", "m|min|minutes?", "s|sec|seconds?")
 _OFFSET: Final = re.compile(
     r"\s*+([+-]?)\s*+" + "".join(rf"(?:(\d{{1,10}})\s*+(?:{unit})\s*+)?" for unit in _UNITS), re.IGNORECASE | re.ASCII

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 import pytest
-from pynori_core.plans import Fallback, PreparedResult
+
 
 from pynori.js.many import PlainCalls
 from pynori.limits import SCRIPT_MANY_SIZE_BYTES, SCRIPT_SHORT_CALLS_MAX

@@ -212,7 +212,7 @@ def test_prepared_queries_highlight_as_the_general_path_does(desk) -> None:
                 parameters = {"words": words, "length": 25, "options": options, "grouped": {"GroupKey": "Rank"}}
                 await desk.ask(text, p=parameters)
                 await settled(desk)
-                general = await desk.ask(text, flags="metadataOnly=false", p=parameters)
+                general = await desk.ask(text, flags="nativeStages=false", p=parameters)
                 prepared = run_prepared(desk, text, **parameters)
                 assert prepared | ignored == general | ignored, (text, words)
 

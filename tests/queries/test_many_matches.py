@@ -45,7 +45,7 @@ async def fill(desk, dice):
 
 async def on_both_paths(desk, text, **parameters):
     """Return the response of the general path, after checking that the prepared query gives the same."""
-    general = await desk.ask(text, flags="metadataOnly=false", p=parameters)
+    general = await desk.ask(text, flags="nativeStages=false", p=parameters)
     assert run_prepared(desk, text, **parameters) | TIMES == general | TIMES, (text, parameters)
     return general
 
@@ -129,7 +129,7 @@ def test_a_deep_page_is_a_slice_of_the_whole_order(desk, where):
         orders = await fill(desk, dice)
         for order_by in ["Rank desc", "Total", "Total desc, Rank", "Name", "Rank, Name desc", "Rates"]:
             text = f"from index Orders where {where} order by {order_by} select Rank"
-            whole = ids_of(await desk.ask(text, flags="metadataOnly=false"))
+            whole = ids_of(await desk.ask(text, flags="nativeStages=false"))
             if order_by == "Rank desc":
                 assert whole == sorted(whole, key=lambda id: (-orders[id]["Rank"], id))
             for skip in [31, 32, *dice.sample(range(len(whole)), 5), len(whole) - 1, len(whole)]:

@@ -2,7 +2,7 @@
 
 A prepared query is a cached plan for all queries of one shape, that is, with the same text apart from its values. It
 runs on the event loop or in a native worker thread. The fixture `desk` runs a test against an in-process server, and
-`flags="metadataOnly=false"` makes a request take the general path.
+`flags="nativeStages=false"` makes a request take the general path.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ import random
 from functools import partial
 
 import pytest
-from pynori_core.plans import Fallback, PreparedResult
+
 
 from pynori.documents.time_rules import ARCHIVAL, Sweeper
 from pynori.errors import InvalidQuery
 from pynori.js.scripts import Scripts
-from pynori.limits import QUERY_PREPARED_SIZE_BYTES_MAX
+from pynori.limits import QUERY_NATIVE_SIZE_BYTES_MAX
 from tests.http.test_time_rules import NOON
 
 VALUES = [None, True, False, 0, 7, 7.5, -3, 2**70, "7", "true", "ada", "Ada", "É", 'a"},', "", "2024-05-01", "00:00:07"]
@@ -259,7 +259,7 @@ def test_both_ways_answer_alike(desk, monkeypatch, part):
                 if prepared := run_prepared(desk, asked, **parameters):
                     with monkeypatch.context() as patched:
                         patched.setattr("pynori.js.simple.steps_of", lambda program: None)
-                        general = await desk.ask(asked, flags="metadataOnly=false", p=parameters)
+                        general = await desk.ask(asked, flags="nativeStages=false", p=parameters)
                     assert prepared | TIMES == general | TIMES, (asked, parameters)
                     answered += 1
                     if dice.random() < 0.3 and (shared := await in_a_worker(desk, asked, **parameters)):
@@ -281,7 +281,7 @@ def test_ranges_and_groups_need_no_rows_and_give_the_same_bytes(desk, monkeypatc
 
     async def check(desk, text, end):
         body = json.dumps({"Query": text, "QueryParameters": {"end": end} if "$end" in text else {}}).encode()
-        general = await desk.api.call("POST", "/databases/db/queries?metadataOnly=false", body)
+        general = await desk.api.call("POST", "/databases/db/queries?nativeStages=false", body)
         queries = desk.api.server.databases.find("db").prepared_queries
         prepared = [queries.try_run(body) for _ in range(3)][-1]
         results, _, _ = prepared.body.partition(b',"TotalResults":')
@@ -333,7 +333,7 @@ def test_plans_follow_what_documents_carry(desk):
             assert await Sweeper(database, ARCHIVAL).sweep(NOON, 1) == (method == "PATCH")
             await settled(desk)
             for text in texts if number else ():  # an index without entries has no plan
-                assert run_prepared(desk, text) | TIMES == await desk.ask(text, flags="metadataOnly=false") | TIMES, (
+                assert run_prepared(desk, text) | TIMES == await desk.ask(text, flags="nativeStages=false") | TIMES, (
                     text
                 )
 
@@ -378,13 +378,13 @@ def test_queries_that_differ_in_literals_and_pages_share_a_plan(desk):
     async def test(desk):
         for number in range(6):
             await desk.put(f"users/{number}", "Users", Age=number // 3, Took=f"00:00:0{number}")
-        await desk.ask("from Users where Age = 1 and Took = 1", flags="metadataOnly=false")
+        await desk.ask("from Users where Age = 1 and Took = 1", flags="nativeStages=false")
         queries = desk.api.server.databases.find("db").prepared_queries
         for number in range(6):
             text = f"from Users where Age = {number % 2} or Took = {number * 10**7} limit {number + 1}"
             body = json.dumps({"Query": text, "Start": number % 3, "PageSize": 3 - number % 2}).encode()
             prepared = queries.try_run(body)
-            general = await desk.api.json("POST", "/databases/db/queries?metadataOnly=false", body)
+            general = await desk.api.json("POST", "/databases/db/queries?nativeStages=false", body)
             if number == 0:
                 assert prepared is Fallback.GENERAL_PATH
             else:
@@ -444,7 +444,7 @@ def test_a_known_request_gives_way_to_odd_values_and_a_closed_database_but_hides
 
 def test_long_answers_take_the_general_way(desk):
     async def test(desk):
-        await desk.put("users/1", "Users", Age=1, Text="x" * QUERY_PREPARED_SIZE_BYTES_MAX)
+        await desk.put("users/1", "Users", Age=1, Text="x" * QUERY_NATIVE_SIZE_BYTES_MAX)
         await desk.put("users/2", "Users", Age=2)
         await desk.put("users/3", "Users", Age=3, Friend="users/1")
         await desk.ask(BY_AGE, p={"age": 1})
@@ -572,7 +572,7 @@ def test_a_query_with_a_function_is_prepared_whatever_its_conditions_get(desk, s
         await settled(desk)
         assert run_prepared(desk, text, **parameters)["Results"] == general["Results"]
         decimals = parameters | {"given": 1.5, "own": [2.5]}
-        general = await desk.ask(text, flags="metadataOnly=false", p=decimals)
+        general = await desk.ask(text, flags="nativeStages=false", p=decimals)
         assert run_prepared(desk, text, **decimals)["Results"] == general["Results"]
         queries = desk.api.server.databases.find("db").prepared_queries
         body = json.dumps({"Query": text, "QueryParameters": decimals}).encode()

@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 from pynori_core.plans import PreparedResult
 
-from pynori.limits import QUERY_PREPARED_SIZE_BYTES_MAX, QUERY_ROWS_BATCH
+from pynori.limits import QUERY_NATIVE_SIZE_BYTES_MAX, QUERY_ROWS_BATCH
 from tests.queries.test_prepared import TIMES, ample_time, run_prepared, settled  # noqa: F401
 
 DB = "/databases/db"
@@ -63,7 +63,7 @@ def test_includes_are_those_of_the_general_path(desk):
             for includes in INCLUDES:
                 text = f"{query} include {includes}" + (f" limit {limit}" if limit else "")
                 for age in (0, 2, 7):
-                    expected = await desk.ask(text, flags="metadataOnly=false", p={"age": age})
+                    expected = await desk.ask(text, flags="nativeStages=false", p={"age": age})
                     await settled(desk)
                     response = run_prepared(desk, text, age=age)
                     assert response is not None, text
@@ -84,7 +84,7 @@ def test_too_many_results_or_too_large_includes_take_the_general_path(desk):
         assert run_prepared(desk, "from Users include counters() limit $take", take=QUERY_ROWS_BATCH)
         assert run_prepared(desk, "from Users include counters() limit $take", take=QUERY_ROWS_BATCH + 1) is None
         await desk.api.json("POST", f"{DB}/admin/revisions/config", {"Default": {}})
-        await desk.put("large", "Texts", Text="x" * (QUERY_PREPARED_SIZE_BYTES_MAX * 2 // 3))
+        await desk.put("large", "Texts", Text="x" * (QUERY_NATIVE_SIZE_BYTES_MAX * 2 // 3))
         assert run_prepared(desk, "from Texts include counters()")
         assert run_prepared(desk, "from Texts include revisions('2999-01-01')") is None
         assert len((await desk.ask("from Texts include revisions('2999-01-01')"))["RevisionIncludes"]) == 1

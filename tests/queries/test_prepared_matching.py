@@ -24,7 +24,7 @@ from tests.queries.helpers import Run
 from tests.queries.test_prepared import TIMES, run_prepared, settled, share_all
 from tests.queries.test_prepared import ample_time as ample_time
 
-GENERAL = "metadataOnly=false"
+GENERAL = "nativeStages=false"
 PLAN_REQUEST = "pynori.http.handlers.queries.plan_request"  # only the general path calls it
 UNTAGGED = TIMES | {"ResultEtag": 0}
 

@@ -16,7 +16,7 @@ from tests.queries.helpers import Run, put_json
 from tests.queries.test_prepared import TIMES, in_a_worker, run_prepared, settled
 from tests.queries.test_prepared import ample_time as ample_time
 
-GENERAL = "metadataOnly=false"
+GENERAL = "nativeStages=false"
 ORDERS = "from index 'Orders' as o where o.Number >= $first"
 FUNCTIONS = """
     declare function isLarge(order, least) { return order.Lines.some(line => line.Price * line.Count > least) }

@@ -1,6 +1,5 @@
 import asyncio
-from collections.abc import Callable, Hashable, Iterable
-from enum import Enum
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Any, ClassVar, Final, Protocol, final, overload
 
 from pynori_core.documents import DocumentSnapshot, DocumentStore, SnapshotScan, StoredDocument
@@ -149,7 +148,7 @@ class Highlighter:
     def fragments(self, text: str) -> list[str]:
         """Return the best fragments of a text, with their tags."""
 
-# ---- prepared
+# ---- stages
 
 # A field that the engine highlights: its name as `"name":`, the names on its path in the document, and its highlighter.
 Highlighted = tuple[bytes, tuple[bytes, ...], Highlighter]
@@ -170,37 +169,13 @@ class Selection:
         """
 
 @final
-class PreparedResult:
-    """The response of a prepared query. Its body is empty if the client's cached copy is current."""
-
-    body: Final[bytes]
-    etag: Final[int]
-    is_volatile: Final[bool]  # it may change although no document does
-
-@final
-class Call:
-    """One request for a prepared query."""
-
-    text: Final[str]
-    parameters: Final[dict[str, Any]]
-    entry: Final[CacheEntry]
-
-def result_etag(seed: int, txn_id: int, text: str, start: int, page_size: int, parameters_json: bytes) -> int:
-    """Return the etag of a response, a number of 63 bits. `txn_id` is the index's last commit, or 0 without one."""
-
-@final
-class PreparedQuery:
+class NativeStages:
     """One shape of a query on one index: where its results come from, and how they are written."""
 
     def __init__(self, documents: DocumentStore, skip: Slot, take: Slot, score: bytes, size_bytes_max: int) -> None:
         """`score` is the JSON of the score of results that nothing ranks, or empty if they have none.
 
-        A run is declined if its response, or the documents that it reads, exceed `size_bytes_max`.
-        """
-    def resolve_by(self, values_for: Callable[[dict[str, Any]], Any], is_volatile: bool) -> None:
-        """Let a function make the `Values` of a request from its parameters, for the other functions here.
-
-        With `is_volatile`, the slots of conditions read the `parameters` of those values, which may have gained some.
+        A run gives up if its response, or the documents that it reads, exceed `size_bytes_max`.
         """
     def read_collection(self, name: str) -> None:
         """Take the results from the documents of a collection."""
@@ -215,25 +190,15 @@ class PreparedQuery:
 
         With `is_once`, a document that has several matching entries counts once, by the first of them.
         """
-    def match_by(
-        self, match: Callable[[IndexSnapshot, DocumentSnapshot, Any, int, int], tuple[Matches | Ordered, int, Any, Any]]
-    ) -> None:
-        """Let a function find the page if there is no plan, or if the plan declines a request's values.
-
-        It gets the snapshots, the values, and how many matches to skip and to take. It returns the entries, the number
-        of all matches, and a column or None each for the scores and the distances of the entries.
-        """
     def filter_by(
-        self, filter_for: Callable[[dict[str, Any], bytes], DocumentFilter], limit: Slot, in_batches: bool = False
+        self, filter_for: Callable[[dict[str, Any]], DocumentFilter], limit: Slot, in_batches: bool = False
     ) -> None:
-        """Leave out the matches that fail the filter for a request's parameters and body. Test at most `limit`.
+        """Leave out the matches that fail the filter for a request's parameters. Test at most `limit`.
 
         `in_batches` must be set if the filters have `open_batches`.
         """
     def highlight_by(self, highlights_for: Callable[[dict[str, Any]], tuple[Highlighted, ...] | None]) -> None:
-        """Highlight some fields of the results of an index. If the function returns None, `finish_by` takes over."""
-    def explain_by(self, explain: Callable[[bytes], bytes]) -> None:
-        """Where the engine writes the results, append what a function makes of their rows (see `finish_by`)."""
+        """Highlight some fields of the results of an index. If the function returns None, the run gives up."""
     def select(self, fields: tuple[Selected, ...], is_distinct: bool) -> None:
         """Write only these fields of each result."""
     def load_at(self, loads: tuple[tuple[bytes, tuple[bytes, ...]], ...]) -> None:
@@ -242,46 +207,52 @@ class PreparedQuery:
         """Write only the metadata of each document."""
     def include_at(self, paths: tuple[bytes, ...]) -> None:
         """Include the documents whose ids the matching documents have at these paths."""
-    def project_by(
-        self, project: Callable[[bytes, list[float] | None, DocumentSnapshot, Any, bytes], bytes | None]
-    ) -> None:
-        """Let a function project the documents.
+    def project_by(self, script_for: Callable[[dict[str, Any]], BoundScript]) -> None:
+        """Project by the simple script for a request's parameters."""
+    def count_facets(self, names: tuple[bytes, ...]) -> None:
+        """Write the plain facets of the plan, which have these names as JSON. Raises NotNative for none or many."""
+    def note_results(self, ids: bool, rows: bool) -> None:
+        """Fill these members of `Written`."""
+    def run(
+        self,
+        index: IndexSnapshot | None,
+        documents: DocumentSnapshot,
+        parameters: dict[str, Any],
+        skip: int,
+        take: int,
+        limit: int,
+        loop_ms: float,
+        page: tuple[object, int, object, object] | None = None,
+    ) -> Written | Unfinished:
+        """Run the stages for one request. `limit` is that of the query's own clause.
 
-        It gets one document on each line, their scores, the snapshot, and the request's values and body. It returns the
-        results with commas between them, or None to decline.
+        On an event loop, pass the time that it may take as `loop_ms`, and it keeps the GIL. In a thread, pass 0. If
+        Python has matched, `page` has the entries, the number of all matches, and a column or None each for their
+        scores and their distances.
         """
-    def project_natively_by(self, script_for: Callable[[dict[str, Any], bytes], BoundScript]) -> None:
-        """Project by the simple script for a request's parameters and body.
 
-        If a document needs more, the function of an earlier `project_by` takes over.
-        """
-    def aggregate_by(
-        self, aggregate: Callable[[IndexSnapshot, Matches, dict[str, Any]], list[bytes]], plain_names: tuple[bytes, ...]
-    ) -> None:
-        """Let a function compute facets from all matches, unless the engine can.
+@final
+class Written:
+    """What the native stages have made of a request."""
 
-        The engine can if all facets are plain. `plain_names` then has their names, as JSON.
-        """
-    def suggest_by(self, suggest: Callable[[IndexSnapshot, Any], list[bytes]]) -> None:
-        """Let a function make all results from the index and the values. Nothing is matched."""
-    def list_entries_by(self, list_entries: Callable[[IndexSnapshot, list[int]], bytes]) -> None:
-        """Let a function make the results from the entries of a short page. No document is read."""
-    def add_members_by(
-        self, further_members: Callable[[bytes, DocumentSnapshot, Any, float, float], bytes], needs_ids: bool
-    ) -> None:
-        """Let a function add members to a response whose results the engine has written, each after a comma.
+    head: Final[bytes]  # the response up to its totals: results, included documents and highlights
+    results_start: Final[int]  # in `head`, without the brackets
+    results_end: Final[int]
+    match_count: Final[int]
+    total: Final[int]
+    skipped: Final[int]
+    scanned: Final[int | None]
+    ids: Final[bytes]  # a JSON array with the id of each result
+    rows: Final[bytes]  # likewise with `[id, score, distance]`
+    matched_ms: Final[float]
+    retrieved_ms: Final[float]
 
-        It gets a JSON array with the ids of the results, which is empty unless it `needs_ids`. The other arguments are
-        the documents, the values, and the milliseconds that it took to find the page and to write it.
-        """
-    def finish_by(
-        self, finish: Callable[[bytes, DocumentSnapshot, Any, float, bytes], tuple[bytes, int]], always: bool
-    ) -> None:
-        """Let a function make the results and includes: always, or once the engine has declined a result.
+@final
+class Unfinished:
+    """How far the native stages had come when one gave up."""
 
-        It gets a JSON array of `[id, stored fields, score, distance]`, the documents, the values, the
-        milliseconds so far, and the request's body. It returns the JSON, and the number of skipped rows.
-        """
+    is_matched: Final[bool]
+    page: Final[Ordered | None]  # if the Python forms can go on with it
 
 # ---- workers
 
@@ -307,52 +278,98 @@ def lift_literals(text: str, parameters: dict[str, Any]) -> str:
 def is_metadata_only(query_text: str) -> bool | None:
     """Return whether a URL's query string asks for metadata only, or None if it has an option that is unknown here."""
 
-class Fallback(Enum):
-    """Where a request has to go when `PreparedRequests.try_run` has no result for it."""
+def result_etag(
+    seed: int,
+    last_etag: int,
+    is_stale: bool,
+    txn_id: int,
+    text: str,
+    start: int,
+    page_size: int,
+    parameters_json: bytes,
+) -> int:
+    """Return the etag of a response, a number of 63 bits. `txn_id` is the index's commit, or 0 without one."""
 
-    GENERAL_PATH = "general path"
-    THREAD = "thread"
+class LeftToPython(Exception):
+    """The error of a worker's future if a native stage has given up. Its only argument is the `Call`."""
+
+@final
+class Finished:
+    """The whole response to a query. Its body is empty if the client's cached copy is current."""
+
+    body: Final[bytes]
+    etag: Final[int]
+    is_volatile: Final[bool]  # it may change although no document does
+
+@final
+class Binding:
+    """The pipeline of a shape for the index that serves it at present. requests.pyx describes the fields."""
+
+    pipeline: Any
+    stages: NativeStages | None
+    index: Any
+    store: IndexStore | None
+    open_moment: Callable[[], object] | None
+    parameters_for: Callable[[dict[str, Any], DocumentSnapshot], dict[str, Any]] | None
+    etag_seed: int
+    outside_etag: Callable[[], int] | None
+    is_volatile: bool
+    response_fields: bytes
+    valid_until_ms: float
+    index_changes: int
 
 class CacheEntry:
     """What is known about one shape of a query. requests.pyx describes the fields."""
 
-    query: PreparedQuery
-    etag_seed: int
-    response_fields: bytes
-    valid_until_ms: float
-    document_commits: int
-    index_changes: int | None
-    stale_index: object
-    stale_progress: object
-    find_variant: Callable[[dict[str, Any]], CacheEntry | None] | None
-    read_outside_state: Callable[[], object] | None
-    outside_state: object
-    backoff: int
-    skips_left: int
+    binding: Binding | None
+    find_variant: Callable[[Mapping[str, Any]], CacheEntry] | None
+    written_digits: Callable[[dict[str, Any], bytes], Mapping[str, Any]] | None
     is_slow: Final[bool]
+    def __init__(self, slow_ms: float) -> None:
+        """The shape is slow while the mean CPU time of its runs is above `slow_ms`."""
+    def start_timing(self) -> float:
+        """Return the argument for `end_timing`."""
+    def end_timing(self, began_ms: float, divisor: float) -> None:
+        """Count a run that has ended in the thread in which it began, with this part of its CPU time."""
+    def note_timeout(self, time_ms: float) -> None:
+        """Count a run that has not ended on the event loop within this time."""
+
+@final
+class Call:
+    """One request, with its shape. requests.pyx describes the fields."""
+
+    text: Final[str]
+    parameters: Final[dict[str, Any]]
+    parameters_json: Final[bytes]
+    written: Final[Mapping[str, Any] | None]
+    start: Final[int]
+    page_size: Final[int]
+    entry: Final[CacheEntry]
+    binding: Final[Binding | None]
+    is_unmatched: Final[bool]
+    is_unwritten: Final[bool]
+    needs_thread: Final[bool]
 
 class _Changing(Protocol):
     changes: int
 
-class PreparedRequests:
-    """The part of one database's prepared queries that runs for every request.
+class QueryRequests:
+    """The part of one database's pipelines that runs for every request.
 
     A subclass sets the three tuples of errors, and defines these methods:
 
-    - `add_shape(key)` puts an entry for a new shape into the cache.
-    - `refresh(entry, decoded_body, metadata_only)` brings an entry up to date, and returns whether it could.
-    - `back_off(entry)` notes that a run was declined.
+    - `add_shape(key, decoded_body, flags)` puts an entry for a new shape into the cache, and returns it.
+    - `bind(entry, parameters)` returns a current Binding for an entry, or None.
     - `may_use_workers(entry)` returns whether workers may run the shape now.
-    - `declined_error()` returns the error for the future of a run that a worker has declined.
     """
 
     decoding_errors: ClassVar[tuple[type[Exception], ...]]  # what `decode` raises for a malformed body
-    declining_errors: ClassVar[tuple[type[Exception], ...]]  # what a run raises if it needs the general path
-    blocking_errors: ClassVar[tuple[type[Exception], ...]]  # what a run raises if it needs a thread
+    declining_errors: ClassVar[tuple[type[Exception], ...]]  # what a stage raises if it gives up
+    blocking_errors: ClassVar[tuple[type[Exception], ...]]  # what a stage raises if it needs a thread
     cache: Final[dict[Hashable, CacheEntry]]
+    python_stage_count: Final[int]
     brief_ms: float  # a shape whose mean CPU time lies between these two may run in workers
     brief_ms_max: float
-    slow_ms: float  # a shape with a higher mean runs in threads
     loop_ms_max: float  # the deadline of one run on the event loop
     worker_ms_max: float  # the deadline of one run in a worker
     def __init__(
@@ -365,24 +382,18 @@ class PreparedRequests:
         indexes: _Changing,
     ) -> None:
         """With None for `now_ms`, the system's monotonic clock is read."""
-    @property
-    def document_commits(self) -> int:
-        """A number that grows with each commit of the documents. A later snapshot sees at least these commits."""
+    def count_python_stages(self, count: int) -> None:
+        """Add to `python_stage_count`. Any thread may call this."""
+    def read_call(self, body: bytes, flags: Hashable) -> Call | None:
+        """Find the shape of a request and its index. Return None if the body is large, unusual or wrong."""
     @overload
-    def try_run(self, body: bytes, metadata_only: bool = False) -> PreparedResult | Fallback:
-        """Run the query in a request's body on the event loop, or return where the request has to go."""
+    def try_run(self, body: bytes, flags: Hashable) -> Finished | Call | None:
+        """As `read_call`, but run the query in this thread if its stages are all native, and it need not wait."""
     @overload
     def try_run(
-        self, body: bytes, metadata_only: bool, workers: Workers | None, cached_etag: bytes | None = None
-    ) -> PreparedResult | asyncio.Future[PreparedResult] | Fallback:
-        """With workers, the outcome may also be a future, which fails with `declined_error()` if they decline.
+        self, body: bytes, flags: Hashable, workers: Workers | None, cached_etag: bytes | None = None
+    ) -> Finished | Call | asyncio.Future[Finished] | None:
+        """With workers, the outcome may also be a future, which fails with `LeftToPython` if a stage gives up.
 
-        `cached_etag` is the request's `If-None-Match`. If it is current, the result has no body.
+        `cached_etag` is the request's `If-None-Match`. If it is current, the response has no body.
         """
-    def call_for_thread(self, body: bytes, metadata_only: bool = False, is_cold: bool = False) -> Call | None:
-        """Return the call for `run_in_thread`, or None if the request needs the general path.
-
-        Use it after `Fallback.THREAD`, or with `is_cold` instead of `try_run` if the query may wait for the disk.
-        """
-    def run_in_thread(self, call: Call, index: IndexSnapshot | None, documents: DocumentSnapshot) -> PreparedResult:
-        """Run a call on the given snapshots, in any thread. Raises one of `declining_errors` to decline it."""

@@ -3,7 +3,7 @@
 A *plan* holds the conditions and the order of a query, with *slots* in place of its values. It is *bound* to the
 parameters of one request, matched against the *entries* of an index (the rows that it has made of documents), and
 cut to a *page*. Only common cases are handled. For anything else, code with the GIL raises NotNative and code
-without it returns E_BUSY. The caller then takes the *general path*, the Python code in `pynori.queries`.
+without it returns E_BUSY. The caller then runs the Python form of that stage, in `pynori.queries`.
 
 The files below make up one extension module. Each uses only those before it in the list.
 """
@@ -33,7 +33,7 @@ include "results.pyx"
 include "highlights.pyx"
 include "facets.pyx"
 include "sources.pyx"
-include "prepared.pyx"
+include "stages.pyx"
 include "workers.pyx"
 include "literals.pyx"
 include "requests.pyx"

@@ -1,7 +1,7 @@
-"""Finds the prepared query for the body of a request, and decides where it runs.
+"""Finds the pipeline for the body of a request, and runs it at once if all its stages are native and quick.
 
-The shape of a query is its text without literals. Each shape that was seen has a `CacheEntry`, with its prepared query
-and the mean CPU time of its runs. The mean decides where the next request runs:
+The shape of a query is its text without literals. Each shape has a `CacheEntry`, with the mean CPU time of its runs and
+a `Binding` to the index that serves it at present. The mean decides where the next request runs:
 
 - The fastest shapes run on the event loop, because a handover would cost more than the query.
 - Brief shapes run on the loop too, but go to workers (workers.pyx) while the loop is busy.
@@ -9,71 +9,151 @@ and the mean CPU time of its runs. The mean decides where the next request runs:
 
 A slow shape returns to the loop only when its mean has fallen to half of the bound. Otherwise it could run in both
 places at once, and its requests in threads would wait much longer than the others.
+
+Any request that is not finished here goes back to the caller as a `Call`, whose pipeline Python then runs.
 """
 
+cimport cython
 from libc.stdint cimport INT32_MAX, UINT64_MAX, uint8_t, uint64_t
 from libc.string cimport strchr
 
+from pynori_core.base cimport OK, hash64, output_byte, output_decimal
 from pynori_core.documents cimport (
-    DocumentSnapshot, DocumentStore, Text, monotonic_ns, store_enter, store_leave, text_of,
+    DatabaseState, DocumentSnapshot, DocumentStore, Snapshot, Text, monotonic_ns, snapshot_view, state_read, text_of,
 )
-from pynori_core.index cimport IndexSnapshot
-from pynori_core.storage cimport env_last_txn
-
-from enum import Enum
+from pynori_core.index cimport IndexSnapshot, IndexStore, snapshot_open
+from pynori_core.storage cimport env_begin_read, env_end_read, env_last_txn
 
 cdef enum:
     MEAN_RUNS = 64                     # the moving mean covers about this many measured runs
     MEASURED_ONE_IN = 8                # later runs on the loop are sampled, since reading CPU time is a system call
     RETRY_TIME_DIVISOR = 5             # a run that has timed out is tried once more, with a fifth of the time
-    FADING_CALLS = 4096                # the mean of a slow shape fades over about this many calls that do not run it
-    PYTHON_TIME_DIVISOR = 5            # Python's results hold the GIL, so a thread helps only a much slower run
-    SCRIPT_TIME_DIVISOR = 2            # after a worker, a script runs on the loop; in a thread, it needs no GIL
-    MATCHING_TIME_DIVISOR = 2          # Python's matching holds it for a part of its time
+    SPARE_SNAPSHOTS_MAX = 8            # index snapshots that a shape keeps for reuse
     VECTOR_BODY_SIZE_BYTES_MAX = 49152     # of a search for a vector, whose 1,536 numbers may take 32 KB
     # So many timeouts in a row make a shape slow. It may be waiting for the disk, which takes no CPU time.
     TIMEOUTS_MAX = 3
 
-cdef enum LoopOutcome:
-    LOOP_FINISHED                      # `call.result` has the response
-    LOOP_DECLINED                      # the request needs the general path
-    LOOP_TIMED_OUT                     # the run has passed its deadline, or would have blocked the loop
+
+class LeftToPython(Exception):
+    """The error of a worker's future if a native stage has given up. Its only argument is the `Call`."""
 
 
-class Fallback(Enum):
-    """Where a request has to go when `PreparedRequests.try_run` has no result for it."""
-    GENERAL_PATH = "general path"      # its shape is new, or the prepared query does not handle it
-    THREAD = "thread"                  # it is too slow for the event loop
+@cython.final
+@cython.no_gc
+@cython.freelist(4)
+cdef class Finished:
+    """The whole response to a query."""
+    cdef readonly bytes body           # JSON; empty if the client's cached copy is current
+    cdef readonly uint64_t etag
+    cdef readonly bint is_volatile     # it may change although no document does
 
 
-cdef object TO_GENERAL_PATH = Fallback.GENERAL_PATH
-cdef object TO_THREAD = Fallback.THREAD
+@cython.final
+cdef class Binding:
+    """The pipeline of a shape for the index that serves it at present. Python sets the fields, and then leaves them."""
+    cdef public object pipeline
+    cdef public NativeStages stages    # None unless they are all that the pipeline has, and may run without a job
+    cdef public object index           # None if the query reads documents directly
+    cdef public IndexStore store       # of that index
+    cdef public object open_moment     # returns a Moment of the index for the query, or None if that would block
+    cdef public object parameters_for  # adds those that are computed; None if there are none
+    cdef public uint64_t etag_seed
+    cdef public object outside_etag    # returns a hash of what else the response depends on; None for most shapes
+    cdef public bint is_volatile
+    cdef public bytes response_fields  # JSON members that each response has, up to the value of the last, `IsStale`
+    # A new binding is made when one of these no longer holds.
+    cdef public double valid_until_ms
+    cdef public object index_changes   # how often the set of the database's indexes had changed
 
 
 cdef class CacheEntry:
-    """What is known about one shape. Python code sets the public fields."""
-    cdef public PreparedQuery query    # None until the shape comes for the second time
-    cdef public uint64_t etag_seed
-    cdef public bytes response_fields  # JSON members that each response has, such as `IndexName` and `IsStale`
-    # The three fields above must be refreshed when any of these no longer holds.
-    cdef public double valid_until_ms
-    cdef public uint64_t document_commits
-    cdef public object index_changes   # how often the set of the database's indexes had changed
-    cdef public object stale_index     # the index if it was stale, else None
-    cdef public object stale_progress  # its `progress` at that time
-    cdef public object read_outside_state      # returns what the etag depends on that needs no commit to change
-    cdef public object outside_state           # its result at that time. Most shapes have None in both
+    """What is known about one shape."""
+    cdef public Binding binding        # None until it has an index
     # A shape with `when()` has an entry for each outcome of its tests. In its place, the cache has one whose function
-    # takes the parameters and returns that entry, or None if there is none yet. Most shapes have None here.
+    # takes the parameters and returns that entry. Most shapes have None here.
     cdef public object find_variant
-    # After a declined run, the shape is not tried for a number of requests.
-    cdef public uint64_t backoff       # that number; 0 after a successful run
-    cdef public uint64_t skips_left
+    # Takes the parameters and the body, and returns those whose digits a result may show and decoding has changed.
+    cdef public object written_digits  # None if the shape shows no parameter
+    cdef list spare_snapshots          # of finished runs; the trees that they have opened can be used again
     # Measurements.
     cdef readonly bint is_slow
+    cdef double slow_ms                # a shape with a higher mean goes to threads
     cdef double mean_ms
     cdef uint64_t run_count
     cdef uint64_t timeouts_in_a_row
+
+    def __init__(self, double slow_ms):
+        self.slow_ms = slow_ms
+        self.spare_snapshots = []
+
+    cpdef double start_timing(self) noexcept:
+        """Return the argument for `end_timing`."""
+        cdef bint is_measured = self.is_slow or self.run_count < MEAN_RUNS or self.run_count % MEASURED_ONE_IN == 0
+        return cpu_ms() if is_measured else -1
+
+    cpdef void end_timing(self, double began_ms, double divisor) noexcept:
+        """Count a run that has ended in the thread in which it began, with this part of its CPU time."""
+        self.timeouts_in_a_row = 0
+        self.run_count += 1
+        if began_ms >= 0:
+            record_time(self, (cpu_ms() - began_ms) / divisor)
+
+    cpdef void note_timeout(self, double time_ms) noexcept:
+        """Count a run that has not ended on the event loop within this time."""
+        self.timeouts_in_a_row += 1
+        if self.timeouts_in_a_row == TIMEOUTS_MAX:
+            self.is_slow = True
+            self.mean_ms = time_ms
+            self.timeouts_in_a_row = 0
+
+
+cdef void record_time(CacheEntry entry, double taken_ms) noexcept:
+    """Add the CPU time of a run to the mean of its shape, and decide whether the shape is slow."""
+    cdef double bound_ms = entry.slow_ms / 2 if entry.is_slow else entry.slow_ms
+    entry.mean_ms += (taken_ms - entry.mean_ms) / MEAN_RUNS
+    entry.is_slow = entry.mean_ms > bound_ms
+
+
+@cython.final
+@cython.freelist(4)
+cdef class Call:
+    """One request, with its shape."""
+    cdef readonly str text             # the query as it was sent
+    cdef readonly dict parameters      # those that were sent, and the literals that were taken out of the text
+    cdef readonly bytes parameters_json    # only those that were sent
+    cdef readonly object written       # the result of the shape's `written_digits`, or None
+    cdef readonly uint64_t start, page_size
+    cdef readonly CacheEntry entry
+    cdef readonly Binding binding      # None if the index has yet to be found
+    # What has become of the attempt to run it here.
+    cdef readonly bint is_unmatched    # the native plan has given up
+    cdef readonly bint is_unwritten    # a later native stage has
+    cdef readonly bint needs_thread
+    # While it runs here.
+    cdef IndexSnapshot index
+    cdef bint is_index_spare           # it goes back to the entry
+    cdef DocumentSnapshot documents
+    cdef bint is_stale
+    cdef uint64_t etag
+    cdef uint64_t limit                # of the query's own clause
+    cdef object future                 # while a worker has its run
+    cdef object requests               # likewise
+
+
+def result_etag(uint64_t seed, uint64_t last_etag, bint is_stale, uint64_t txn_id, str text not None, uint64_t start,
+                uint64_t page_size, bytes parameters_json not None):
+    return etag_of(seed, last_etag, is_stale, txn_id, text, start, page_size, parameters_json)
+
+
+cdef uint64_t etag_of(uint64_t seed, uint64_t last_etag, bint is_stale, uint64_t txn_id, str text, uint64_t start,
+                      uint64_t page_size, bytes parameters_json) except? 0:
+    """Hash everything that a response depends on into 63 bits, since clients read the etag as a signed number."""
+    cdef uint64_t[5] numbers = [last_etag, is_stale, txn_id, start, page_size]
+    cdef Text query = text_of(text)
+    cdef uint64_t etag = hash64(numbers, sizeof(numbers), seed)
+    etag = hash64(query.data, query.size, etag)
+    etag = hash64(<const char*>parameters_json, len(parameters_json), etag)
+    return etag >> 1
 
 
 def is_metadata_only(str query_text not None):
@@ -102,18 +182,17 @@ cdef bint option_has_no_effect(const uint8_t* option, size_t size) noexcept:
             or strncasecmp(<const char*>option, b"tag=", 4) == 0)
 
 
-cdef class PreparedRequests:
-    """The part of one database's prepared queries that runs for every request.
+cdef class QueryRequests:
+    """The part of one database's pipelines that runs for every request.
 
-    The subclass in `pynori/queries/prepared/cache.py` adds what runs rarely, such as planning. __init__.pyi lists the
+    The subclass in `pynori/queries/pipeline/cache.py` adds what runs rarely, such as planning. __init__.pyi lists the
     methods and attributes that it has to define.
     """
     cdef readonly dict cache           # CacheEntry by (shape, options of the request)
+    cdef readonly uint64_t python_stage_count
     cdef public double brief_ms, brief_ms_max      # a shape whose mean lies between these may go to workers
-    cdef public double slow_ms                     # one with a higher mean goes to threads
     cdef public double loop_ms_max, worker_ms_max  # deadlines of a single run
     cdef uint64_t brief_run_ended_ns   # when the loop has last finished a run that a worker could have done
-    cdef bytes timed_out_body          # of the last request that has timed out, until `call_for_thread` takes it
     cdef DocumentStore documents
     cdef Py_ssize_t size_bytes_max     # of a request's body, unless it holds a vector
     cdef object decode, encode, now_ms, indexes
@@ -127,195 +206,34 @@ cdef class PreparedRequests:
         self.now_ms = now_ms
         self.indexes = indexes
 
-    @property
-    def document_commits(self):
-        return commit_count(self.documents)
+    def count_python_stages(self, uint64_t count):
+        self.python_stage_count += count
 
-    def try_run(self, bytes body not None, bint metadata_only=False, Workers workers=None, bytes cached_etag=None):
-        """Return a PreparedResult, the future of one from a worker, or the Fallback that the request needs."""
-        if self.timed_out_body is not None and body == self.timed_out_body:
-            return TO_THREAD
-        cdef Call call = call_from_body(self, body, metadata_only)
-        if call is None:
-            return TO_GENERAL_PATH
-        cdef CacheEntry entry = <CacheEntry>call.entry
-        if cached_etag is not None and not entry.skips_left:
-            not_modified = result_if_cached(self, call, cached_etag)
-            if not_modified is not None:
-                return not_modified
-        if should_use_workers(self, entry, workers):
-            future = give_to_workers(self, call, workers)
-            if future is not None:
-                return future
-            return TO_THREAD if entry.is_slow else TO_GENERAL_PATH
-        if entry.is_slow:
-            # A caller without threads never measures the shape again, and it must not stay slow for ever.
-            entry.mean_ms -= entry.mean_ms / FADING_CALLS
-            entry.is_slow = entry.mean_ms > self.slow_ms / 2
-        if entry.is_slow:
-            return TO_THREAD
-        if not call_attach_query(self, call):
-            return TO_GENERAL_PATH
-        return measure_on_loop(self, call, body)
+    def read_call(self, bytes body not None, flags):
+        return call_from_body(self, body, flags)
 
-    def call_for_thread(self, bytes body not None, bint metadata_only=False, bint is_cold=False):
-        """Return the call for `run_in_thread`, or None if the request needs the general path."""
-        cdef bint may_block = is_cold or body == self.timed_out_body
-        self.timed_out_body = None
-        cdef Call call = call_from_body(self, body, metadata_only)
-        if call is None or not ((<CacheEntry>call.entry).is_slow or may_block):
-            return None
-        return call if call_attach_query(self, call) else None
-
-    def run_in_thread(self, Call call not None, IndexSnapshot index, DocumentSnapshot documents not None):
-        """Run a call on the given snapshots, and count its CPU time."""
-        cdef CacheEntry entry = <CacheEntry>call.entry
-        cdef double began_ms = cpu_ms()
-        result = execute_in_thread(call, index, documents)
-        entry.run_count += 1
-        record_time(self, entry, cpu_ms() - began_ms)
-        return result
-
-
-cdef PreparedResult result_if_cached(PreparedRequests requests, Call call, bytes cached_etag):
-    """Return a result without a body if the client's cached response is current, else None."""
-    cdef uint64_t etag
-    if not call_attach_query(requests, call):
-        return None
-    try:
-        etag = call_current_etag(call)
-    except requests.declining_errors:
-        return None
-    if cached_etag != b'"%d"' % <object>etag:
-        return None
-    return result_new(b"", etag, call.query.is_volatile)
-
-
-cdef object measure_on_loop(PreparedRequests requests, Call call, bytes body):
-    """Run a call on the event loop and update the measurements of its shape. Return its result or a Fallback."""
-    cdef CacheEntry entry = <CacheEntry>call.entry
-    cdef bint is_measured = entry.run_count < MEAN_RUNS or entry.run_count % MEASURED_ONE_IN == 0
-    cdef double began_ms = cpu_ms() if is_measured else 0
-    cdef LoopOutcome outcome = attempt_on_loop(requests, call, requests.loop_ms_max)
-    if outcome == LOOP_TIMED_OUT:      # perhaps only because the kernel has run another process meanwhile
-        outcome = attempt_on_loop(requests, call, requests.loop_ms_max / RETRY_TIME_DIVISOR)
-    if outcome == LOOP_DECLINED:
-        requests.back_off(entry)
-        return TO_GENERAL_PATH
-    if outcome == LOOP_TIMED_OUT:
-        requests.timed_out_body = body
-        entry.timeouts_in_a_row += 1
-        if entry.timeouts_in_a_row == TIMEOUTS_MAX:
-            entry.is_slow = True
-            entry.mean_ms = requests.loop_ms_max
-            entry.timeouts_in_a_row = 0
-        return TO_THREAD
-    entry.backoff = 0
-    entry.timeouts_in_a_row = 0
-    entry.run_count += 1
-    if is_measured:
-        record_time(requests, entry, cpu_ms() - began_ms)
-    if entry.mean_ms > requests.brief_ms:
-        requests.brief_run_ended_ns = monotonic_ns()
-    return call.result
-
-
-cdef LoopOutcome attempt_on_loop(PreparedRequests requests, Call call, double time_ms) except *:
-    """Run a call once, for at most `time_ms`."""
-    cdef uint64_t deadline_ns = monotonic_ns() + <uint64_t>(time_ms * 1e6)
-    try:
-        call.result = execute_on_loop(call, deadline_ns)
-    except requests.blocking_errors:
-        return LOOP_TIMED_OUT
-    except requests.declining_errors:
-        return LOOP_DECLINED if monotonic_ns() < deadline_ns else LOOP_TIMED_OUT
-    return LOOP_FINISHED
-
-
-cdef inline bint is_mostly_python(PreparedQuery query) noexcept:
-    """Return whether Python makes the results of a query, or adds to them."""
-    return query.form == AS_ENTRIES or ends_in_python(query, query.form)
-
-
-cdef bint should_use_workers(PreparedRequests requests, CacheEntry entry, Workers workers) noexcept:
-    """Return whether a handover pays. It does for a brief shape, while other requests are waiting for the loop."""
-    if workers is None or entry.query is None or not requests.brief_ms < entry.mean_ms <= requests.brief_ms_max:
-        return False
-    if entry.query.form == AS_MATCHES or entry.query.needed_match or is_mostly_python(entry.query):
-        return False                   # Python takes most of their time
-    if entry.query.filters_in_batches:
-        return False                   # a worker has no job that could limit or cancel a script
-    if entry.query.form == AS_LINES and entry.mean_ms > requests.brief_ms_max / SCRIPT_TIME_DIVISOR:
-        return False
-    cdef bint is_loop_busy = monotonic_ns() - requests.brief_run_ended_ns < entry.mean_ms * 1e6
-    if not (entry.is_slow or is_loop_busy or workers.pool.pending_count):
-        return False
-    return requests.may_use_workers(entry) and workers_can_take(workers)
-
-
-cdef object give_to_workers(PreparedRequests requests, Call call, Workers workers):
-    """Begin a run and queue its second step. Return the future of its result, or None if the call was declined."""
-    cdef Run run
-    if not call_attach_query(requests, call):
-        return None
-    future = workers.create_future()
-    try:
-        run = run_open_on_loop(call, UINT64_MAX, True)     # the worker sets the deadline when it starts
-    except requests.declining_errors:
-        requests.back_off(call.entry)
-        return None
-    if run.work.answer.form == AS_MATCHES:             # the form has just changed, and this one has no second step
-        run_close(run)
-        return None
-    run.future = future
-    run.owner = requests
-    run.work.time_ns = <uint64_t>(requests.worker_ms_max * 1e6)
-    workers_give(workers, run)
-    return future
-
-
-cdef int run_resolve(Run run) except -1:
-    """Finish a run that a worker has handed back, and resolve its future."""
-    cdef PreparedRequests requests = run.owner
-    cdef CacheEntry entry = <CacheEntry>run.call.entry
-    cdef bint runs_script = run.work.answer.form == AS_LINES       # in step 3, which is otherwise too short to count
-    cdef double began_ms = cpu_ms() if runs_script else 0
-    try:
-        result = run_end(run)
-    except Exception as error:
-        if not run.future.done():
-            is_declined = isinstance(error, requests.declining_errors)
-            run.future.set_exception(requests.declined_error() if is_declined else error)
-        if monotonic_ns() < run.work.source.deadline_ns:       # a timeout is no reason to stop trying the shape
-            requests.back_off(entry)
-        return 0
-    finally:
-        record_time(requests, entry, run.work.taken_ms + (cpu_ms() - began_ms if runs_script else 0))
-        run_close(run)
-    entry.backoff = 0
-    if not run.future.done():
-        run.future.set_result(result)
-    return 0
-
-
-cdef void record_time(PreparedRequests requests, CacheEntry entry, double taken_ms) noexcept:
-    """Add the CPU time of a run to the mean of its shape, and decide whether the shape is slow."""
-    cdef double bound_ms = requests.slow_ms / 2 if entry.is_slow else requests.slow_ms
-    if entry.query is not None and is_mostly_python(entry.query):
-        taken_ms /= PYTHON_TIME_DIVISOR
-    elif entry.query is not None and entry.query.needed_match:
-        taken_ms /= MATCHING_TIME_DIVISOR
-    entry.mean_ms += (taken_ms - entry.mean_ms) / MEAN_RUNS
-    entry.is_slow = entry.mean_ms > bound_ms
-
-
-cdef uint64_t commit_count(DocumentStore documents) noexcept:
-    """Return the number of the store's last commit, or 0 if it is closed."""
-    cdef uint64_t commits = 0
-    if store_enter(documents):
-        commits = env_last_txn(documents.env)
-        store_leave(documents)
-    return commits
+    def try_run(self, bytes body not None, flags, Workers workers=None, bytes cached_etag=None):
+        cdef Call call = call_from_body(self, body, flags)
+        if call is None or call.binding is None or call.written:
+            return call
+        cdef bint has_stages = call.binding.stages is not None
+        cdef bint uses_workers = has_stages and should_use_workers(self, call, workers)
+        cdef bint runs_here = uses_workers or (has_stages and not call.entry.is_slow)
+        if not runs_here and cached_etag is None:
+            return call
+        try:
+            if not call_open_moment(call, self.documents):
+                return call
+            if cached_etag is not None and cached_etag == b'"%d"' % <object>call.etag:
+                return finished_new(call, b"")
+            if uses_workers:
+                return give_to_workers(self, call, workers)
+            return measure_on_loop(self, call) if runs_here else call
+        except self.declining_errors:      # Python meets the error again, and words it
+            return call
+        finally:
+            if call.future is None:
+                call_close_moment(call)
 
 
 cdef bint may_hold_vector(bytes body) except -1:
@@ -323,9 +241,11 @@ cdef bint may_hold_vector(bytes body) except -1:
     return len(body) <= VECTOR_BODY_SIZE_BYTES_MAX and b"vector.search" in body
 
 
-cdef Call call_from_body(PreparedRequests requests, bytes body, bint metadata_only):
-    """Decode a request and look up its shape. Return None if it is too large or malformed, or if the shape is new."""
+cdef Call call_from_body(QueryRequests requests, bytes body, flags):
+    """Decode a request, and find its shape and its index. Return None if it is large, unusual or wrong."""
     cdef Call call = Call.__new__(Call)
+    cdef bint has_decimals = False
+    cdef str name
     if len(body) > requests.size_bytes_max and not may_hold_vector(body):
         return None
     try:
@@ -340,52 +260,271 @@ cdef Call call_from_body(PreparedRequests requests, bytes body, bint metadata_on
         return None
     if len(call.text) > requests.size_bytes_max:
         return None
-    call.body = body
-    call.decoded_body = decoded
-    call.metadata_only = metadata_only
-    options = (decoded.wait_for_non_stale_results, decoded.wait_for_non_stale_results_timeout, decoded.disable_caching,
-               decoded.skip_duplicate_checking, decoded.projection_behavior, decoded.exact_numbers, metadata_only)
-    # A text without literals is its own shape, and need not be scanned.
-    call.shape = call.text
-    call.entry = requests.cache.get((call.text, options))
-    if call.entry is None:
-        call.shape = lifted(call.text, call.parameters)
-        key = (call.shape, options)
-        call.entry = requests.cache.get(key)
-        if call.entry is None:
-            requests.add_shape(key)
+    for name, value in call.parameters.items():
+        if name.startswith("$") or name.startswith("__"):      # one has to be renamed, and a literal takes the other
             return None
-    if (<CacheEntry>call.entry).find_variant is not None:
-        call.entry = (<CacheEntry>call.entry).find_variant(call.parameters)
-    return None if call.entry is None else call
+        has_decimals = has_decimals or type(value) is float or type(value) is list or type(value) is dict
+    try:
+        call.entry = entry_for(requests, call, decoded, flags)
+        if has_decimals and call.entry.written_digits is not None:
+            call.written = call.entry.written_digits(call.parameters, body)
+    except requests.declining_errors:
+        return None
+    call.binding = call.entry.binding
+    if not binding_is_current(requests, call.binding):
+        call.binding = requests.bind(call.entry, call.parameters)
+    return call
 
 
-cdef bint call_attach_query(PreparedRequests requests, Call call) except -1:
-    """Give a call the current prepared query of its shape. Return False if there is none at the moment."""
-    cdef CacheEntry entry = <CacheEntry>call.entry
-    if call.query is not None:
-        return True
-    if entry.skips_left:
-        entry.skips_left -= 1
+cdef CacheEntry entry_for(QueryRequests requests, Call call, decoded, flags):
+    """Return the entry of a call's shape, which is planned if it is new."""
+    options = (decoded.wait_for_non_stale_results, decoded.wait_for_non_stale_results_timeout, decoded.disable_caching,
+               decoded.skip_duplicate_checking, decoded.projection_behavior, decoded.exact_numbers,
+               decoded.disable_auto_index_creation, flags)
+    # A text without literals is its own shape, and need not be scanned.
+    cdef CacheEntry entry = requests.cache.get((call.text, options))
+    if entry is None:
+        decoded.query = lifted(call.text, call.parameters)
+        decoded.query_parameters = call.parameters
+        key = (decoded.query, options)
+        entry = requests.cache.get(key)
+        if entry is None:
+            entry = requests.add_shape(key, decoded, flags)
+    return entry if entry.find_variant is None else entry.find_variant(call.parameters)
+
+
+cdef bint binding_is_current(QueryRequests requests, Binding binding) except -1:
+    if binding is None:
         return False
-    if not entry_is_current(requests, entry):
-        call.decoded_body.query = call.shape
-        call.decoded_body.query_parameters = call.parameters
-        if not requests.refresh(entry, call.decoded_body, call.metadata_only):
-            return False
-    call.query = <PreparedQuery?>entry.query
-    call.etag_seed = entry.etag_seed
-    call.response_fields = entry.response_fields
+    cdef double now_ms = monotonic_ns() / 1e6 if requests.now_ms is None else <double>requests.now_ms()
+    return now_ms < binding.valid_until_ms and requests.indexes.changes == binding.index_changes
+
+
+# ---- the moment that a call reads
+
+cdef bint call_open_moment(Call call, DocumentStore store) except -1:
+    """Open the call's snapshots, and work out its etag. Return False if it has to wait for its index."""
+    cdef Binding binding = call.binding
+    cdef uint64_t seed = binding.etag_seed
+    cdef uint64_t last_etag, txn_id = 0
+    if binding.outside_etag is not None:
+        seed ^= <uint64_t>binding.outside_etag()
+    call.documents = DocumentSnapshot(store)
+    last_etag = last_etag_of(call.documents)
+    if binding.store is not None:
+        if not call_open_current_index(call, last_etag):
+            call_close_moment(call)
+            moment = binding.open_moment()
+            if moment is None:
+                return False
+            call.index = <IndexSnapshot?>moment.entries
+            call.documents = <DocumentSnapshot?>moment.documents
+            call.is_stale = moment.is_stale
+            last_etag = moment.last_etag
+        txn_id = call.index.txn.memory.id
+    call.etag = etag_of(seed, last_etag, call.is_stale, txn_id, call.text, call.start, call.page_size,
+                        call.parameters_json)
     return True
 
 
-cdef bint entry_is_current(PreparedRequests requests, CacheEntry entry) except -1:
-    """Return whether nothing that the entry depends on has moved on since it was refreshed."""
-    cdef double now_ms = monotonic_ns() / 1e6 if requests.now_ms is None else <double>requests.now_ms()
-    if entry.query is None or now_ms >= entry.valid_until_ms or requests.indexes.changes != entry.index_changes:
+cdef uint64_t last_etag_of(DocumentSnapshot documents) except? 0:
+    """Return the last etag of a snapshot that no other thread has yet."""
+    cdef Snapshot view
+    cdef DatabaseState state
+    snapshot_view(&documents.snapshot, &view)
+    if state_read(&view.tables, &state) != OK:
+        raise NotNative("the documents cannot be read")
+    return state.last_etag
+
+
+cdef bint call_open_current_index(Call call, uint64_t last_etag) except -1:
+    """Open the index if it is known to have exactly the call's documents, and return whether it is."""
+    if call.binding.index.current_etag != <object>last_etag:
         return False
-    if entry.stale_index is not None and entry.stale_index.progress is not entry.stale_progress:
+    call.index = spare_snapshot(call.entry, call.binding.store)
+    call.is_index_spare = True
+    # Without a later commit of the documents, the index cannot have gone further.
+    return env_last_txn(call.documents.store.env) == call.documents.snapshot.txn.id
+
+
+cdef IndexSnapshot spare_snapshot(CacheEntry entry, IndexStore store):
+    """Return a snapshot of the index. A spare one is reused if the index has not committed since it was opened."""
+    cdef IndexSnapshot spare = entry.spare_snapshots.pop() if entry.spare_snapshots else None
+    cdef uint64_t earlier_txn_id
+    cdef int code
+    if spare is not None and spare.columns is store.columns:
+        earlier_txn_id = spare.txn.memory.id
+        code = env_begin_read(store.env.enter(), &spare.txn.memory)
+        store.env.leave()
+        if code == OK and spare.txn.memory.id == earlier_txn_id:
+            return spare
+        spare.close()
+    return snapshot_open(store.env.read(), store.columns)
+
+
+cdef int call_close_moment(Call call) except -1:
+    if call.documents is not None:
+        call.documents.close()
+    if call.is_index_spare:
+        env_end_read(&call.index.txn.memory)
+        if len(call.entry.spare_snapshots) < SPARE_SNAPSHOTS_MAX:
+            call.entry.spare_snapshots.append(call.index)
+    elif call.index is not None:
+        call.index.close()
+    call.documents = None
+    call.index = None
+    call.is_index_spare = False
+    return 0
+
+
+# ---- running
+
+cdef Run call_new_run(Call call, uint64_t deadline_ns):
+    cdef Binding binding = call.binding
+    cdef dict parameters = call.parameters
+    if binding.parameters_for is not None:
+        parameters = <dict?>binding.parameters_for(parameters, call.documents)
+    cdef Run run = run_new(binding.stages, call.index, call.documents, parameters)
+    run.work.source.deadline_ns = deadline_ns
+    if call.index is not None:
+        call.index.deadline_ns = deadline_ns
+    return run
+
+
+cdef int call_begin_run(Call call, Run run) except -1:
+    """Do step 1, with the page that the query's `limit` and the request leave."""
+    cdef uint64_t skip = max(count_in(run.stages.skip, call.parameters, 0), call.start)
+    call.limit = count_in(run.stages.take, call.parameters, INT32_MAX)
+    return run_begin(run, skip, min(call.limit, call.page_size), call.limit, None)
+
+
+cdef void call_note_failure(Call call, Run run) noexcept:
+    """Note what Python need not try again."""
+    call.needs_thread = monotonic_ns() >= run.work.source.deadline_ns
+    call.is_unwritten = not call.needs_thread and run_is_matched(run)
+    call.is_unmatched = not call.needs_thread and not call.is_unwritten
+
+
+cdef object measure_on_loop(QueryRequests requests, Call call):
+    """Run a call on the event loop, and update the measurements of its shape. Return its response, or the call."""
+    cdef CacheEntry entry = call.entry
+    cdef double began_ms = entry.start_timing()
+    cdef Finished finished = attempt_on_loop(requests, call, requests.loop_ms_max)
+    if call.needs_thread:              # perhaps only because the kernel has run another process meanwhile
+        finished = attempt_on_loop(requests, call, requests.loop_ms_max / RETRY_TIME_DIVISOR)
+    if finished is None:
+        if call.needs_thread:
+            entry.note_timeout(requests.loop_ms_max)
+        return call
+    entry.end_timing(began_ms, 1)
+    if entry.mean_ms > requests.brief_ms:
+        requests.brief_run_ended_ns = monotonic_ns()
+    return finished
+
+
+cdef Finished attempt_on_loop(QueryRequests requests, Call call, double time_ms):
+    """Do all three steps within a time, or return None. The GIL is kept, because it might not come back in time."""
+    cdef Run run = call_new_run(call, monotonic_ns() + <uint64_t>(time_ms * 1e6))
+    try:
+        call_begin_run(call, run)
+        work_execute(&run.work)
+        return call_finish(call, run)
+    except requests.blocking_errors:
+        call.needs_thread = True
+    except requests.declining_errors:
+        call_note_failure(call, run)
+    finally:
+        run_close(run)
+    return None
+
+
+cdef bint should_use_workers(QueryRequests requests, Call call, Workers workers) noexcept:
+    """Return whether a handover pays. It does for a brief shape, while other requests are waiting for the loop."""
+    cdef CacheEntry entry = call.entry
+    if workers is None or not requests.brief_ms < entry.mean_ms <= requests.brief_ms_max:
         return False
-    if entry.read_outside_state is not None and entry.read_outside_state() != entry.outside_state:
+    if call.binding.stages.filters_in_batches:
+        return False                   # a worker has no job that could limit or cancel a script
+    cdef bint is_loop_busy = monotonic_ns() - requests.brief_run_ended_ns < entry.mean_ms * 1e6
+    if not (entry.is_slow or is_loop_busy or workers.pool.pending_count):
         return False
-    return commit_count(requests.documents) == entry.document_commits
+    return requests.may_use_workers(entry) and workers_can_take(workers)
+
+
+cdef object give_to_workers(QueryRequests requests, Call call, Workers workers):
+    """Begin a run and queue its second step. Return the future of its response, or the call if a stage gives up."""
+    future = workers.create_future()
+    cdef Run run = call_new_run(call, UINT64_MAX)      # the worker sets the deadline when it starts
+    try:
+        call_begin_run(call, run)
+    except BaseException:
+        call_note_failure(call, run)
+        run_close(run)
+        raise
+    call.future = future
+    call.requests = requests
+    run.call = call
+    run.work.time_ns = <uint64_t>(requests.worker_ms_max * 1e6)
+    workers_give(workers, run)
+    return future
+
+
+cdef int run_resolve(Run run) except -1:
+    """Finish a run that a worker has handed back, and resolve its future."""
+    cdef Call call = <Call>run.call
+    future = call.future
+    call.future = None
+    record_time(call.entry, run.work.taken_ms)
+    try:
+        finished = call_finish(call, run)
+    except Exception as error:
+        call_note_failure(call, run)
+        if not future.done():
+            future.set_exception(LeftToPython(call) if isinstance(error, call.requests.declining_errors) else error)
+        return 0
+    finally:
+        run_close(run)
+        call_close_moment(call)
+    if not future.done():
+        future.set_result(finished)
+    return 0
+
+
+cdef Finished call_finish(Call call, Run run):
+    """Do step 3, and write the part of the response that follows the includes."""
+    cdef const Answering* answer = &run.work.answer
+    cdef Output* output = answer.output
+    cdef bytes fields = call.binding.response_fields
+    cdef uint64_t total = total_of(&run.work)
+    cdef uint64_t count_after_skip = answer.finding.total - min(answer.skip, answer.finding.total)
+    run_check(run)
+    if answer.is_filtered:
+        append_number(output, b',"ScannedResults":', answer.tested)
+    append_number(output, b',"TotalResults":', total)
+    append_number(output, b',"LongTotalResults":', total)
+    append_number(output, b',"SkippedResults":', answer.skipped)
+    append_number(output, b',"ResultEtag":', call.etag)
+    if call.limit < <uint64_t>INT32_MAX:
+        append_number(output, b',"CappedMaxResults":', min(call.limit, count_after_skip))
+    output_byte(output, c',')
+    append_text(output, Text(fields, len(fields)))
+    if call.is_stale:
+        append(output, b"true}")
+    else:
+        append(output, b"false}")
+    if output.failure != OK:
+        raise NotNative("no memory for the response")
+    return finished_new(call, output.data[:output.size])
+
+
+cdef Finished finished_new(Call call, bytes body):
+    cdef Finished finished = Finished.__new__(Finished)
+    finished.body = body
+    finished.etag = call.etag
+    finished.is_volatile = call.binding.is_volatile
+    return finished
+
+
+cdef void append_number(Output* output, const char* prefix, uint64_t number) noexcept:
+    append(output, prefix)
+    output_decimal(output, number)

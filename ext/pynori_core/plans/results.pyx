@@ -1,10 +1,9 @@
 """Writes the results of a page, and what they include, as JSON. Nothing here needs the GIL.
 
-`Answering` is the state of one response, and its `Form` says what is written for each result: either the final JSON,
-or input for Python code that completes it. A result is a document, or a *group*, which is a result of a map-reduce
-index and is stored in its entry.
+`Answering` is the state of one response, and its `Form` says what is written for each result. A result is a document,
+or a *group*, which is a result of a map-reduce index and is stored in its entry.
 
-E_BUSY means that the general path has to answer, because the response is large or something about it is unusual.
+E_BUSY means that Python has to write the results, because the response is large or something about it is unusual.
 E_INVALID means that a result cannot be made just by cutting fields out of JSON (selection.pyx), so that Python has
 to make it.
 """
@@ -26,16 +25,13 @@ from pynori_core.encoding cimport (
 
 cdef enum:
     INCLUDES_MAX = 4096                # ids that results name, with their own
+    SAMPLE_RESULTS = 8                 # from whose size that of the response is estimated
 
 cdef enum Form:
     AS_RESULTS
     AS_METADATA                        # of each document nothing but its metadata, without score and distance
     AS_PROJECTED                       # by a simple script
-    AS_LINES                           # for any script: one for each entry, empty where its document is gone
-    AS_ROWS                            # for Python: `[id, what is stored, score, distance]`
-    AS_ENTRIES                         # for Python, which lists the terms of the page's entries
     AS_FACETS
-    AS_MATCHES                         # for Python, which makes facets of them, or suggestions without them
 
 cdef struct Answering:
     Snapshot documents
@@ -56,6 +52,7 @@ cdef struct Answering:
     size_t size_bytes_max              # of the output, and of what is read for it
     Output* output
     size_t start                       # of the first result in it
+    size_t end                         # of the last one
     Output whole                       # a document, before its fields are cut out
     size_t read_bytes                  # of documents and groups so far
     uint64_t skipped                   # entries whose document is gone or fails the filter, and repeated results
@@ -67,7 +64,7 @@ cdef struct Answering:
     Builder* builder                   # turns a group into a binary document; NULL until it is needed
     bint notes_ids                     # Python will add includes for the documents of the results
     Output ids                         # of those documents, as JSON strings with commas between them
-    uint64_t matched_ns                # when the page was found, and the reading of its documents began
+    uint64_t matched_ns                # when the page was found in an index, or 0
     # With a `filter` clause, `skip` counts matches whether they pass or not, and `take` counts those that pass.
     bint is_filtered
     Filtering filtering
@@ -87,6 +84,13 @@ cdef int document_find(Answering* answer, Text id, Item* item) noexcept nogil:
 cdef inline int answer_grow(Answering* answer, size_t read_bytes) noexcept nogil:
     answer.read_bytes += read_bytes
     return E_BUSY if answer.read_bytes > answer.size_bytes_max or answer.output.size > answer.size_bytes_max else OK
+
+
+cdef inline bint will_be_large(const Answering* answer, uint64_t done_count, uint64_t count) noexcept nogil:
+    """Return whether the first results show that all of them will be too large, so that little is written in vain."""
+    if done_count != SAMPLE_RESULTS or answer.is_distinct:
+        return False
+    return max(answer.read_bytes, answer.output.size) / SAMPLE_RESULTS * count > answer.size_bytes_max
 
 
 cdef inline int kept_text_write(Answering* answer, Text id) noexcept nogil:
@@ -109,16 +113,15 @@ cdef int whole_write(Answering* answer, Text id, size_t index) noexcept nogil:
     cdef Output* output = answer.output
     cdef size_t start = output.size
     cdef int code
-    if start > answer.start and answer.form == AS_RESULTS:
+    if start > answer.start:
         output_byte(output, c',')
     code = kept_text_write(answer, id)
     if code != OK:
         output.size = start
         return code
-    if answer.form == AS_RESULTS:
-        numbers_write(answer, index)
+    numbers_write(answer, index)
     if answer.is_explained:
-        row_write(answer, id, Text(NULL, 0), index, &answer.explained)
+        row_write(answer, id, index)
     return answer_grow(answer, 0)
 
 
@@ -136,16 +139,6 @@ cdef int result_write(Answering* answer, const Item* item, Text stored, size_t i
         return code
     if answer.notes_ids and item != NULL:
         id_note(answer, item)
-    if answer.form == AS_ROWS:
-        row_write(answer, Text(NULL, 0) if item == NULL else Text(item.id, item.header.id_size), stored, index, output)
-        return OK
-    if answer.form == AS_LINES:
-        if item == NULL:
-            append_text(output, stored if stored.size else EMPTY_GROUP)
-        else:
-            code = item_write(&answer.documents.tables, item, FORM_FULL, output, NULL, NULL)
-        output_byte(output, c'\n')
-        return code
     if start > answer.start:
         output_byte(output, c',')
     if answer.form == AS_METADATA:
@@ -169,7 +162,7 @@ cdef int result_write(Answering* answer, const Item* item, Text stored, size_t i
     if code == OK and item != NULL:
         numbers_write(answer, index)
         if answer.is_explained:
-            row_write(answer, Text(item.id, item.header.id_size), Text(NULL, 0), index, &answer.explained)
+            row_write(answer, Text(item.id, item.header.id_size), index)
     return code
 
 
@@ -323,14 +316,14 @@ cdef inline bint is_full(const Answering* answer) noexcept nogil:
     return answer.written and answer.written == answer.take
 
 
-cdef void row_write(Answering* answer, Text id, Text stored, size_t index, Output* output) noexcept nogil:
+cdef void row_write(Answering* answer, Text id, size_t index) noexcept nogil:
+    """Note `[id, score, distance]` of a result."""
     cdef const Finding* finding = &answer.finding
-    if output.size > (answer.start if output == answer.output else 0):
+    cdef Output* output = &answer.explained
+    if output.size:
         output_byte(output, c',')
     output_byte(output, c'[')
     json_write_string(output, id.data, id.size)
-    output_byte(output, c',')
-    append_text(output, stored if stored.size else Text(<const uint8_t*>b"null", 4))
     number_write(output, finding.scores, index)
     number_write(output, finding.distances, index)
     output_byte(output, c']')

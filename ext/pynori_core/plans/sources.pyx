@@ -1,4 +1,4 @@
-"""Where the results of a prepared query come from: an index, a collection, some ids, or a prefix of ids.
+"""Where the results of a query come from: an index, a collection, some ids, or a prefix of ids.
 
 Nothing here needs the GIL, except for the batches of a filter's script. The codes are those of results.pyx.
 
@@ -10,7 +10,7 @@ match, so with an index a longer page is ordered whenever too few of its matches
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-from pynori_core.base cimport E_BUSY, E_CLOSED, E_CONFLICT, E_NOT_FOUND, OK, error_clear, output_byte
+from pynori_core.base cimport E_BUSY, E_CLOSED, E_CONFLICT, E_NOT_FOUND, OK, error_clear
 from pynori_core.documents cimport (
     FORM_FULL, ITEM_DOCUMENT, CollectionRecord, Cover, Item, Text, Walk, collection_find, collection_read, item_write,
     monotonic_ns, snapshot_find, walk_collection, walk_next, walk_prefix,
@@ -46,8 +46,6 @@ cdef int source_write(Answering* answer, const Source* source) noexcept nogil:
     cdef int code = OK
     if answer.form == AS_FACETS:
         return facets_write(answer, source.facet_names, source.facets)
-    if answer.form == AS_ENTRIES:
-        return page_find(&answer.finding) if source.access == OF_INDEX else E_BUSY
     if source.access == OF_INDEX and answer.is_filtered:
         return filtered_page_find(answer) or entries_write(answer)
     if source.access == OF_INDEX:
@@ -201,6 +199,8 @@ cdef int collection_write(Answering* answer, const Source* source, uint32_t numb
     while code == OK and not is_full(answer) and not filter_is_done(answer):
         code = walk_next(&walk) or document_write(answer, source, &walk.item, index)
         index += 1
+        if not answer.is_filtered and will_be_large(answer, index, min(finding.limit, finding.total - finding.skip)):
+            return E_BUSY
         if answer.is_distinct and index % RESULTS_UNTIMED == 0 and monotonic_ns() > source.deadline_ns:
             return E_CLOSED
     return code
@@ -352,6 +352,8 @@ cdef int entries_write(Answering* answer) noexcept nogil:
     for index in range(finding.page.count):
         if is_full(answer):
             break
+        if will_be_large(answer, index, finding.page.count):
+            return E_BUSY
         if entry_read(finding.trees, &cursor, finding.page.ids[index], &entry) != OK:
             return E_BUSY
         code = entry_write(answer, &entry, index)
@@ -370,20 +372,8 @@ cdef inline int entry_write(Answering* answer, const EntryView* entry, size_t in
     cdef Text id = Text(entry.id, entry.id_size)
     cdef Text stored = Text(entry.stored, entry.stored_size if entry.stored != NULL else 0)
     cdef Item item
-    cdef int code
     if answer.is_reduced:
         return result_write(answer, NULL, stored, index)
-    if answer.form == AS_LINES:
-        code = OK
-        if stored.size:
-            code = document_find(answer, id, &item) or stored_compare(answer, &item, stored)
-        code = code or whole_write(answer, id, index)
-        output_byte(answer.output, c'\n')
-        return code
     if answer.form == AS_RESULTS and answer.fields == NULL and answer.includes == NULL and not answer.notes_ids:
         return whole_write(answer, id, index)
-    code = document_find(answer, id, &item)
-    if code == E_NOT_FOUND and answer.form == AS_ROWS:         # some projections have a result even so
-        row_write(answer, id, stored, index, answer.output)
-        return OK
-    return code or result_write(answer, &item, stored, index)
+    return document_find(answer, id, &item) or result_write(answer, &item, stored, index)

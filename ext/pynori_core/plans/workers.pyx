@@ -1,6 +1,6 @@
-"""Native threads that take brief prepared queries off a busy event loop, so that those use all cores.
+"""Native threads that take brief queries off a busy event loop, so that those use all cores.
 
-A worker does the second step of a run (see prepared.pyx): it finds the matches and writes the results. It touches no
+A worker does the second step of a run (see stages.pyx): it finds the matches and writes the results. It touches no
 Python object, and takes the GIL only to renew a cached list of entries (runs.pyx).
 """
 

@@ -20,9 +20,10 @@ from pynori.http.core.response import JSON, Answer, StreamResponse, encode_json,
 from pynori.http.handlers.collections import PREVIEW_ROWS_MAX
 from pynori.http.handlers.queries import CSV, execute, plan_request_now, query_in_body
 from pynori.limits import FREQUENT_VALUES_DOCUMENTS_MAX
+from pynori.queries.pipeline.planned import PlannedQuery
+from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import PAGE_SIZE_MAX
 from pynori.queries.results.execution import Execution
-from pynori.queries.service import PlannedQuery, parsed
 from pynori.queries.threads import threaded
 from pynori.rql.ast import SourceKind
 from pynori.runtime.scheduling import jobs

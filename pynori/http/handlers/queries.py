@@ -1,8 +1,9 @@
 """The HTTP routes of queries: run one, stream its results, delete or patch what it finds, list and cancel running ones.
 
-A query first tries the prepared query of its shape (`queries/prepared/`), and otherwise takes the general path
-(`queries/service.py`). A short response is sent at once, a long one as a stream, and an unchanged one as status 304.
-The routes that stream do the same, except that they never respond with 304.
+The engine finishes a short query whose stages are all native (`queries/pipeline/`). Python runs the pipeline of any
+other: on the event loop while that is quick, and otherwise in a thread. A short response is sent at once, a long one as
+a stream, and an unchanged one as status 304. The routes that stream do the same, except that they never respond with
+304.
 """
 
 from __future__ import annotations
@@ -11,15 +12,16 @@ import asyncio
 import logging
 import re
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final
+from itertools import product
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from pynori_core.plans import Call, Fallback, PreparedResult, is_metadata_only
+import msgspec
+from pynori_core.plans import Call, Finished, LeftToPython, is_metadata_only
 
-from pynori.documents.database import Database
 from pynori.errors import (
     IndexDoesNotExist,
     InvalidArgument,
@@ -40,6 +42,7 @@ from pynori.http.core.response import (
     encode_json,
     etag_field,
     json_response,
+    settle,
     tagged_response,
 )
 from pynori.http.core.shapes import as_pynori_error
@@ -48,17 +51,24 @@ from pynori.http.handlers.save_waits import Waits
 from pynori.queries import by_query
 from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.json_text import fields_of
+from pynori.queries.pipeline.cache import ClusterValues, Flags, Pipelines
+from pynori.queries.pipeline.planned import PlannedQuery, plan_query
+from pynori.queries.pipeline.stages import QueryResponse
+from pynori.queries.plan.parsing import parsed
 from pynori.queries.plan.planner import explanation
-from pynori.queries.prepared import streams
-from pynori.queries.prepared.cache import ClusterValues, PreparedQueries
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest, from_body, parameters_from_text
 from pynori.queries.results import tables
 from pynori.queries.results.execution import Execution
 from pynori.queries.running import as_json
-from pynori.queries.service import PlannedQuery, parsed, plan_query
-from pynori.queries.threads import gather, leave_the_loop, threaded
+from pynori.queries.threads import TooLongForTheLoop, WouldBlock, gather, leave_the_loop, threaded
 from pynori.runtime.time.clock import wire_time
 from pynori.runtime.time.durations import timespan_ms
+
+if TYPE_CHECKING:
+    from pynori.server.databases.open_database import OpenDatabase
+    from pynori.server.server import Server
+
+T = TypeVar("T")
 
 NO_CACHE: Final = b"Cache-Control: no-cache\r\n"  # a client has to ask again each time, though it sees no change
 MERGED: Final = "merged"  # a query key with which a shard merges the groups, facets or suggestions of all shards
@@ -70,151 +80,195 @@ NODE_FAILURE: Final = b"Failed, see the log"
 log = logging.getLogger("pynori.http")
 
 FORMAT_OPTION = re.compile(r"(?:^|&)format=[^&]*")
-ENTRIES_OPTION = re.compile(r"(?:^|&)debug=entries(?=&|$)")
 TRACEPARENT = re.compile(rb"[0-9a-f]{2}-([0-9a-f]{32})-[0-9a-f]{16}-")
 
-Respond = Callable[[Request, PreparedResult], Response]  # makes a route's response of a prepared query's result
+RESULTS: Final = "results"  # the form of a response that is not a stream; those of streams are "json" and "jsonl"
+USUAL_FLAGS: Final = {
+    (metadata_only, wants_names, is_stream): Flags(metadata_only, wants_names, is_stream)
+    for metadata_only, wants_names, is_stream in product((False, True), repeat=3)
+}
+
+
+class Begun(msgspec.Struct):
+    """The beginning of a response. Unless `rest` is None, the query is still open, and has to be closed."""
+
+    first: bytes
+    fields: bytes = b""
+    status: int = 200
+    rest: Iterator[bytes] | None = None
+    close: Callable[[], None] = lambda: None
 
 
 def post(request: Request) -> Reply:
     """Run the query in the request body."""
     metadata_only = is_metadata_only(request.query_text)
     if metadata_only is None:
-        return post_with_other_options(request)
+        return run_with_any_options(request, request.body, RESULTS)
     wants_names = "addtimeseriesnames=true" in request.query_text.lower().split("&")
-    return run_query(request, request.body, metadata_only, wants_names)
-
-
-def post_with_other_options(request: Request) -> Reply:
-    """Run the query in the body of a request whose URL has unusual options. Prepared queries know `debug=entries`."""
-    if is_metadata_only(ENTRIES_OPTION.sub("", request.query_text)) is not False:
-        return run_on_general_path(request, query_in_body(request))
-    opened = request.open_database()
-    cached_etag = request.fields.get(b"if-none-match")
-    return try_prepared(
-        request, request.body, opened.database, opened.prepared_entries, prepared_response, False, cached_etag
-    )
+    return run_query(request, request.body, USUAL_FLAGS[metadata_only, wants_names, False], RESULTS)
 
 
 def get(request: Request) -> Reply:
     """Run the query in the URL."""
-    if request.text("debug"):
-        return run_on_general_path(request, query_in_url(request))
-    return run_query(request, body_for_url(request), request.flag("metadataonly"), request.flag("addtimeseriesnames"))
-
-
-def run_query(request: Request, body: bytes, metadata_only: bool, wants_names: bool) -> Reply:
-    """Run the query in `body`. With `wants_names`, the response names the fields that hold time series."""
-    opened = request.open_database()
-    queries = opened.prepared_queries_with_names if wants_names else opened.prepared_queries
-    cached_etag = request.fields.get(b"if-none-match")
-    return try_prepared(request, body, opened.database, queries, prepared_response, metadata_only, cached_etag)
-
-
-def try_prepared(
-    request: Request,
-    body: bytes,
-    database: Database,
-    queries: PreparedQueries,
-    respond: Respond,
-    metadata_only: bool,
-    cached_etag: bytes | None = None,
-) -> Reply:
-    """Run the query in `body` as a prepared query if there is one, and otherwise on the general path."""
-    threads = request.listener.server.query_threads
-    if queries.turns is None:
-        connect_to_server(request, queries)
-    is_cold = database.cold_reads.are_likely  # a read may wait for the disk, which the event loop must not
-    if not is_cold:
-        outcome = queries.try_run(body, metadata_only, threads.workers, cached_etag)
-        if type(outcome) is PreparedResult:
-            return respond(request, outcome)
-        if isinstance(outcome, asyncio.Future):
-            retry = partial(retry_declined_query, request, queries)
-            return Deferred(outcome, partial(respond, request), retry)
-        if outcome is Fallback.GENERAL_PATH:
-            return fall_back(request, queries)
-    call = queries.call_for_thread(body, metadata_only, is_cold)
-    if call is None:
-        return fall_back(request, queries)
-    return run_prepared_in_thread(request, body, queries, respond, call, metadata_only)
-
-
-def connect_to_server(request: Request, queries: PreparedQueries) -> None:
-    """Give the prepared queries of a database the server's scheduler and its compare-exchange values."""
-    state = request.server.state
-    queries.turns = request.server.query_threads.shares.turns
-    find = compare_exchange.finder(state, request.database_name)
-    queries.cluster_values = ClusterValues(find, compare_exchange.versioner(state, request.open_database().record))
-
-
-def fall_back(request: Request, queries: PreparedQueries) -> Coroutine[Any, Any, Answer]:
-    """Use the general path for a request that these prepared queries do not serve."""
-    query = query_in_url(request) if request.method == "GET" else query_in_body(request)
-    return stream(request, query) if queries.streams else run_on_general_path(request, query)
-
-
-def query_in_body(request: Request) -> QueryRequest:
-    return with_flags(request, from_body(request.json_object(), request.body))
-
-
-async def run_prepared_in_thread(
-    request: Request, body: bytes, queries: PreparedQueries, respond: Respond, call: Call, metadata_only: bool
-) -> Answer:
-    """Run a prepared query that is too slow for the event loop. If it is declined, use the general path."""
-    running_queries = request.open_database().running_queries
-    result = await queries.run_in_pool(
-        request.server.query_threads, running_queries, call, body, metadata_only, trace_id_of(request)
-    )
-    if result is None:
-        return await fall_back(request, queries)
-    return respond(request, result)
-
-
-async def retry_declined_query(request: Request, queries: PreparedQueries, error: BaseException) -> Answer:
-    """Use the general path for a prepared query that a worker has declined. Raise any other error."""
-    if not isinstance(error, OperationCanceled):
-        raise error
-    return await fall_back(request, queries)
-
-
-def prepared_response(request: Request, result: PreparedResult) -> Response:
-    response = tagged_response(request, result.body, str(result.etag))
-    if result.is_volatile:
-        response.fields += NO_CACHE
-    return response
+    return run_with_any_options(request, body_for_url(request), RESULTS)
 
 
 def post_stream(request: Request) -> Reply:
     """Run the query in the request body, and stream its results as JSON, JSON Lines or CSV."""
     metadata_only = is_metadata_only(FORMAT_OPTION.sub("", request.query_text))
-    form = request.text("format", "json").lower()
-    if metadata_only is None or form not in ("json", "jsonl"):
-        return stream(request, query_in_body(request))
-    return run_stream(request, request.body, form, metadata_only)
+    form = stream_format(request)
+    if metadata_only is None or form == "csv":
+        return run_with_any_options(request, request.body, form)
+    return run_query(request, request.body, USUAL_FLAGS[metadata_only, request.flag("addtimeseriesnames"), True], form)
 
 
 def get_stream(request: Request) -> Reply:
     """Run the query in the URL, and stream its results as JSON, JSON Lines or CSV."""
-    form = request.text("format", "json").lower()
-    if request.text("debug") or request.flag("addtimeseriesnames") or form not in ("json", "jsonl"):
-        return stream(request, query_in_url(request))
-    return run_stream(request, body_for_url(request), form, request.flag("metadataonly"))
+    return run_with_any_options(request, body_for_url(request), stream_format(request))
 
 
-def run_stream(request: Request, body: bytes, form: str, metadata_only: bool) -> Reply:
-    """Run the query in `body`, and stream its results as JSON or JSON Lines."""
-    opened = request.open_database()
-    respond = prepared_stream_lines if form == "jsonl" else prepared_stream_object
-    return try_prepared(request, body, opened.database, opened.prepared_streams, respond, metadata_only)
+def run_with_any_options(request: Request, body: bytes, form: str) -> Reply:
+    flags = flags_of(request)._replace(streams=form != RESULTS)
+    if form == "csv" or flags.debug == "explain" or request.flag(MERGED) or request.flag("checkfirst"):
+        return run_as_sent(request, form)
+    return run_query(request, body, flags, form)
 
 
-def prepared_stream_object(request: Request, result: PreparedResult) -> Response:
-    return Response(200, streams.as_object(result.body))
+def run_query(request: Request, body: bytes, flags: Flags, form: str) -> Reply:
+    """Run the query in `body`, with its literals as parameters."""
+    server = request.listener.server
+    pipelines = pipelines_of(server, request.open_database())
+    if request.is_routed and b"cmpxchg" in body.lower():
+        return run_as_sent(request, form)
+    if pipelines.database.cold_reads.are_likely:  # a read may wait for the disk, which the event loop must not
+        outcome: Finished | Call | asyncio.Future[Finished] | None = pipelines.read_call(body, flags)
+    else:
+        cached_etag = request.fields.get(b"if-none-match") if form == RESULTS else None
+        outcome = pipelines.try_run(body, flags, server.query_threads.workers, cached_etag)
+    if isinstance(outcome, Finished):
+        return finished_response(request, outcome)
+    if outcome is None:
+        return run_as_sent(request, form)
+    if isinstance(outcome, Call):
+        return run_call(request, pipelines, outcome, form)
+    return Deferred(outcome, partial(finished_response, request), partial(go_on_after_worker, request, pipelines))
 
 
-def prepared_stream_lines(request: Request, result: PreparedResult) -> Response:
-    return Response(200, streams.as_lines(result.body), content_type=JSON_LINES)
+def pipelines_of(server: Server, opened: OpenDatabase) -> Pipelines:
+    """Return the pipelines of a database. At their first use, they get the server's scheduler and its values."""
+    pipelines = opened.pipelines
+    if pipelines.turns is None:
+        pipelines.turns = server.query_threads.shares.turns
+        find = compare_exchange.finder(server.state, opened.name)
+        pipelines.cluster_values = ClusterValues(find, compare_exchange.versioner(server.state, opened.record))
+    return pipelines
+
+
+def finished_response(request: Request, finished: Finished) -> Response:
+    response = tagged_response(request, finished.body, str(finished.etag))
+    if finished.is_volatile:
+        response.fields += NO_CACHE
+    return response
+
+
+async def go_on_after_worker(request: Request, pipelines: Pipelines, error: BaseException) -> Answer:
+    """Run the pipeline of a call at which a worker's native stage has given up. Raise any other error."""
+    if not isinstance(error, LeftToPython):
+        raise error
+    return await settle(run_call(request, pipelines, error.args[0], RESULTS))
+
+
+def run_call(request: Request, pipelines: Pipelines, call: Call, form: str) -> Reply:
+    """Run the pipeline of a call, at once if that neither waits nor takes long."""
+    try:
+        planned = PlannedQuery.of_call(pipelines, call)
+    except InvalidQuery:
+        return run_as_sent(request, form)
+    if not planned.may_begin_at_once:
+        return wait_and_run(request, planned, form, needs_thread=False)
+    planned.is_listed = False
+    try:
+        begun = request.server.query_threads.run_on_loop(planned, partial(begin_response, request, planned, form))
+    except TooLongForTheLoop as error:
+        return wait_and_run(request, planned, form, needs_thread=not isinstance(error, WouldBlock))
+    except InvalidQuery:
+        if not planned.has_lifted_literals:
+            raise
+        return run_as_sent(request, form)
+    if begun.rest is not None:
+        planned.trace_id = trace_id_of(request)
+        planned.list_as_running()
+    return answer_of(request, planned, begun, JSON_LINES if form == "jsonl" else JSON)
+
+
+async def wait_and_run(request: Request, planned: PlannedQuery, form: str, needs_thread: bool) -> Answer:
+    planned.trace_id = trace_id_of(request)
+    planned.is_listed = True
+    try:
+        await with_known_indexes(request, planned.wait)
+        return await run_planned(request, planned, form, needs_thread)
+    except InvalidQuery:
+        if not planned.has_lifted_literals:
+            raise
+    return await run_as_sent(request, form)
+
+
+async def run_as_sent(request: Request, form: str) -> Answer:
+    """Run a query that is long or unusual, or whose error has to be worded for the text that was sent."""
+    query = query_in_url(request) if request.method == "GET" else query_in_body(request)
+    if form != RESULTS:
+        return await stream(request, query)
+    planned = await plan_request(request, query)
+    if query.debug == "explain":
+        return json_response({"Results": explanation(planned.plan)})
+    return await run_planned(request, planned, form)
+
+
+async def run_planned(
+    request: Request, planned: PlannedQuery, form: str, needs_thread: bool = False, is_checked: bool = False
+) -> Answer:
+    begin = partial(begin_response, request, planned, form, is_checked)
+    begun = await request.server.query_threads.answer(planned, begin, needs_thread)
+    return answer_of(request, planned, begun, JSON_LINES if form == "jsonl" else JSON)
+
+
+def begin_response(request: Request, planned: PlannedQuery, form: str, is_checked: bool = False) -> Begun:
+    """Open a query, and write the beginning of its response. `is_checked`: a stream has run once without an error."""
+    context = planned.open()
+    if form != RESULTS:
+        response = planned.respond(context)
+        return begin_writing(response, stream_pieces(request, planned, response, form, is_checked))
+    etag = str(context.facts.result_etag)
+    fields = etag_field(etag) + (NO_CACHE if planned.shape.is_volatile else b"")
+    if request.has_cached(etag):
+        context.close()
+        return Begun(b"", fields, 304)
+    response = planned.respond(context)
+    return begin_writing(response, response.pieces(), fields)
+
+
+def begin_writing(response: QueryResponse, pieces: Iterator[bytes], fields: bytes = b"") -> Begun:
+    """Gather the first pieces of a response. Close the query if that fails, or if they are all."""
+    try:
+        first, has_ended = gather(pieces) if isinstance(response, Execution) else (b"".join(pieces), True)
+    except BaseException:
+        response.close()
+        raise
+    if not has_ended:
+        return Begun(first, fields, 200, pieces, response.close)
+    response.close()
+    return Begun(first, fields)
+
+
+def answer_of(request: Request, planned: PlannedQuery, begun: Begun, content_type: bytes) -> Answer:
+    if begun.rest is None:
+        return Response(begun.status, begun.first, begun.fields, content_type)
+    pieces = threaded(request.server.query_threads, chain(begun.first, begun.rest), begun.close, planned.job)
+    return StreamResponse(pieces, content_type, begun.fields)
+
+
+def query_in_body(request: Request) -> QueryRequest:
+    return with_flags(request, from_body(request.json_object(), request.body))
 
 
 def query_in_url(request: Request) -> QueryRequest:
@@ -252,28 +306,15 @@ def with_flags(request: Request, query: QueryRequest) -> QueryRequest:
     """Return the query with the options of the URL, and with the id of its trace."""
     if trace_id := trace_id_of(request):
         query = replace(query, trace_id=trace_id)
-    if not request.query:
-        return query
+    return replace(query, **flags_of(request)._asdict()) if request.query else query
+
+
+def flags_of(request: Request) -> Flags:
     debug = request.text("debug").lower()
     if debug not in ("", "entries", "explain"):
         raise InvalidArgument(f"the query parameter 'debug' must be entries or explain, got '{debug[:40]}'")
-    return replace(
-        query,
-        metadata_only=request.flag("metadataonly"),
-        debug=debug,
-        time_series_names=request.flag("addtimeseriesnames"),
-    )
-
-
-async def run_on_general_path(request: Request, query: QueryRequest) -> Answer:
-    """Plan and execute a query. Its response is streamed unless it is short."""
-    planned = await plan_request(request, query)
-    if query.debug == "explain":
-        return json_response({"Results": explanation(planned.plan)})
-    fields = etag_field(str(planned.result_etag)) + (NO_CACHE if planned.is_volatile else b"")
-    if request.has_cached(str(planned.result_etag)):
-        return Response(304, fields=fields)
-    return await execute(request, planned, Execution.pieces, JSON, fields)
+    metadata_only = request.flag("metadataonly")
+    return Flags(metadata_only, request.flag("addtimeseriesnames"), False, debug, request.flag("nativestages", True))
 
 
 async def execute(
@@ -284,67 +325,39 @@ async def execute(
     fields: bytes = b"",
 ) -> Answer:
     """Execute a query, whose response `write` yields in pieces. It is streamed unless it is short."""
-    threads = request.server.query_threads
-    query = planned.request
 
-    def begin() -> tuple[Execution, Iterator[bytes], bytes, bool]:
+    def begin() -> Begun:
         execution = planned.begin()
-        pieces = write(execution)
-        return execution, pieces, *gather_or_close(execution, pieces)
+        return begin_writing(execution, write(execution), fields)
 
-    if query.is_long or request.open_database().database.cold_reads.are_likely:  # however short it was before
-        execution, pieces, first, ended = await threads.run(begin, planned.job)
-    else:
-        timed_as = f"stream of {query.text}" if query.streams else query.text
-        execution, pieces, first, ended = await threads.answer(timed_as, request.server.clock, begin, planned.job)
-    if ended:
-        execution.close()
-        return Response(200, first, fields, content_type)
-    return StreamResponse(threaded(threads, chain(first, pieces), execution.close, planned.job), content_type, fields)
+    return answer_of(request, planned, await request.server.query_threads.answer(planned, begin), content_type)
 
 
-async def plan_request(request: Request, query: QueryRequest) -> PlannedQuery:
+async def with_known_indexes(request: Request, plan: Callable[[], Awaitable[T]]) -> T:
     """Plan a query. If its index is unknown, catch up with the cluster, which may have it, and try again."""
     try:
-        return await plan_request_now(request, query)
+        return await plan()
     except IndexDoesNotExist:
         if not await request.server.databases.catch_up(request.database_name):
             raise
-    return await plan_request_now(request, query)
+    return await plan()
+
+
+async def plan_request(request: Request, query: QueryRequest) -> PlannedQuery:
+    return await with_known_indexes(request, partial(plan_request_now, request, query))
 
 
 async def plan_request_now(request: Request, query: QueryRequest) -> PlannedQuery:
-    opened, server = request.open_database(), request.server
-    state = server.state
-    find = compare_exchange.finder(state, request.database_name)
-    raft_index = 0
-    if reads_cluster_state(query.text):  # only then, because reading the record copies it
-        if request.is_routed:  # the client may have written a value through another node
-            await server.databases.catch_up("")
-        raft_index = compare_exchange.versioner(state, opened.record)()
+    server = request.server
+    if request.is_routed and reads_cluster_state(query.text):
+        await server.databases.catch_up("")  # the client may have written a value through another node
+    opened = request.open_database()
+    pipelines = pipelines_of(server, opened)
     if opened.database.neighbours is not None and request.flag(MERGED):
         from pynori.server.sharding.merged_queries import plan_merged_query  # slow to import
 
-        return await plan_merged_query(server, opened, query, find, raft_index)
-    return await plan_query(
-        opened.database,
-        opened.indexes,
-        query,
-        server.scripts,
-        server.clock,
-        find,
-        raft_index,
-        opened.running_queries,
-    )
-
-
-def gather_or_close(execution: Execution, pieces: Iterator[bytes]) -> tuple[bytes, bool]:
-    """Return the beginning of a response, and whether that is all of it. Close the execution if it fails."""
-    try:
-        return gather(pieces)
-    except BaseException:
-        execution.close()
-        raise
+        return await plan_merged_query(server, opened, query)
+    return await plan_query(pipelines, query)
 
 
 def chain(first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
@@ -434,25 +447,31 @@ async def stream(request: Request, query: QueryRequest) -> Answer:
     if form == "csv":
         return await stream_table(request, replace(query, streams=True, time_series_names=True))
     planned = await plan_request(request, replace(query, streams=True))
-    may_fail_late = planned.plan.query.select is not None or planned.plan.query.filter is not None
 
     def first_run() -> None:
         with closing(planned.begin()) as first:
             deque(first.lines(), maxlen=0)
 
-    if may_fail_late and request.flag("checkfirst"):
+    is_checked = may_fail_late(planned) and request.flag("checkfirst")
+    if is_checked:
         await request.server.query_threads.run(first_run, planned.job)
-        may_fail_late = False  # if it fails after all, the connection is cut
+    return await run_planned(request, planned, form, is_checked=is_checked)
 
-    def write(execution: Execution) -> Iterator[bytes]:
-        pieces = execution.lines() if form == "jsonl" else execution.object_pieces()
-        if form == "jsonl" and is_from_node(request):
-            return with_failure_for_node(pieces, request.url)
-        if may_fail_late:  # the scans of Pynori 0.1.0 overlook an error at the end
-            return with_error_at_end(pieces, ERROR_ENDINGS[form], request.url)
-        return pieces
 
-    return await execute(request, planned, write, JSON_LINES if form == "jsonl" else JSON)
+def may_fail_late(planned: PlannedQuery) -> bool:
+    return planned.plan.query.select is not None or planned.plan.query.filter is not None
+
+
+def stream_pieces(
+    request: Request, planned: PlannedQuery, response: QueryResponse, form: str, is_checked: bool
+) -> Iterator[bytes]:
+    """Return the pieces of a stream. If one that was checked fails after all, the connection is cut."""
+    pieces = response.lines() if form == "jsonl" else response.object_pieces()
+    if form == "jsonl" and is_from_node(request):
+        return with_failure_for_node(pieces, request.url)
+    if may_fail_late(planned) and not is_checked:  # the scans of Pynori 0.1.0 overlook an error at the end
+        return with_error_at_end(pieces, ERROR_ENDINGS[form], request.url)
+    return pieces
 
 
 def stream_format(request: Request) -> str:

@@ -18,8 +18,8 @@ from pynori.http.handlers.patches import patch_answer
 from pynori.http.handlers.queries import plan_request
 from pynori.limits import BY_QUERY_BATCH
 from pynori.queries import by_query
+from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import QueryRequest, from_body
-from pynori.queries.service import parsed
 from pynori.rql.ast import Query, is_call
 from pynori.runtime.files.studio_files import PAGE_FIELDS, START, page_files
 from pynori.server.base.bodies import TEXT, typed

@@ -19,9 +19,9 @@ from pynori.http.handlers.queries import MERGED, body_for_url
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.http.sharding.query_parts import catch_up_for
 from pynori.queries.dependencies import reads_cluster_state
+from pynori.queries.plan.parsing import parsed
 from pynori.queries.plan.planner import selects_by_terms
 from pynori.queries.request import QueryRequest
-from pynori.queries.service import parsed
 from pynori.queries.values import Values
 from pynori.rql.ast import Query, SourceKind
 from pynori.runtime.net.calls import Streamed

@@ -31,9 +31,9 @@ from pynori.limits import BY_QUERY_AHEAD_SIZE_BYTES, BY_QUERY_BATCH, BY_QUERY_DE
 from pynori.queries import by_query
 from pynori.queries.by_query import ByQueryOptions
 from pynori.queries.json_text import decode, encode
+from pynori.queries.plan.parsing import parsed
 from pynori.queries.plan.planner import selects_by_terms
 from pynori.queries.request import QueryRequest, from_body
-from pynori.queries.service import parsed
 from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.time.durations import timespan_ms
 from pynori.server.base.operations import Operation

@@ -21,8 +21,8 @@ from pynori.http.sharding import query_responses as responses
 from pynori.http.sharding.orchestrator import Orchestrator, read_whole
 from pynori.http.sharding.query_responses import Pieces, Results, open_query, respond
 from pynori.limits import BY_QUERY_BATCH, FREQUENT_VALUES_DOCUMENTS_MAX, QUERY_PIECES_SIZE_BYTES
+from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest
-from pynori.queries.service import parsed
 from pynori.rql.ast import SourceKind
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server

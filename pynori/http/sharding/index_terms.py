@@ -23,7 +23,7 @@ from pynori.http.sharding.aggregates import is_map_reduce
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.indexes.entries import term_text
 from pynori.indexes.long_terms import check_keys, may_be_cut, terms_with_text
-from pynori.queries.results.execution import etag_number
+from pynori.queries.facts import etag_number
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.sharding.merged_queries import merged_groups

@@ -22,9 +22,9 @@ from pynori.http.sharding.query_parts import QueryParts
 from pynori.http.sharding.query_responses import closing_query, open_query, respond
 from pynori.http.sharding.rules import HERE, Rules, by_id, own
 from pynori.queries.dependencies import is_volatile
+from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import QueryRequest
 from pynori.queries.results import tables
-from pynori.queries.service import parsed
 from pynori.runtime.scheduling import gil
 from pynori.server.server import Server
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import closing, suppress
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -20,12 +21,15 @@ import msgspec
 from pynori.cluster.model.sharding import Shard
 from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationCanceled, Unavailable, with_our_errors
 from pynori.http.handlers import compare_exchange
+from pynori.http.handlers.queries import pipelines_of
 from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.json_text import decode, encode
+from pynori.queries.pipeline.planned import PlannedQuery, plan_query
+from pynori.queries.plan.parsing import parsed
 from pynori.queries.plan.planner import Plan, plan
 from pynori.queries.request import QueryRequest
 from pynori.queries.results.extensions import WantedExtensions
-from pynori.queries.service import PlannedQuery, parsed, plan_query
+from pynori.queries.sharding.native import open_natively
 from pynori.queries.sharding.part import Batch, Members, Opening, Part, PartExecution, Shown
 from pynori.queries.sharding.totals import Shares, Totals
 from pynori.queries.values import Values
@@ -62,12 +66,12 @@ async def plan_without_index(server: Server, group_name: str, request: QueryRequ
 
 
 def open_quickly(server: Server, request: QueryRequest, shards: Sequence[Shard]) -> list[Opening] | None:
-    """Try the fast path on this node's instances of some shards, without a call."""
+    """Try the native stages on this node's instances of some shards, without a call."""
     try:
         instances = [server.sharding.calls.find(shard.name, shard.group_id) for shard in shards]
     except Unavailable:
         return None
-    return server.sharding.quick_parts.open(instances, request)
+    return open_natively([pipelines_of(server, opened) for opened in instances], request)
 
 
 class QueryParts:
@@ -103,7 +107,7 @@ class QueryParts:
     ) -> Opening | Awaitable[Opening | Streamed]:
         """Open a part. If it stays open, its opening comes with its id and its lease."""
         request = decode_request(request_json)
-        if may_be_quick and (openings := self._server.sharding.quick_parts.open([opened], request)):
+        if may_be_quick and (openings := open_natively([pipelines_of(self._server, opened)], request)):
             return openings[0]
         return self._open_part(opened, request, known, wants_ids, NewIndex(new_index))
 
@@ -116,11 +120,7 @@ class QueryParts:
         instance.admit()  # it may have waited for its index
         run_series = partial(call_for_series, instance.shards, request)
         part = Part(planned, instance, Totals(known, instance.shard.number), wants_ids, run_series)
-        threads = self._server.query_threads
-        if part.may_block or request.is_long or opened.database.cold_reads.are_likely:
-            opening, execution = await threads.run(part.open, planned.job)
-        else:
-            opening, execution = await threads.answer(request.text, self._server.clock, part.open, planned.job)
+        opening, execution = await self._server.query_threads.answer(planned, part.open, part.may_block)
         if execution is None:
             return opening
         id = int.from_bytes(self._server.rand.random_bytes(7))  # unlike those of an earlier process
@@ -138,21 +138,8 @@ class QueryParts:
         return await self._plan_now(opened, request, creates_index=new_index is NewIndex.FOLLOW)
 
     async def _plan_now(self, opened: OpenDatabase, request: QueryRequest, creates_index: bool) -> PlannedQuery:
-        server = self._server
-        raft_index = 0
-        if reads_cluster_state(request.text):  # only then, because reading the record copies it
-            raft_index = compare_exchange.versioner(server.state, opened.record)()
-        return await plan_query(
-            opened.database,
-            opened.indexes,
-            request,
-            server.scripts,
-            server.clock,
-            compare_exchange.finder(server.state, opened.name),
-            raft_index,
-            opened.running_queries,
-            creates_index,
-        )
+        pipelines = pipelines_of(self._server, opened)
+        return await plan_query(pipelines, request if creates_index else replace(request, creates_index=False))
 
     async def read(self, opened: OpenDatabase, id: int, position: int, shown: Shown, count: int) -> Batch:
         """Return up to `count` outcomes from a position on, or for 0 the next sort keys."""

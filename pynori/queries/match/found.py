@@ -19,12 +19,13 @@ class Found:
 
     The other attributes allow faster ways to read the same matches, and are None where those do not apply.
 
+    page: the entries of the page, if they come from an index.
     entries: the index snapshot and the page's entries, if the results need nothing but their documents.
     scan: a scan of exactly the page's documents. Read either this or `rows`, which consumes it.
     candidates: returns the matches in a form that a `filter` can test without creating rows.
     """
 
-    __slots__ = ("candidates", "entries", "rows", "scan", "total")
+    __slots__ = ("candidates", "entries", "page", "rows", "scan", "total")
 
     def __init__(
         self,
@@ -33,7 +34,9 @@ class Found:
         entries: tuple[IndexSnapshot, Ids] | None = None,
         scan: SnapshotScan | None = None,
         candidates: Callable[[], Candidates] | None = None,
+        page: Ids | None = None,
     ) -> None:
+        self.page = page
         self.candidates = candidates
         self.scan = scan
         self.total = total

@@ -1,69 +1,210 @@
-"""Finds or creates the index for a query, waits for it if necessary, and opens it.
+"""Finds or creates the index for a query, waits for it if necessary, and opens the moment that the query reads.
 
-A query waits if it asks to, or if its automatic index has never been up to date. Otherwise it takes the index as it is,
-which may be stale. A waiting query needs only the writes that were made before the wait began. Once the index has
-those, it counts as not stale, whatever was written later. If the wait times out, the query gets what the index has.
+A query waits if it asks to, or if its automatic index has never been up to date. It then gets a moment that is not
+stale, and not older than the query. Any other query takes the index as it is, and so does one whose wait has timed out.
+
+The wait has two parts. Without a thread or a snapshot, the query lets the index's worker come near to the present. It
+then catches up with the rest itself (`indexes/indexer.py`).
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
-from pynori.errors import DatabaseClosed, OperationFailed
+from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationFailed
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.entries import analyzer_of
 from pynori.limits import QUERY_WAIT_MS_DEFAULT
 from pynori.queries.match.view import IndexView
 from pynori.queries.plan.planner import Access, Plan
+from pynori.queries.threads import leave_the_loop
 from pynori.text.analyzers import STANDARD, Analyzer
 
 if TYPE_CHECKING:
     from pynori_core.index import IndexSnapshot, IndexStore
 
+    from pynori.documents.database import Database
     from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
+    from pynori.indexes.moment import Moment
+    from pynori.queries.request import QueryRequest
+    from pynori.runtime.scheduling.loop_thread import OnLoop
+    from pynori.runtime.time.clock import Clock
     from pynori.spatial.options import SpatialOptions
 
 
+class IndexHost(NamedTuple):
+    """What a query needs of its database to get an index."""
+
+    indexes: Indexes
+    database: Database
+    clock: Clock
+    block_on: OnLoop
+
+
+def moment_at_once(index: Index, waits: bool, lock_wait_s: float = 0) -> Moment | None:
+    """Return the moment for a query, or None if getting it would block, or if the index has been replaced."""
+    moment = None
+    if waits and index.indexer is not None and not index.is_known_current:
+        moment = index.indexer.catch_up_briefly(lock_wait_s)
+    if moment is None:
+        moment = index.moment()
+    if index.successor is None and not (waits and moment.is_stale):
+        return moment
+    moment.close()
+    return None
+
+
+class IndexSource:
+    """The index of one request, and its wait for that index."""
+
+    __slots__ = ("_creates_index", "_end_ms", "_host", "_plan", "_reached", "_wait_ms", "index")
+
+    def __init__(self, host: IndexHost, plan: Plan, options: QueryRequest) -> None:
+        self._host = host
+        self._plan = plan
+        self._creates_index = options.creates_index
+        self._wait_ms = options.wait_ms  # None: the query does not wait, or not any longer
+        self._end_ms: float | None = None  # of the wait, once it has begun
+        self._reached: Index | None = None  # the index whose worker has come near enough
+        self.index: Index | None = None  # after `open`, the one that was opened
+
+    @property
+    def found(self) -> Index:
+        assert self.index is not None, "the index has been found"
+        return self.index
+
+    @property
+    def map_counts(self) -> tuple[int, int]:
+        """How many documents the index has tried to index, and how many of them have failed."""
+        progress = self.found.latest.progress
+        return progress.map_attempts, progress.map_errors
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the index is known, and `open` will not have to wait for its worker."""
+        return self.index is not None and (self._wait_ms is None or _is_near(self.index))
+
+    async def wait(self) -> None:
+        """Find the index, and wait for its worker. An automatic index is created if needed, also a second time.
+
+        Raises: IndexDoesNotExist; OperationFailed if the index has failed, or if its embedding model keeps failing
+        until the wait is over.
+        """
+        while True:
+            index = self.index = await self._find()
+            index.check_usable()
+            index.note_query()
+            is_new = index.is_auto and not index.was_current
+            if is_new and self._wait_ms is None and self._end_ms is None:
+                self._wait_ms = QUERY_WAIT_MS_DEFAULT
+            if self._wait_ms is None:
+                return
+            if _is_near(index) and not is_new:
+                self._reached = index
+                return
+            await self._wait_for_worker(index)
+            if not index.latest.is_deleted:
+                return
+
+    async def _find(self) -> Index:
+        indexes = self._host.indexes
+        needed = self._plan.requirements
+        if self._plan.access is Access.INDEX:
+            return indexes.find(self._plan.index_name)
+        assert needed is not None, "only a query for an automatic index comes here"
+        if not self._creates_index and indexes.covering(needed) is None:
+            raise IndexDoesNotExist(
+                "the query needs a new automatic index, and 'DisableAutoIndexCreation' forbids that"
+            )
+        return await indexes.for_need(needed)
+
+    async def _wait_for_worker(self, index: Index) -> None:
+        """Wait until the index has all that is written now."""
+        is_current = await index.wait_non_stale(None, max(0.0, self._left_ms()) / 1_000)
+        latest = index.latest
+        if latest.is_closed:
+            raise DatabaseClosed(f"The database was closed while the query waited for the index '{index.name}'.")
+        if not is_current and index.batch_failure and index.definition.may_embed:
+            raise OperationFailed(f"Index '{index.name}' cannot catch up: {index.batch_failure}")
+        if is_current:
+            self._reached = latest
+            if index.is_auto:
+                index.was_current = True
+        elif not latest.is_deleted:
+            self._wait_ms = None
+
+    def _left_ms(self) -> float:
+        now_ms = self._host.clock.monotonic_ms()
+        if self._end_ms is None:
+            self._end_ms = now_ms + (self._wait_ms or 0)
+        return self._end_ms - now_ms
+
+    def open(self) -> Moment:
+        """Return the moment that the query reads. This blocks, and on the event loop raises WouldBlock instead."""
+        while True:
+            index = self.index = self.found.latest
+            if index.is_deleted:
+                leave_the_loop()
+                self._host.block_on(self.wait)
+                continue
+            try:
+                moment = moment_at_once(index, self._wait_ms is not None) or self._catch_up(index)
+            except IndexDoesNotExist:
+                if not index.latest.is_deleted:
+                    raise
+                continue
+            if moment is not None:
+                return moment
+
+    def _catch_up(self, index: Index) -> Moment | None:
+        """Do the next step of the wait, and return the moment if that was the last."""
+        if index.successor is not None:
+            return None
+        leave_the_loop()
+        if index.indexer is not None and (index is self._reached or index.indexer.is_near):
+            moment = index.indexer.catch_up(self._host.clock.monotonic_ms() + self._left_ms())
+            if moment is not None and index.successor is None:
+                return moment
+            if moment is not None:
+                moment.close()
+        if self._left_ms() <= 0:
+            self._wait_ms = None
+        else:
+            self._host.block_on(lambda: self._wait_for_worker(index))
+        return None
+
+
+def _is_near(index: Index) -> bool:
+    return index.is_known_current or (index.indexer is not None and index.indexer.is_near)
+
+
 class OpenIndex:
-    """An index that a query may now read. It is stale if it lacks writes that the query should see."""
+    """The facts about an index that the stages of a query need. Any thread may use it."""
 
-    __slots__ = ("_analyzers", "_cutoffs", "_index", "_is_stale", "_original_index")
+    __slots__ = ("_analyzers", "_index", "_settled")
 
-    def __init__(self, index: Index, is_stale: bool, cutoffs: tuple[int, ...] = ()) -> None:
-        """`cutoffs` are the arguments of `Index.is_stale`, for checking a successor if the index gets replaced."""
-        self._original_index = index
-        # The index whose definition applies. It becomes a static index's successor once that is read.
+    def __init__(self, index: Index) -> None:
         self._index = index
-        self._is_stale = is_stale
-        self._cutoffs = cutoffs
+        self._settled = (index.is_replacement, index.definition, index.settings.always_scores)
         self._analyzers: dict[str, tuple[object, Analyzer]] = {}  # by field, with the definition that has named each
+
+    def describes(self, index: Index | None) -> bool:
+        """Return whether what was planned with this object holds for an index as it is now."""
+        if index is not self._index:
+            return False
+        is_replacement, definition, always_scores = self._settled
+        is_same = index.definition is definition and index.is_replacement == is_replacement
+        return is_same and index.settings.always_scores == always_scores
 
     @property
     def etag(self) -> tuple[object, ...]:
         """The properties of the index that go into a result's etag, apart from its last commit."""
-        return self._index.name, self._index.created, self._is_stale
+        return self._index.name, self._index.created
 
     @property
     def index(self) -> Index:
         return self._index
-
-    @property
-    def was_stale(self) -> bool:
-        """Whether it was stale when the query had found it and waited for it."""
-        return self._is_stale
-
-    @property
-    def txn_id(self) -> int:
-        """The id of the index's last commit."""
-        with self._index.read() as snapshot:
-            return snapshot.txn_id
-
-    @property
-    def map_counts(self) -> tuple[int, int]:
-        """How many documents it has tried to index, and how many of them have failed."""
-        progress = self._index.latest.progress
-        return progress.map_attempts, progress.map_errors
 
     @property
     def store(self) -> IndexStore | None:
@@ -99,14 +240,8 @@ class OpenIndex:
     def is_auto(self) -> bool:
         return self._index.is_auto
 
-    @property
-    def is_deleted(self) -> bool:
-        """Whether it was deleted, and no other index has taken its place."""
-        return self._index.latest.is_deleted
-
-    def view(self, snapshot: IndexSnapshot | None = None) -> IndexView:
-        """Return an IndexView of the given snapshot, or of a newly opened one. Any thread may call this."""
-        snapshot, is_stale = self._read() if snapshot is None else (snapshot, self._is_stale)
+    def view(self, snapshot: IndexSnapshot) -> IndexView:
+        """Return an IndexView of a snapshot of the index."""
         index = self._index
         return IndexView(
             index.name,
@@ -116,23 +251,10 @@ class OpenIndex:
             _declared(index),
             self._analyzer,
             self._spatial,
-            is_stale,
             index.embedder,
             index.settings.vector_defaults,
             self.stores_beside_results,
         )
-
-    def _read(self) -> tuple[IndexSnapshot, bool]:
-        """A snapshot, and whether it is stale. The index may have been reset or replaced while the query waited."""
-        while True:
-            latest = self._index.latest
-            is_stale = self._is_stale or (latest is not self._original_index and latest.is_stale(*self._cutoffs))
-            snapshot = latest.read()
-            if latest.successor is None:
-                if not latest.is_auto:
-                    self._index = latest
-                return snapshot, is_stale
-            snapshot.close()
 
     def _analyzer(self, field: str) -> Analyzer:
         """Return the analyzer of a field. It is cached until the index gets another definition."""
@@ -151,49 +273,9 @@ class OpenIndex:
         return options_from(None if options is None else options.to_json())
 
 
-async def open_index(indexes: Indexes, plan: Plan, wait_ms: int | None) -> OpenIndex:
-    """Return the index for a plan. An automatic one is created if needed, and again if it is deleted during the wait.
-
-    `wait_ms` is how long to wait at most for the index to catch up with the present.
-
-    Raises: IndexDoesNotExist; OperationFailed if the index has failed, or if its embedding model keeps failing until
-    the wait is over.
-    """
-    while True:
-        opened = await _find_and_wait(indexes, plan, wait_ms)
-        if not opened.is_deleted:
-            return opened
-
-
-async def _find_and_wait(indexes: Indexes, plan: Plan, wait_ms: int | None) -> OpenIndex:
-    index = await _find(indexes, plan)
-    index.check_usable()
-    index.note_query()
-    cutoffs = index.cutoffs()
-    if wait_ms is None:
-        if not index.is_auto or index.was_current:
-            return OpenIndex(index, index.is_stale(), cutoffs)
-        wait_ms = QUERY_WAIT_MS_DEFAULT
-    is_current = await index.wait_non_stale(None, wait_ms / 1_000)
-    if index.latest.is_closed:
-        raise DatabaseClosed(f"The database was closed while the query waited for the index '{index.name}'.")
-    if not is_current and index.batch_failure and index.definition.may_embed:
-        raise OperationFailed(f"Index '{index.name}' cannot catch up: {index.batch_failure}")
-    if index.is_auto and is_current:
-        index.was_current = True
-    return OpenIndex(index, not is_current, cutoffs)
-
-
 def _declared(index: Index) -> frozenset[str] | None:
     """The fields that a query may name: those that the maps give, and those with options."""
     declared = index.declared_fields
     if declared is None or isinstance(index.definition, AutoIndexDefinition):
         return declared
     return declared | frozenset(index.definition.fields)
-
-
-async def _find(indexes: Indexes, plan: Plan) -> Index:
-    if plan.access is Access.INDEX:
-        return indexes.find(plan.index_name)
-    assert plan.requirements is not None, "only a query for an automatic index comes here"
-    return await indexes.for_need(plan.requirements)

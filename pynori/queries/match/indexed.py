@@ -1,18 +1,21 @@
 """Runs one query against one index: finds the matches, orders and scores them, and turns a page of them into rows.
 
-`IndexedQuery` first tries a native plan of the engine (`native.py`). If that declines, it uses the general
-implementation in Python: `matcher.py` for the condition and `order.py` for the order.
+`IndexedQuery` first tries a native plan of the engine (`native.py`). If that declines, it uses the Python
+form: `matcher.py` for the condition and `order.py` for the order.
 """
 
 from __future__ import annotations
 
+import asyncio
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
-from pynori_core.index import Ordered
+from pynori_core.index import Matches, Ordered
+from pynori_core.plans import NotNative
+from pynori_core.plans import Plan as NativePlan
 
 from pynori.indexes.entries import STORED_PREFIX
 from pynori.limits import QUERY_ROWS_BATCH
@@ -24,7 +27,7 @@ from pynori.queries.match.found import Found
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.matcher import Matcher
 from pynori.queries.match.names import IndexNames
-from pynori.queries.match.native import DECLINED, Compiler
+from pynori.queries.match.native import DECLINED, Compiler, require
 from pynori.queries.match.order import Orderer, Sort, no_sorters, place_order
 from pynori.queries.match.patterns import Finder, RegularExpressions
 from pynori.queries.match.rows import Row
@@ -32,14 +35,20 @@ from pynori.queries.match.vectors import Vectors
 from pynori.queries.match.view import IndexView
 from pynori.queries.plan.grouping import order_of
 from pynori.queries.plan.planner import Page, Plan
+from pynori.queries.threads import TooLongForTheLoop
 from pynori.queries.values import Values
-from pynori.rql.ast import Call, Query, included, is_call
+from pynori.rql.ast import Call, Expression, Query, included, is_call
+from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
 
+    from pynori.queries.match.index_plans import IndexPlans
     from pynori.queries.match.more_like_this import Likeness
     from pynori.queries.match.places import Places
+
+# Sorting cannot be interrupted by a deadline, so more matches than these are sorted in a thread, not on the event loop.
+LOOP_MATCHES_MAX: Final = 100_000
 
 
 def is_intersection(query: Query) -> bool:
@@ -61,7 +70,8 @@ class IndexedQuery:
         once: bool,
         keeps: bool = False,
         sort: Sort = no_sorters,
-        names: IndexNames | None = None,
+        plans: IndexPlans | None = None,
+        is_native: bool = True,
     ) -> None:
         """Prepare a query over a view of an index.
 
@@ -69,7 +79,8 @@ class IndexedQuery:
         once: a document with several matching entries counts only once, by its first entry.
         keeps: rows get the fields that the index stores.
         sort: runs a custom sorter.
-        names: the field names of the view's snapshot, if the caller already has them.
+        plans: those that are kept for the query's shape. Without them, a native plan is compiled for this request.
+        is_native: a native plan may be tried.
         """
         query = plan.query
         self.plan = plan
@@ -80,9 +91,15 @@ class IndexedQuery:
         self._keeps = keeps
         self._find = find
         self._sort = sort
-        self.names = names or IndexNames(view.snapshot, query, auto=view.auto, declared=view.declared)
+        self._plans = plans
+        self._is_native = is_native
+        self.has_matched_natively = False
+        if plans is None:
+            self.names = IndexNames(view.snapshot, query, auto=view.auto, declared=view.declared)
+        else:
+            self.names = plans.names_for(view.snapshot)
 
-    # The parts of the general implementation. They are created on demand, since most queries need none of them.
+    # The parts of the Python form. They are created on demand, since most queries need none of them.
 
     @cached_property
     def _patterns(self) -> RegularExpressions:
@@ -133,15 +150,20 @@ class IndexedQuery:
     def _find_page(self, page: Page) -> Found:
         query = self.plan.query
         index = self.view.snapshot
+        is_unconditional = query.where is None and not self._is_fanned_out
+        if self._plans is not None or not is_unconditional:
+            found = self._found_natively(page)
+            if found is not None:
+                return found
+        self.has_matched_natively = False
         orders = order_of(query)
-        if query.where is None and not self._is_fanned_out:
+        if is_unconditional:
             # Walking the field that orders them finds the page without a set of all entries.
+            _leave_loop_to_sort(index.entry_count)
             ids = self.orderer.page(None, orders, page.skip, page.take)
             return self._found(index.entry_count, ids)
-        found = self._found_natively(page)
-        if found is not None:
-            return found
         matches = self.matcher.where(query.where)
+        _leave_loop_to_sort(len(matches))
         # RavenDB's clients count by `limit 0`, and expect the number of entries.
         if self._is_fanned_out and (page.limited != 0 or is_intersection(query)):
             ordered = index.distinct_documents(self.orderer.page(matches, orders, 0, len(matches)))
@@ -152,26 +174,67 @@ class IndexedQuery:
     def scores(self, ids: Ids) -> Column | None:
         """Return the score of each entry that was found, or None if nothing ranks them."""
         ranked = ids.scores if isinstance(ids, Ordered) else None
-        return self.words.scores(ids) if ranked is None else ranked
+        return self.words.scores(ids) if ranked is None and not self.has_matched_natively else ranked
+
+    def searched_words(self) -> Mapping[str, Sequence[str]]:
+        """Return the words that matching has searched for, by field."""
+        if not self.has_matched_natively:
+            return self.words.searched
+        assert self._plans is not None
+        compiler = self._plans.compiler_for(self.view.snapshot)
+        assert compiler is not None
+        return compiler.searched(self.values)
+
+    @property
+    def _may_be_native(self) -> bool:
+        """A native plan takes numbers as doubles, and does not count its memory."""
+        return self._is_native and not (self.values.exact_numbers or memory.is_limited())
 
     def _found_natively(self, page: Page) -> Found | None:
-        """Do the work of `found` with a native plan, or return None if none can.
-
-        A native plan does not count its memory or record words for highlighting, so queries that need either are
-        excluded.
-        """
+        """Do the work of `found` with a native plan, or return None if none can."""
         query = self.plan.query
         index = self.view.snapshot
-        values = self.values
-        if self._is_fanned_out or values.exact_numbers or memory.is_limited() or included(query, "highlight"):
+        if self._is_fanned_out or not self._may_be_native:
             return None
         try:
-            plan = Compiler(query, self.names, self.view).plan(index)
-            ids = plan.page(index, dict(values.parameters), page.skip, page.take)
+            if self._plans is None:
+                require(not included(query, "highlight"))
+                plan = Compiler(query, self.names, self.view).plan(index)
+                parameters = dict(self.values.parameters)
+            else:
+                plan = _present(self._plans.plan_for(index))
+                parameters = self._plans.parameters_for(self.values, self.documents)
+            return self.found_in(plan.page(index, parameters, page.skip, page.take))
         except DECLINED:
             return None
-        is_plain = not self.view.reduced and ids.scores is None and place_order(query.order_by) is None
+
+    def found_in(self, ids: Ordered) -> Found:
+        """Describe a page that a native plan has found."""
+        self.has_matched_natively = True
+        is_plain = not self.view.reduced and ids.scores is None and place_order(self.plan.query.order_by) is None
         return self._found_entries(ids.total or 0, ids, is_plain)
+
+    def all_matches(self) -> Matches:
+        """Return all entries for which the query's condition holds, without order or scores."""
+        plan = self._plans.plan_for(self.view.snapshot) if self._plans is not None and self._may_be_native else None
+        matches = self._native_matches(plan, None)
+        self.has_matched_natively = matches is not None
+        return self.matcher.where(self.plan.query.where) if matches is None else matches
+
+    def matches_of_range(self, condition: Expression, within: Matches) -> Matches:
+        """Return the entries among some matches for which a condition of a facet holds."""
+        plans = self._plans if self._may_be_native else None
+        plan = None if plans is None else plans.range_plan_for(self.view.snapshot, condition)
+        matches = self._native_matches(plan, within)
+        return self.matcher.match(condition, within, False) if matches is None else matches
+
+    def _native_matches(self, plan: NativePlan | None, within: Matches | None) -> Matches | None:
+        if plan is None or self._plans is None:
+            return None
+        try:
+            return plan.matches(self.view.snapshot, self._plans.parameters_for(self.values, self.documents), within)
+        except DECLINED:
+            return None
 
     def _found(self, total: int, ids: Ids) -> Found:
         rows_need_more = self.view.reduced or self.words.ranks or place_order(self.plan.query.order_by) is not None
@@ -181,7 +244,7 @@ class IndexedQuery:
         """Describe the entries of a page. They are plain if their rows would hold nothing but their documents."""
         entries = (self.view.snapshot, ids) if is_plain else None
         candidates = partial(EntryCandidates, self.view, self.documents, ids, self._rows)
-        return Found(total, self._rows(ids), entries, candidates=candidates)
+        return Found(total, self._rows(ids), entries, candidates=candidates, page=ids)
 
     @property
     def _is_fanned_out(self) -> bool:
@@ -238,3 +301,14 @@ class IndexedQuery:
                 if distances is not None and math.isfinite(distances[position]):
                     row.distance = float(distances[position])
                 yield row
+
+
+def _present(plan: NativePlan | None) -> NativePlan:
+    if plan is None:
+        raise NotNative
+    return plan
+
+
+def _leave_loop_to_sort(match_count: int) -> None:
+    if match_count > LOOP_MATCHES_MAX and asyncio._get_running_loop() is not None and jobs.current() is not None:
+        raise TooLongForTheLoop

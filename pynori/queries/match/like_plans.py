@@ -8,7 +8,6 @@ only small sources in indexes of moderate size, and raises NotNative for all oth
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -18,10 +17,11 @@ from pynori_core.plans import NotNative
 from pynori.queries.match import ids
 from pynori.queries.match.fulltext import tokens_of
 from pynori.queries.match.more_like_this import Likeness, read_call, telling_words, wanted_fields
-from pynori.queries.values import Values
+from pynori.queries.values import UNUSED_TIME, Values
 from pynori.rql.ast import Call, Comparison, Expression
 
 if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot
     from pynori_core.index import IndexField, IndexSnapshot, Matches
     from pynori_core.plans import Condition
 
@@ -30,9 +30,6 @@ if TYPE_CHECKING:
 SOURCE_SIZE_BYTES_MAX: Final = 16_384  # of the JSON of the source, and of that of the stop words
 SOURCE_ENTRIES_MAX: Final = 16  # The most entries that the source may have in the index.
 INDEX_ENTRIES_MAX: Final = 200_000  # A limit, because the entries of every word of the source are counted.
-_UNUSED_TIME: Final = datetime.min.replace(tzinfo=UTC)  # literals and parameters never read the present time
-
-ReadJson = Callable[[str], bytes | None]  # returns a document by its id
 
 
 class PlannedLikeness:
@@ -41,13 +38,14 @@ class PlannedLikeness:
     The call's source is a value, or `id() =` a value. Any thread may call this object.
     """
 
-    def __init__(self, call: Call, analyzer: Callable[[str], Analyzer], read_json: ReadJson) -> None:
+    def __init__(self, call: Call, analyzer: Callable[[str], Analyzer], documents_parameter: str) -> None:
+        """`documents_parameter` is the name of the parameter that has the query's snapshot of the documents."""
         self._call = call
         self._analyzer = analyzer
-        self._read_json = read_json
+        self._documents_parameter = documents_parameter
 
     def __call__(self, snapshot: IndexSnapshot, parameters: dict[str, Any]) -> Condition:
-        values = Values(parameters, _UNUSED_TIME)
+        values = Values(parameters, UNUSED_TIME)
         source_argument = self._call.arguments[0]
         if snapshot.entry_count > INDEX_ENTRIES_MAX:
             raise NotNative
@@ -56,7 +54,8 @@ class PlannedLikeness:
             if not isinstance(json, str) or len(json) > SOURCE_SIZE_BYTES_MAX:
                 raise NotNative
         match = partial(_match_id, snapshot, values)
-        source, options, stop_words = read_call(self._call, values, snapshot, match, self._load)
+        load = partial(_load, parameters[self._documents_parameter])
+        source, options, stop_words = read_call(self._call, values, snapshot, match, load)
         if len(source.entries) > SOURCE_ENTRIES_MAX:
             raise NotNative
         fields = wanted_fields(snapshot, options)
@@ -72,14 +71,16 @@ class PlannedLikeness:
             raise NotNative
         return tokens_of(self._analyzer, field, text)
 
-    def _load(self, id: str) -> dict[str, Any] | None:
-        json = self._read_json(id)
-        if json is None:
-            return None
-        if len(json) > SOURCE_SIZE_BYTES_MAX:
-            raise NotNative
-        document: dict[str, Any] = msgspec.json.decode(json)
-        return document
+
+def _load(documents: DocumentSnapshot, id: str) -> dict[str, Any] | None:
+    stored = documents.get(id)
+    if stored is None:
+        return None
+    json = stored.json
+    if len(json) > SOURCE_SIZE_BYTES_MAX:
+        raise NotNative
+    document: dict[str, Any] = msgspec.json.decode(json)
+    return document
 
 
 def _match_id(snapshot: IndexSnapshot, values: Values, condition: Expression) -> Matches:

@@ -53,18 +53,18 @@ if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot
     from pynori_core.plans import Condition, Distance, Point, Slot
 
-    from pynori.queries.match.like_plans import ReadJson
     from pynori.queries.match.lucene_plans import TextField
     from pynori.queries.match.view import IndexView
     from pynori.spatial.options import SpatialOptions
     from pynori.text.analyzers import Analyzer
 
 
-# The exceptions that mean "use the general path", which then reports any real error. Any other exception is a bug,
+# The exceptions that mean "use the Python form", which then reports any real error. Any other exception is a bug,
 # which must fail the query instead of only making it slower.
 DECLINED: Final = (NotNative, PynoriError)
 # The parameter with the seed for a `random()` that names none. No query can spell this name.
 SEED_PARAMETER: Final = "seed of random()"
+DOCUMENTS_PARAMETER: Final = "snapshot of the documents"  # likewise, for `moreLikeThis()`
 _WORD_CONDITIONS: Final = ("search", "fuzzy", "proximity", "lucene")
 
 
@@ -93,14 +93,14 @@ class Compiler:
         names: IndexNames,
         view: IndexView,
         vector_defaults: Callable[[], tuple[float, int]] | None = None,
-        read_json: ReadJson | None = None,
+        reads_documents: bool = False,
     ) -> None:
         """Compile the query's condition.
 
         `vector_defaults` returns the index's current defaults for vector searches. Without it, the view's are always
-        used. `read_json` returns a document by its id. Without it, `moreLikeThis` is declined.
+        used. With `reads_documents`, plans get DOCUMENTS_PARAMETER. Without it, `moreLikeThis` is declined.
         """
-        self._read_json = read_json
+        self._reads_documents = reads_documents
         view_defaults = view.vector_defaults
         self._vector_defaults = vector_defaults or (lambda: view_defaults)
         self._is_highlighted = bool(included(query, "highlight"))
@@ -155,6 +155,11 @@ class Compiler:
                 searches.append((path.without(self._names.alias).text, analyzer, node.arguments[1]))
         return tuple(searches)
 
+    @staticmethod
+    def is_condition(node: Expression) -> bool:
+        """Return whether a node among the arguments of a facet may be one of its ranges."""
+        return isinstance(node, Comparison | And | Between)
+
     def unordered(self, condition: Expression) -> Plan:
         """Return a plan that matches another condition on the same index, in no particular order."""
         return Plan(self._compile(condition, False), _written_as)
@@ -181,11 +186,11 @@ class Compiler:
         """Return the condition for the telling words, and the one that leaves out a source in the index."""
         from pynori.queries.match.like_plans import PlannedLikeness
 
-        if self._read_json is None or len(call.arguments) not in (1, 2):
+        if not self._reads_documents or len(call.arguments) not in (1, 2):
             raise NotNative
         source, *options = call.arguments
         require(all(isinstance(option, Literal | Parameter) for option in options))
-        words = ("computed", PlannedLikeness(call, self.analyzer, self._read_json))
+        words = ("computed", PlannedLikeness(call, self.analyzer, DOCUMENTS_PARAMETER))
         if isinstance(source, Literal | Parameter):
             return (words,)
         require(isinstance(source, Comparison) and source.operator == "=" and is_id(source.left))

@@ -33,7 +33,6 @@ class IndexView(msgspec.Struct, frozen=True):
     declared: frozenset[str] | None  # the fields that it can have; None if it can have any
     analyzer: Callable[[str], Analyzer]  # returns the analyzer of a full-text field
     spatial: Callable[[str], SpatialOptions] = _default_spatial  # returns the options of a spatial field
-    is_stale: bool = False
     embedder: Embedder | None = None
     vector_defaults: tuple[float, int] = (0.0, VECTOR_CANDIDATES_DEFAULT)  # minimum similarity, and candidates
     stores_beside_results: bool = False  # its groups may have stored dynamic fields, which are not in their JSON

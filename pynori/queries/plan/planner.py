@@ -8,8 +8,10 @@ requirements.py works out which fields the automatic index needs.
 from __future__ import annotations
 
 import sys
-from dataclasses import dataclass, field
 from enum import Enum
+from typing import Protocol
+
+import msgspec
 
 from pynori.errors import InvalidQuery
 from pynori.indexes.auto import AutoIndexDefinition
@@ -37,8 +39,16 @@ class Access(Enum):
     AUTO_INDEX = "auto index"
 
 
-@dataclass(frozen=True, slots=True)
-class Page:
+class Paging(Protocol):
+    """The page that a request asks for."""
+
+    @property
+    def start(self) -> int: ...
+    @property
+    def page_size(self) -> int: ...
+
+
+class Page(msgspec.Struct, frozen=True):
     """The results to return: at most `take`, after skipping `skip`. `limited` is the query's own `limit`, if any."""
 
     skip: int
@@ -46,8 +56,7 @@ class Page:
     limited: int | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Plan:
+class Plan(msgspec.Struct, frozen=True):
     """How a query reaches its documents, with the details that this kind of access needs.
 
     collection: as the query spells it; None for everything, and for named indexes. ids: in lower case, in order.
@@ -62,7 +71,7 @@ class Plan:
     prefix: str = ""
     index_name: str = ""
     requirements: AutoIndexDefinition | None = None
-    reasons: tuple[str, ...] = field(default=(), compare=False)
+    reasons: tuple[str, ...] = ()
 
     @property
     def matched_page(self) -> Page:
@@ -105,6 +114,17 @@ def plan(query: Query, request: QueryRequest, values: Values) -> Plan:
         )
     ids = document_ids(query.where, values)
     return Plan(query, Access.IDS, page, collection, ids=ids, reasons=("documents are found by their ids",))
+
+
+def for_request(shape_plan: Plan, request: Paging, values: Values) -> Plan:
+    """Return a plan for another request of the same shape. Raises InvalidQuery."""
+    query = shape_plan.query
+    page = page_of(query, request, values)
+    if shape_plan.access is Access.IDS and query.where is not None:
+        return msgspec.structs.replace(shape_plan, page=page, ids=document_ids(query.where, values))
+    if shape_plan.access is Access.PREFIX and query.where is not None and (prefix := prefix_of_ids(query.where)):
+        return msgspec.structs.replace(shape_plan, page=page, prefix=values.text(prefix, "the prefix of an id"))
+    return msgspec.structs.replace(shape_plan, page=page)
 
 
 def explanation(plan: Plan) -> list[dict[str, str]]:
@@ -162,7 +182,7 @@ def _collection(query: Query) -> str | None:
     return None if query.source.kind is SourceKind.ALL_DOCUMENTS else query.source.name
 
 
-def page_of(query: Query, request: QueryRequest, values: Values) -> Page:
+def page_of(query: Query, request: Paging, values: Values) -> Page:
     """Combine the query's `limit` with the request's page: the later start and the smaller size apply."""
     skip = values.count(query.skip, "the start of limit") if query.skip is not None else None
     take = values.count(query.take, "the size of limit") if query.take is not None else None

@@ -24,7 +24,7 @@ from pynori.text.filters import lower
 if TYPE_CHECKING:
     from pynori_core.index import IndexSnapshot
 
-    from pynori.queries.results.facets import Facets
+    from pynori.queries.results.facets import Facet, Facets
 
 
 # The finished results, and for each the fields of its stand-in row.
@@ -47,12 +47,15 @@ def _answer_json(result: Mapping[str, Any]) -> bytes:
     )
 
 
-def through_terms(reading: IndexedQuery) -> tuple[Found, Finished]:
-    """Run a query for facets or suggestions, and return its rows and their projector. Paging does not apply."""
+def through_terms(reading: IndexedQuery, facets: list[Facet] | None = None) -> tuple[Found, Finished]:
+    """Run a query for facets or suggestions, and return its rows and their projector. Paging does not apply.
+
+    `facets` are those that the query selects, if the caller has kept them.
+    """
     select = reading.plan.query.select
     assert select is not None, "selects_by_terms says that this query selects a function of terms"
     function_name = next(field.expression.name for field in select.fields if isinstance(field.expression, Call))
-    return finished_rows(reading, ANSWERS[function_name](reading))
+    return finished_rows(reading, _facets(reading, facets) if facets else ANSWERS[function_name](reading))
 
 
 def finished_rows(reading: IndexedQuery, finished: Answers) -> tuple[Found, Finished]:
@@ -73,13 +76,15 @@ def _suggestions(reading: IndexedQuery) -> Answers:
     return answers, [{} for _ in answers]
 
 
-def _facets(reading: IndexedQuery) -> Answers:
+def _facets(reading: IndexedQuery, selected_facets: list[Facet] | None = None) -> Answers:
     from pynori.queries.results.facets import facets_of
 
-    selected_facets = facets_of(reading.plan.query, reading.values, reading.load)
-    matches = reading.matcher.where(reading.plan.query.where)
+    selected_facets = selected_facets or facets_of(reading.plan.query, reading.values, reading.load)
+    matches = reading.all_matches()
     reader = facet_reader(reading)
     answers = [reader.answer(facet, matches) for facet in selected_facets]
+    if not reading.plan.query.includes:
+        return answers, [{} for _ in answers]
     return answers, [named_terms(facet.path, result) for facet, result in zip(selected_facets, answers, strict=True)]
 
 
@@ -87,8 +92,7 @@ def facet_reader(reading: IndexedQuery) -> Facets:
     """Return the object that computes facets on the query's snapshot of the index."""
     from pynori.queries.results.facets import Facets
 
-    match = reading.matcher.match
-    return Facets(reading.view.snapshot, reading.names.find, lambda condition, within: match(condition, within, False))
+    return Facets(reading.view.snapshot, reading.names.find, reading.matches_of_range)
 
 
 # The function that computes each kind of result.

@@ -1,4 +1,4 @@
-"""Builds the response to one query: reads its matches in batches, projects them, and writes the JSON in pieces.
+"""The Python forms of the stages after matching: filters the matches in batches, projects them, and writes the JSON.
 
 Each match is a *row*. It may be dropped by the `filter` or by `distinct`, and the projection may turn it into no result
 (a *gap*), one result or several. Includes and highlights are collected along the way, and follow the results. With a
@@ -13,12 +13,12 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain, islice
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
+import msgspec
 from pynori_core.base import xxh3_64_of
 
 from pynori.errors import InvalidQuery, JavaScriptError, LimitExceeded
@@ -30,24 +30,21 @@ from pynori.queries.match.found import Found
 from pynori.queries.match.loads import load_documents
 from pynori.queries.match.rows import Row
 from pynori.queries.options import Options
-from pynori.queries.plan.planner import Access, Page
+from pynori.queries.plan.planner import Page
 from pynori.queries.request import PAGE_SIZE_MAX
+from pynori.queries.results.by_terms import RawEntries
 from pynori.queries.results.filtering import Filter
 from pynori.queries.results.includes import IncludeClause, Includes
 from pynori.queries.results.projection import MetadataOnly, Projector, ScriptResults, WholeDocuments
 from pynori.queries.results.whole import ScannedResults, WholeResults
-from pynori.queries.timings import Timings, span
+from pynori.queries.timings import span
 from pynori.queries.values import Values
-from pynori.rql.ast import Path, Query, included
+from pynori.rql.ast import Query, included
 from pynori.runtime.scheduling import gil
-from pynori.runtime.time.clock import Clock, wire_time
 
 if TYPE_CHECKING:
-    from pynori_core.documents import DocumentSnapshot
-
-    from pynori.queries.plan.planner import Plan
+    from pynori.queries.context import QueryContext
     from pynori.queries.results.highlights import Highlightings
-    from pynori.queries.running import RunningQuery
 
 
 class Explanations:
@@ -110,116 +107,50 @@ class Distinct:
 
 
 Item = TypeVar("Item")
+Rendered = bytes | list[bytes] | None  # what a projection makes of one row
+SHORT_PAGE_ROWS_MAX: Final = 128
 ROW_ERRORS = (InvalidQuery, JavaScriptError)  # The errors of a projection that are caused by a single row.
 NOTHING_INCLUDED: Mapping[tuple[str, str], None] = MappingProxyType({})
 
 
-@dataclass(slots=True)
-class Facts:
-    """The statistics that a response reports about itself, such as its index and its total count."""
+class ResultStages(msgspec.Struct):
+    """The stages that turn the matches of one request into its response."""
 
-    index_name: str
-    node_tag: str
-    result_etag: int
-    is_stale: bool = False
-    index_time: str = ""
-    query_time: str = ""
-    total: int = 0
-    skipped: int = 0  # matches that gave no result
-    scanned: int | None = None  # matches that the `filter` has tested; None without a filter
-    capped: int | None = None  # the number of results that `limit` leaves; None without a limit
-    more: dict[str, Any] = field(default_factory=dict)  # Highlightings, Explanations, Timings, counters and the like
-
-    def ending(self, included_paths: Sequence[Path], clock: Clock, began_ms: float) -> dict[str, Any]:
-        """Return the members that follow the results and the includes of any response."""
-        now = wire_time(clock.now())
-        ending: dict[str, Any] = {
-            "TotalResults": self.total,
-            "LongTotalResults": self.total,
-            "SkippedResults": self.skipped,
-            "DurationInMs": int(clock.monotonic_ms() - began_ms),
-            "IncludedPaths": [path.text for path in included_paths] or None,
-            "IndexName": self.index_name,
-            "IndexTimestamp": self.index_time or now,
-            "LastQueryTime": self.query_time or now,
-            "IsStale": self.is_stale,
-            "ResultEtag": self.result_etag,
-            "NodeTag": self.node_tag,
-        }
-        if self.capped is not None:
-            ending["CappedMaxResults"] = self.capped
-        if self.scanned is not None:
-            ending["ScannedResults"] = self.scanned
-        return ending
-
-    def stream_start(self, clock: Clock) -> dict[str, Any]:
-        """Return the members that a streamed response begins with."""
-        return {
-            "ResultEtag": self.result_etag,
-            "IsStale": self.is_stale,
-            "IndexName": self.index_name,
-            "TotalResults": self.total,
-            "IndexTimestamp": self.index_time or wire_time(clock.now()),
-        }
+    projector: Projector
+    includes: IncludeClause
+    filter: Filter | None = None
+    highlights: Highlightings | None = None
+    unranked_score: float | None = None  # to report for rows that have none
+    included: Mapping[tuple[str, str], None] = NOTHING_INCLUDED  # by the query's scripts; it grows while they run
+    match: Callable[[Page], Found] | None = None  # finds the matches of another page, which fill gaps in this one
 
 
 class Execution:
-    """Produces the response to one query. The caller must close it, and a second `close` does nothing."""
+    """Produces the response to one query. The caller must close it, which closes its context."""
 
-    def __init__(
-        self,
-        plan: Plan,
-        found: Found,
-        projector: Projector,
-        facts: Facts,
-        snapshot: DocumentSnapshot,
-        values: Values,
-        clock: Clock,
-        *,
-        metadata_only: bool = False,
-        streams: bool = False,
-        close: Callable[[], None] | None = None,
-        highlights: Highlightings | None = None,
-        timings: Timings | None = None,
-        running: RunningQuery | None = None,
-        included: Mapping[tuple[str, str], None] = NOTHING_INCLUDED,
-        filter: Filter | None = None,
-        unranked_score: float | None = None,
-        began_ms: float | None = None,
-        match: Callable[[Page], Found] | None = None,
-    ) -> None:
-        """Prepare to turn the matches in `found` into results.
-
-        included: what the query's scripts have asked to include. It grows while they run.
-        filter: the query's `filter` clause, if it has one.
-        unranked_score: the score to report for rows that have none.
-        began_ms: when the query arrived, before it waited for its index and was matched.
-        match: finds the matches of another page, with which gaps in this one are filled.
-        """
+    def __init__(self, context: QueryContext, found: Found, stages: ResultStages) -> None:
+        plan = context.plan
+        values = context.values
+        filter = stages.filter
         self.query = query = plan.query
-        self.facts = facts
+        self.facts = facts = context.facts
+        self.close = context.close
+        self._context = context
         self._found = found
-        self._streams = streams
-        self._match = match
+        self._streams = context.options.streams
+        self._match = stages.match
         self._gap_count = 0  # existing documents that the projection has made nothing of
         self._is_replacing = False  # whether the rows come from after the page
-        self._unranked_score = unranked_score
+        self._unranked_score = stages.unranked_score
         self._page = page = plan.page
-        self._projector: Projector = MetadataOnly() if metadata_only else projector
-        self._snapshot = snapshot
+        self._projector: Projector = MetadataOnly() if context.options.metadata_only else stages.projector
+        self._snapshot = context.documents
         self._values = values
-        self._clock = clock
-        self._highlights = highlights
-        self._explanations = explanations_of(query, values)
-        self._timings = timings
-        self._began_ms = clock.monotonic_ms() if began_ms is None else began_ms
-        self._close = close
-        self._running = running
-        if running is not None:
-            running.asked_ms = self._began_ms
-            running.matched_ms = clock.monotonic_ms()
+        self._highlights = stages.highlights
+        self._explanations = explanations_of(query, values) if stages.includes.is_explained else None
+        self._timings = context.timings
         are_whole = isinstance(self._projector, WholeDocuments)
-        self._includes = Includes(IncludeClause(query), values, included, are_whole=are_whole)
+        self._includes = Includes(stages.includes, values, stages.included, are_whole=are_whole)
         self._distinct = Distinct() if query.select is not None and query.select.distinct else None
         self._filter = filter
         self._result_count = 0  # places of the page that are taken
@@ -228,14 +159,20 @@ class Execution:
         if filter is not None:
             facts.scanned = 0
         # Without an index, the total counts only the matches that pass the filter.
-        has_index = plan.access in (Access.INDEX, Access.AUTO_INDEX)
+        has_index = context.view is not None
         self._counts_passed = filter is not None and not has_index
         # As in RavenDB, an array of results then takes one place on the page, whatever its length.
         self._pages_by_match = has_index and 0 < page.take < PAGE_SIZE_MAX
         facts.total = 0 if self._counts_passed else found.total
-        self._whole = self._whole_results(found)
-        if page.limited is not None:
-            facts.capped = max(0, min(page.limited, found.total - page.skip))
+        facts.cap_to(page, found.total)
+        self._whole = self._whole_results(found) if context.options.native_stages else None
+        context.matched_ms = context.clock.monotonic_ms()
+        context.python_stage_count += (filter is not None) + (self._whole is None) + self._includes.wanted
+
+    @property
+    def is_written_by_engine(self) -> bool:
+        """Whether its results need no Python object each."""
+        return self._whole is not None
 
     @property
     def _looks_at_results(self) -> bool:
@@ -249,13 +186,7 @@ class Execution:
             return None
         if found.entries is None:
             return None if found.scan is None else ScannedResults(found.scan)
-        return WholeResults(*found.entries, self._snapshot, self._running)
-
-    def close(self) -> None:
-        """Give back the snapshots."""
-        self._snapshot.close()
-        if self._close is not None:
-            self._close()
+        return WholeResults(*found.entries, self._snapshot, self._context.job)
 
     # ---- results
 
@@ -265,13 +196,33 @@ class Execution:
         One piece may hold many results.
         """
         if self._whole is None:
-            is_all = self._page.take >= PAGE_SIZE_MAX and not self._looks_at_results
-            for result in self._all_results(behind + before) if is_all else self.results():
+            is_plain = self._page.take > 0 and not self._looks_at_results
+            between = behind + before
+            for result in self._plain_results(between) if is_plain else self.results():
                 yield before + result + behind
             return
         with span(self._timings, "Retrieve"):
             yield from self._whole.pieces(before, behind, self._unranked_score)
         self.facts.skipped += self._whole.missing
+
+    def _plain_results(self, between: bytes) -> Iterator[bytes]:
+        """Yield results like `results`, where only the projection looks at them. Several may be joined by `between`."""
+        if self._page.take >= PAGE_SIZE_MAX and not self._is_page_short:
+            yield from self._all_results(between)
+            return
+        for outcomes in self._page_batches():
+            rows = passed_rows(outcomes)
+            results = self._project_for_page(rows)
+            if isinstance(results, list) and set(map(type, results)) == {bytes}:  # the usual case: one for each row
+                self._result_count += len(results)
+                self._includes.add(rows[-1], b"")  # Check the limit on what scripts have included.
+                yield from _joined(cast(list[bytes], results), between)
+            else:
+                for row, result in self._batch_results(outcomes, iter(results)):
+                    self._note(row, result)
+                    yield result
+            if self._is_page_full:
+                return
 
     def _all_results(self, between: bytes) -> Iterator[bytes]:
         """Yield results like `results`, for an unlimited page. Those of one batch are joined by `between`."""
@@ -290,10 +241,7 @@ class Execution:
                 yield from batch_results
                 raise
             self._includes.add(rows[-1], b"")  # Check the limit on what scripts have included.
-            if batch_results and sum(map(len, batch_results)) <= QUERY_PIECES_SIZE_BYTES:
-                yield between.join(batch_results)
-            else:
-                yield from batch_results
+            yield from _joined(batch_results, between)
 
     def _comma_separated_results(self) -> Iterator[bytes]:
         """The results with commas between them."""
@@ -337,16 +285,26 @@ class Execution:
         A match that is left out is counted as skipped only when the next result is needed. So a client that advances by
         the page size plus the skipped count misses no match.
         """
-        for outcomes in chain(self._ahead(self._outcome_batches(), passed_rows), self._replacements()):
-            results = self._project_for_page(passed_rows(outcomes))
-            for row in self._count_and_yield_passed(outcomes):
-                result = next(results)
-                if isinstance(result, list) and self._pages_by_match:
-                    yield from self._results_in_one_place(row, result)
-                else:
-                    yield from self._counted_results(row, result)
-                if self._is_page_full:
-                    return
+        for outcomes in self._page_batches():
+            yield from self._batch_results(outcomes, iter(self._project_for_page(passed_rows(outcomes))))
+            if self._is_page_full:
+                return
+
+    def _page_batches(self) -> Iterator[Sequence[Outcome]]:
+        """Yield the matches that may be on the page, in batches."""
+        batches = self._outcome_batches()
+        return chain(batches if self._is_page_short else self._ahead(batches, passed_rows), self._replacements())
+
+    def _batch_results(self, outcomes: Sequence[Outcome], results: Iterator[Rendered]) -> Iterator[tuple[Row, bytes]]:
+        """Yield the results of one batch until the page is full. `results` has those of the rows that have passed."""
+        for row in self._count_and_yield_passed(outcomes):
+            result = next(results)
+            if isinstance(result, list) and self._pages_by_match:
+                yield from self._results_in_one_place(row, result)
+            else:
+                yield from self._counted_results(row, result)
+            if self._is_page_full:
+                return
 
     def _results_in_one_place(self, row: Row, results: list[bytes]) -> Iterator[tuple[Row, bytes]]:
         """Yield the results of a row, which together take one place on the page unless all are duplicates."""
@@ -358,7 +316,7 @@ class Execution:
         for result in new_results:
             yield row, result
 
-    def _counted_results(self, row: Row, result: bytes | list[bytes] | None) -> Iterator[tuple[Row, bytes]]:
+    def _counted_results(self, row: Row, result: Rendered) -> Iterator[tuple[Row, bytes]]:
         """Yield the results of a row until the page is full, and count those that are left out."""
         if not result and row.json:
             self._gap_count += 1
@@ -393,15 +351,17 @@ class Execution:
             start += size
             size *= 2  # Each page matches again, so there must be few of them.
 
-    def _project_for_page(self, rows: list[Row]) -> Iterator[bytes | list[bytes] | None]:
+    def _project_for_page(self, rows: list[Row]) -> Iterable[Rendered]:
         """Project rows like `_rendered`, but only as many as the page needs.
 
         A filter or a gap may supply more rows than that, and a script's error in one of those must not fail the query.
         """
         may_exceed_page = self._filter is not None or self._is_replacing
         if not may_exceed_page or self._distinct is not None or self._page.take == 0:
-            yield from self._rendered(rows)
-            return
+            return self._rendered(rows)
+        return self._project_as_needed(rows)
+
+    def _project_as_needed(self, rows: list[Row]) -> Iterator[Rendered]:
         takes_spare_rows = True
         while rows:
             lacking_count = self._page.take - self._result_count
@@ -430,7 +390,7 @@ class Execution:
         if self._filter is None:
             if self._distinct is not None:
                 self._record_earlier_results(self._batches(islice(found.rows, self._page.skip)), self._distinct)
-            return self._batches(found.rows)
+            return self._short_batches(found.rows) if self._is_page_short else self._batches(found.rows)
         candidates = RowCandidates(found.rows) if found.candidates is None else found.candidates()
         if self._distinct is None:
             candidates.skip(self._page.skip)
@@ -469,6 +429,32 @@ class Execution:
                 facts.scanned += outcome
                 facts.skipped += outcome
 
+    @property
+    def _is_page_short(self) -> bool:
+        """Whether all rows of the page are needed, and fit into one batch unless their documents are large."""
+        row_count = min(self._page.take, self._found.total)
+        return row_count <= SHORT_PAGE_ROWS_MAX and not (self._paged_late or memory.is_limited())
+
+    def _short_batches(self, rows: Iterator[Row]) -> Iterator[list[Row]]:
+        """Read the rows of a short page, in as few batches as their size allows."""
+        self._context.job.check()
+        reads_documents = not isinstance(self._projector, MetadataOnly | RawEntries)
+        batch: list[Row] = []
+        size_bytes = 0
+        if self._timings is not None:
+            self._timings.add("Retrieve", 0)
+        for row in rows:
+            batch.append(row)
+            if reads_documents:
+                size_bytes += len(row.json or b"")
+            if size_bytes >= QUERY_PIECES_SIZE_BYTES:
+                yield batch
+                self._context.job.check()
+                batch = []
+                size_bytes = 0
+        if batch:
+            yield batch
+
     def _batches(self, rows: Iterator[Row]) -> Iterator[list[Row]]:
         return self._read_batches(lambda count: list(islice(rows, count)), None)
 
@@ -479,8 +465,7 @@ class Execution:
         size = 1
         count_left = sys.maxsize if count_max is None else count_max
         while count_left > 0:
-            if self._running is not None:
-                self._running.check()
+            self._context.job.check()
             with span(self._timings, "Retrieve"):
                 batch = read(min(size, count_left))
             if not batch:
@@ -501,7 +486,7 @@ class Execution:
                 yield waiting.popleft()
         yield from waiting
 
-    def _rendered(self, rows: list[Row]) -> Iterable[bytes | list[bytes] | None]:
+    def _rendered(self, rows: list[Row]) -> Iterable[Rendered]:
         """What the projection makes of each row."""
         if self.query.loads:
             load_documents([row for row in rows if row.json is not None and not row.loaded], self.query, self._values)
@@ -517,7 +502,7 @@ class Execution:
                     raise
                 return self._project_until_error(error, rows)
 
-    def _project_until_error(self, error: Exception, rows: list[Row]) -> Iterator[bytes | list[bytes] | None]:
+    def _project_until_error(self, error: Exception, rows: list[Row]) -> Iterator[Rendered]:
         """Yield the results of the rows before the one that has failed, which a stream still sends, then raise."""
         if isinstance(self._projector, ScriptResults):
             self._projector.forget_begun()
@@ -529,8 +514,8 @@ class Execution:
 
     def pieces(self) -> Iterator[bytes]:
         """Yield the complete response of /queries in pieces."""
-        if self._running is not None and not self._paged_late:
-            self._running.results = max(0, min(self._page.take, self._found.total - self._page.skip))
+        if not self._paged_late:
+            self._context.result_count = max(0, min(self._page.take, self._found.total - self._page.skip))
         yield b'{"Results":['
         yield from self._comma_separated_results()
         yield b'],"Includes":{'
@@ -538,7 +523,7 @@ class Execution:
         yield b"}," + encode(self._ending())[1:]
 
     def _ending(self) -> dict[str, Any]:
-        ending = self.facts.ending(self._includes.paths, self._clock, self._began_ms)
+        ending = self.facts.ending(self._includes.paths, self._context.clock, self._context.began_ms)
         ending.update(self._annotations())
         ending.update(self._extension_members())
         ending.update(self.facts.more)
@@ -562,7 +547,7 @@ class Execution:
 
     def stream_facts(self) -> dict[str, Any]:
         """Return the members with which a streamed response begins."""
-        return self.facts.stream_start(self._clock)
+        return self.facts.stream_start(self._context.clock)
 
     def lines(self) -> Iterator[bytes]:
         """Yield the response of /streams/queries as JSON lines."""
@@ -581,6 +566,6 @@ class Execution:
         return list(self.facts.more.get("TimeSeriesFields", ()))
 
 
-def etag_number(*parts: object) -> int:
-    """A result etag: a positive number of 63 bits over everything that a result depends on."""
-    return xxh3_64_of(encode(parts)) >> 1
+def _joined(results: list[bytes], between: bytes) -> list[bytes]:
+    """Return some results as one piece, unless they are too large to copy."""
+    return [between.join(results)] if results and sum(map(len, results)) <= QUERY_PIECES_SIZE_BYTES else results

@@ -114,10 +114,19 @@ class SplitFilter:
 class Filter:
     """The `filter` clause of one query. Raises InvalidQuery for what it cannot test."""
 
-    def __init__(self, query: Query, values: Values, scripts: QueryScripts, *, accepts_truthy: bool = False) -> None:
+    def __init__(
+        self,
+        query: Query,
+        values: Values,
+        scripts: QueryScripts,
+        *,
+        accepts_truthy: bool = False,
+        split: SplitFilter | None = None,
+    ) -> None:
+        """`split` is the compiled clause, if the caller has kept it."""
         self._query = query
         self._values = values
-        split = SplitFilter(query, values, accepts_truthy=accepts_truthy)
+        split = split or SplitFilter(query, values, accepts_truthy=accepts_truthy)
         self._first = split.first.bind(values)
         self._given = [condition.bind(values) for condition in split.given]
         self._runner = None if split.script is None else scripts.runner(split.script, GIVEN)

@@ -76,13 +76,15 @@ class IncludeArguments(msgspec.Struct, frozen=True):
 
 
 class IncludeClause:
-    """The `include` of a query, sorted by kind. The requests of a prepared query share one, in any thread."""
+    """The `include` of a query, sorted by kind. The requests of a shape share one, in any thread."""
 
     def __init__(self, query: Query) -> None:
         self.query = query
         self.paths = tuple(item.without(query.source.alias) for item in query.includes if isinstance(item, Path))
         self._value_arguments = [argument for (argument,) in (call.arguments for call in included(query, "cmpxchg"))]
         self._extension_calls = {name: calls for name in EXTENSION_INCLUDES if (calls := included(query, name))}
+        self.has_members = bool(self._value_arguments or self._extension_calls)  # whether it adds some to a response
+        self.is_explained = bool(included(query, "explanations"))
         arguments = [argument for item in query.includes for argument in children(item)]
         self._is_constant = not any(_may_vary(node) for argument in arguments for node in walk(argument))
         self._constant_arguments: IncludeArguments | None = None

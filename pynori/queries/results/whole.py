@@ -1,4 +1,4 @@
-"""The fast path for results that are whole, unchanged documents, which the engine writes many at a time.
+"""Writes results that are whole, unchanged documents, which the engine writes many at a time.
 
 Most queries ask for such results. This way they need no `Row` or other Python object each.
 """
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from pynori_core.index import IndexSnapshot
 
     from pynori.queries.match.entries import Ids
-    from pynori.queries.running import RunningQuery
 
 END_MARK = b"\0"  # JSON holds no zero byte
 
@@ -27,15 +26,13 @@ END_MARK = b"\0"  # JSON holds no zero byte
 class WholeResults:
     """Writes the documents of index entries, in order. `missing` counts those that have been deleted since."""
 
-    __slots__ = ("_documents", "_ids", "_index", "_running", "missing")
+    __slots__ = ("_documents", "_ids", "_index", "_job", "missing")
 
-    def __init__(
-        self, index: IndexSnapshot, ids: Ids, documents: DocumentSnapshot, running: RunningQuery | None
-    ) -> None:
+    def __init__(self, index: IndexSnapshot, ids: Ids, documents: DocumentSnapshot, job: jobs.Job) -> None:
         self._index = index
         self._ids = ids
         self._documents = documents
-        self._running = running
+        self._job = job
         self.missing = 0
 
     def pieces(self, before: bytes, behind: bytes, score: float | None = None) -> Iterator[bytes]:
@@ -48,8 +45,7 @@ class WholeResults:
             return
         start = 0
         while start < len(self._ids):
-            if self._running is not None:
-                self._running.check()
+            self._job.check()
             piece, start, missing = write_documents(
                 self._index, self._documents, self._ids, start, QUERY_PIECES_SIZE_BYTES, before, behind
             )

@@ -13,14 +13,13 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
-from dataclasses import replace
 from functools import partial
 from itertools import accumulate, islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+import msgspec
 from pynori_core.index import Ordered
 
-from pynori.documents.database import Database
 from pynori.documents.other_shards import DeferredReads, Neighbours
 from pynori.documents.script_extensions import ANSWERS, Answers
 from pynori.limits import MIB, QUERY_ROWS_BATCH
@@ -28,11 +27,12 @@ from pynori.queries.json_text import decode, encode
 from pynori.queries.match.candidates import RowCandidates, passed_rows
 from pynori.queries.match.loads import load_documents
 from pynori.queries.match.rows import Row
+from pynori.queries.pipeline.planned import PlannedQuery
+from pynori.queries.pipeline.stages import Overrides
 from pynori.queries.plan.planner import Access, Page
 from pynori.queries.request import PAGE_SIZE_MAX, ProjectionBehavior, QueryRequest
-from pynori.queries.results.execution import ROW_ERRORS, Execution
+from pynori.queries.results.execution import ROW_ERRORS, Execution, ResultStages
 from pynori.queries.results.extensions import WantedExtensions
-from pynori.queries.service import PlannedQuery, Stages
 from pynori.queries.sharding.matching import ShardQuery
 from pynori.queries.sharding.totals import Shares, Totals
 from pynori.queries.timings import span
@@ -42,6 +42,7 @@ from pynori.text.filters import lower
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
 
+    from pynori.queries.context import QueryContext
     from pynori.queries.match.found import Found
     from pynori.queries.results.series import SeriesKey
     from pynori.queries.results.series_query import SeriesResult
@@ -82,7 +83,7 @@ class Opening(NamedTuple):
     series_names: list[str] | None
     shares: Shares
     batch: Batch
-    maps: Sequence[int]  # as `OpenIndex.map_counts`
+    maps: Sequence[int]  # as `IndexSource.map_counts`
 
 
 class Members(NamedTuple):
@@ -147,7 +148,7 @@ class Part:
         self._is_eager = is_eager(plan.query, plan.page, planned.request) and not wants_ids
         self._depth = depth_of(plan.page)
         own_ids = tuple(filter(neighbours.holds, plan.ids))
-        planned.plan = replace(plan, page=Page(0, self._depth, plan.page.limited), ids=own_ids)
+        planned.plan = msgspec.structs.replace(plan, page=Page(0, self._depth, plan.page.limited), ids=own_ids)
         self.planned = planned
         self.may_block = reads_other_shards(plan.query)
         self._neighbours = neighbours
@@ -159,9 +160,10 @@ class Part:
     def open(self) -> tuple[Opening, PartExecution | None]:
         """Find the matches. Returns no execution if the opening has all that the page can need."""
         answers: Answers = {topic: partial(self._answer, topic) for topic in ANSWERS if self.may_block}
-        open_documents = Database.wide_snapshot if self.may_block else Database.snapshot
         execution = self.planned.begin(
-            Stages(open_documents, self._new_indexed, self._new_execution, answers or ANSWERS, self._run_series)
+            Overrides(
+                self.may_block, answers or ANSWERS, self._run_series, self._new_indexed, None, self._new_execution
+            )
         )
         assert isinstance(execution, PartExecution)
         try:
@@ -192,10 +194,9 @@ class Part:
         self._indexed = ShardQuery(self._totals, *arguments, **options)
         return self._indexed
 
-    def _new_execution(self, *arguments: Any, **options: Any) -> PartExecution:
-        options["streams"] = True  # so that the results before one that fails are kept
-        keeps_results = has_members(self.planned.plan.query, self.planned.request) and not self._wants_ids
-        return PartExecution(self._keys_of, self._load, self._wants_ids, keeps_results, *arguments, **options)
+    def _new_execution(self, context: QueryContext, found: Found, stages: ResultStages) -> PartExecution:
+        keeps_results = has_members(context.plan.query, context.options) and not self._wants_ids
+        return PartExecution(context, found, stages, self._keys_of, self._load, self._wants_ids, keeps_results)
 
     def _keys_of(self, rows: list[Row]) -> list[bytes]:
         """Return the sort keys of rows: those of the index, or without an index keys made of their ids."""
@@ -244,14 +245,16 @@ class PartExecution(Execution):
 
     def __init__(
         self,
+        context: QueryContext,
+        found: Found,
+        stages: ResultStages,
         keys_of: Callable[[list[Row]], list[bytes]],
         load: Callable[[list[Row]], None],
         wants_ids: bool,
         keeps_results: bool,
-        *arguments: Any,
-        **options: Any,
     ) -> None:
-        super().__init__(*arguments, **options)
+        super().__init__(context, found, stages)
+        self._streams = True  # so that the results before one that fails are kept
         self.match_count = self._found.total
         self.has_more = self.match_count > 0
         self._keys_of = keys_of
@@ -334,8 +337,7 @@ class PartExecution(Execution):
 
     def _outcomes_of(self, rows: list[Row]) -> Iterator[Outcome]:
         """Load, filter and project some rows, and yield the outcome of each."""
-        if self._running is not None:
-            self._running.check()
+        self._context.job.check()
         if self.query.loads and (self._filter is not None or not self._wants_ids):
             self._load([row for row in rows if row.json is not None])
         tested = rows if self._filter is None else self._filter.test(RowCandidates(iter(rows)), len(rows))

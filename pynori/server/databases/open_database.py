@@ -28,7 +28,7 @@ from pynori.etl.folders import Folders
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.assembly import Parts
 from pynori.parts.part import Part
-from pynori.queries.prepared.cache import PreparedQueries
+from pynori.queries.pipeline.cache import Pipelines
 from pynori.queries.running import RunningQueries
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
@@ -97,10 +97,7 @@ class OpenDatabase:
         self.shard.on_look = self._seal_in_memory
         self.indexes = parts.add(DatabaseIndexes(database, record, state, index_path, threads, clock))
         self.limits = parts.add(DatabaseLimits(database, record, state, self.indexes, tenants or Tenants(), clock))
-        self.prepared_queries = PreparedQueries(database, self.indexes, clock)
-        self.prepared_queries_with_names = PreparedQueries(database, self.indexes, clock, time_series_names=True)
-        self.prepared_streams = PreparedQueries(database, self.indexes, clock, streams=True)
-        self.prepared_entries = PreparedQueries(database, self.indexes, clock, debug="entries")
+        self.pipelines = Pipelines(database, self.indexes, clock, self.running_queries)
         self.transactions = parts.add(ClusterTransactions(database, record, state, self._resolve_conflicts))
         self.replication = parts.add(DatabaseReplication(database, record, state, self.transactions, self.tasks, clock))
         self.holds = parts.add(Holds(database, state, self.transactions, self._has_all_documents))

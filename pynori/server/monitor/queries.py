@@ -47,6 +47,7 @@ class SlowQueries:
     def follow(self, opened: OpenDatabase, group_id: str) -> None:
         """Start watching the queries of an open database. `group_id` is the id that all its shards share."""
         opened.running_queries.on_end = partial(self._ended, opened.name, group_id)
+        opened.pipelines.lists_every_query = self.threshold_ms <= limits.QUERY_LOOP_MS_MAX
 
     def page(self, group_id: str | None, after: int | None) -> dict[str, Any]:
         """Return the entries after the cursor `after`, of one database or, if `group_id` is None, of the node."""

@@ -119,20 +119,14 @@ def server_families(databases: Databases, state: ClusterState) -> Iterator[Metri
     )  # fmt: skip
     fallbacks = CounterMetricFamily(
         "pynori_prepared_query_fallbacks",
-        "Attempts to run a prepared query that were declined, so that the query took the general path.",
+        "Stages of queries that ran in their Python form, not in the engine.",
         labels=["database"],
     )
     for instance in opened:
         operations.add_metric([instance.name], instance.operations.running())
         repeated_patches.add_metric([instance.name], instance.database.patches.repeated)
         slow_patches.add_metric([instance.name], instance.database.patches.long)
-        caches = (
-            instance.prepared_queries,
-            instance.prepared_queries_with_names,
-            instance.prepared_streams,
-            instance.prepared_entries,
-        )
-        fallbacks.add_metric([instance.name], sum(cache.fallback_count for cache in caches))
+        fallbacks.add_metric([instance.name], instance.pipelines.python_stage_count)
     yield operations
     yield repeated_patches
     yield slow_patches

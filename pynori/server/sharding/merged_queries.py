@@ -25,7 +25,6 @@ from pynori_core.index import IndexStore
 
 from pynori import limits
 from pynori.cluster.model.sharding import Shard
-from pynori.documents.database import Database
 from pynori.documents.other_shards import BlockingReads
 from pynori.documents.script_extensions import ANSWERS
 from pynori.errors import LimitExceeded, PynoriError, ShardMoved
@@ -33,28 +32,29 @@ from pynori.indexes.auto import AutoIndexDefinition, to_build
 from pynori.indexes.feeders import content_digest
 from pynori.indexes.group_parts import Part, auto_parts
 from pynori.indexes.index import Index
+from pynori.indexes.moment import Moment
 from pynori.indexes.progress import check_shards
 from pynori.indexes.tables import Definition, definition_from_json
-from pynori.queries.dependencies import reads_cluster_state
+from pynori.queries.context import QueryContext
 from pynori.queries.json_text import encode
 from pynori.queries.match.found import Found
 from pynori.queries.match.index_source import OpenIndex
 from pynori.queries.match.indexed import IndexedQuery
+from pynori.queries.pipeline.planned import PlannedQuery, find_shape
+from pynori.queries.pipeline.stages import NO_OVERRIDES, Overrides, Pipeline
 from pynori.queries.plan.key_conditions import key_condition
 from pynori.queries.plan.planner import Plan, selects_by_terms
 from pynori.queries.request import QueryRequest
 from pynori.queries.results import tallies
 from pynori.queries.results.by_terms import Answers, Finished, finished_rows
-from pynori.queries.results.execution import Execution
+from pynori.queries.results.execution import Execution, ResultStages
 from pynori.queries.results.extensions import WantedExtensions
-from pynori.queries.service import WHOLE_QUERY, PlannedQuery, Stages
 from pynori.queries.sharding.totals import ROUNDS_MAX, Shares, add_up, needed_names
-from pynori.queries.threads import leave_the_loop
-from pynori.queries.timings import span, timings_of
-from pynori.queries.values import CompareExchange, Values
+from pynori.queries.timings import span
+from pynori.queries.values import Values
 from pynori.rql.ast import Parameter, walk
 from pynori.runtime.net.calls import Items, close_items
-from pynori.runtime.scheduling import jobs
+from pynori.runtime.scheduling import gil, jobs
 from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.server.databases.open_database import OpenDatabase
@@ -87,8 +87,12 @@ class MergedIndex(OpenIndex):
     __slots__ = ("_sources",)
 
     def __init__(self, index: Index, sources: list[Source]) -> None:
-        super().__init__(index, any(source.is_stale for source in sources))
+        super().__init__(index)
         self._sources = sources
+
+    @property
+    def is_stale(self) -> bool:
+        return any(source.is_stale for source in self._sources)
 
     @property
     def etag(self) -> tuple[object, ...]:
@@ -98,8 +102,10 @@ class MergedIndex(OpenIndex):
 class _MergedExecution(Execution):
     """Reads included counters, time series and revisions from the shards that hold them."""
 
-    def __init__(self, shards: Shards, reads: BlockingReads, *arguments: Any, **options: Any) -> None:
-        super().__init__(*arguments, **options)
+    def __init__(
+        self, shards: Shards, reads: BlockingReads, context: QueryContext, found: Found, stages: ResultStages
+    ) -> None:
+        super().__init__(context, found, stages)
         self._shards = shards
         self._reads = reads
 
@@ -111,23 +117,46 @@ class _MergedExecution(Execution):
 class MergedQuery(PlannedQuery):
     """A query on a `MergedIndex`. It runs in a thread, which waits for what it loads from other shards."""
 
-    __slots__ = ("answers", "shards")
-
+    index: MergedIndex
     answers: Answers | None  # the facets or suggestions, unless they are made of the merged groups
     shards: Shards
 
-    def begin(self, stages: Stages = WHOLE_QUERY) -> Execution:
-        leave_the_loop()
-        reads = self._database.blocking_reads()
+    @property
+    def needs_thread(self) -> bool:
+        return True
+
+    @property
+    def finds_groups(self) -> bool:
+        return self.index.is_reduced
+
+    def open(self, overrides: Overrides = NO_OVERRIDES) -> QueryContext:
+        return super().open(self._overrides())
+
+    def respond(self, context: QueryContext) -> Execution:
+        return self.execute(context, NO_OVERRIDES)
+
+    def execute(self, context: QueryContext, overrides: Overrides) -> Execution:
+        return super().execute(context, self._overrides())
+
+    def _open_moment(self) -> Moment:
+        moment = self.index.index.moment()
+        moment.is_stale = self.index.is_stale
+        return moment
+
+    def _find_pipeline(self) -> Pipeline:
+        return Pipeline(self.shape, self.index, self._pipelines.database)
+
+    def _overrides(self) -> Overrides:
+        overrides = Overrides(through_terms=None if self.answers is None else partial(_finished_rows, self.answers))
+        reads = self._pipelines.database.blocking_reads()
         if reads is None:  # its conversion was cancelled
-            return super().begin(stages)
-        sharded_stages = stages._replace(
-            open_documents=Database.wide_snapshot,
+            return overrides
+        return overrides._replace(
+            reads_other_shards=True,
             execution=partial(_MergedExecution, self.shards, reads),
             answers={topic: partial(_ask, reads, topic) for topic in ANSWERS},
             series_elsewhere=partial(self._run_series, reads),
         )
-        return super().begin(sharded_stages)
 
     def _run_series(
         self, reads: BlockingReads, owner_id: str, key: str | int, id: str, bound: Mapping[str, Any]
@@ -136,8 +165,9 @@ class MergedQuery(PlannedQuery):
             return None
         return reads.wait_for(call_for_series(self.shards, self.request, owner_id, key, id, encode(bound)))
 
-    def _through_terms(self, indexed: IndexedQuery) -> tuple[Found, Finished]:
-        return super()._through_terms(indexed) if self.answers is None else finished_rows(indexed, self.answers)
+
+def _finished_rows(answers: Answers, indexed: IndexedQuery) -> tuple[Found, Finished]:
+    return finished_rows(indexed, answers)
 
 
 def _ask(reads: BlockingReads, topic: str, snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
@@ -145,34 +175,15 @@ def _ask(reads: BlockingReads, topic: str, snapshot: DocumentSnapshot, id: str, 
     return ANSWERS[topic](snapshot, id, *values) if reads.holds(id) else reads.ask(topic, id, *values)
 
 
-async def plan_merged_query(
-    server: Host, opened: OpenDatabase, request: QueryRequest, compare_exchange: CompareExchange, raft_index: int
-) -> PlannedQuery:
+async def plan_merged_query(server: Host, opened: OpenDatabase, request: QueryRequest) -> PlannedQuery:
     """Plan a query as `plan_query` does, but over all shards of the database to which `opened` belongs."""
-    clock = server.clock
-    began_ms = clock.monotonic_ms()
-    values = Values(request.parameters, clock.now(), compare_exchange, request.written, request.exact_numbers)
-    query_plan = await plan_of(request, values)
-    timings = timings_of(query_plan.query, clock)
-    with span(timings, "Wait"):
-        merge = Merge(server, opened, request, query_plan, values)
-        index, answers = await merge.run()
-    planned = MergedQuery(
-        opened.database,
-        opened.indexes,
-        query_plan,
-        request,
-        values,
-        index,
-        server.scripts,
-        clock,
-        timings,
-        raft_index if reads_cluster_state(request.text) else 0,
-        opened.indexes.sorters(),
-        opened.running_queries,
-        began_ms,
-    )
-    planned.answers = answers
+    pipelines = opened.pipelines
+    began_ms = server.clock.monotonic_ms()
+    shape = await find_shape(pipelines, request)
+    planned = await gil.run(request.is_long, lambda: MergedQuery(pipelines, shape, request, began_ms))
+    with span(planned.timings, "Wait"):
+        merge = Merge(server, opened, request, planned.plan, planned.values)
+        planned.index, planned.answers = await merge.run()
     planned.shards = merge.shards
     return planned
 

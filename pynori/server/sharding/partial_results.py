@@ -10,31 +10,32 @@ are read only if the caller pulls them, because the caller may have them cached.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
-from dataclasses import replace
+from contextlib import closing
 from datetime import datetime
 from functools import partial
 from typing import Any, Final, Protocol
 
 import msgspec
 
-from pynori.errors import IndexDoesNotExist, ShardMoved
+from pynori.errors import IndexDoesNotExist
 from pynori.indexes.definition import REPLACEMENT_PREFIX
 from pynori.indexes.feeders import content_digest
 from pynori.indexes.group_parts import auto_results, static_parts
-from pynori.indexes.tables import definition_json
-from pynori.js.scripts import Scripts
+from pynori.indexes.moment import Moment
+from pynori.indexes.tables import Definition, definition_json
 from pynori.limits import MIB
-from pynori.queries.match.index_source import OpenIndex, open_index
+from pynori.queries.match.index_source import IndexSource, OpenIndex
 from pynori.queries.match.names import IndexNames
+from pynori.queries.match.view import IndexView
 from pynori.queries.plan.key_conditions import key_condition
+from pynori.queries.plan.parsing import parsed
 from pynori.queries.plan.planner import Access, Plan, plan
 from pynori.queries.request import QueryRequest
 from pynori.queries.results import tallies
 from pynori.queries.scripts import QueryScripts
-from pynori.queries.service import parsed
 from pynori.queries.sharding.facts import AskingQuery, has_strings, ranges_in, time_ranges
 from pynori.queries.sharding.totals import Shares, Totals
-from pynori.queries.threads import QueryThreads
+from pynori.queries.threads import QueryThreads, WouldBlock
 from pynori.queries.values import Values
 from pynori.runtime.net.calls import Streamed, encode
 from pynori.runtime.scheduling import gil, jobs
@@ -53,7 +54,6 @@ class Host(Protocol):
     clock: Clock
     databases: Databases
     query_threads: QueryThreads
-    scripts: Scripts
 
 
 class Question(msgspec.Struct):
@@ -80,7 +80,7 @@ class Source(msgspec.Struct, array_like=True):
     # The query has a range of times over a field with other strings. How those compare can be decided only from all
     # groups.
     needs_all_groups: bool
-    maps: tuple[int, int]  # as `OpenIndex.map_counts`
+    maps: tuple[int, int]  # as `IndexSource.map_counts`
 
 
 async def plan_of(request: QueryRequest, values: Values) -> Plan:
@@ -91,73 +91,77 @@ async def serve(server: Host, opened: OpenDatabase, question: Question, values: 
     """Wait for the index of a query. Return its `Source`, followed by batches of rows in MessagePack."""
     query_plan = await plan_of(question.request, values)
     try:
-        index = await _open(opened, query_plan, question)
+        index_source = await _find(opened, query_plan, question)
     except IndexDoesNotExist:
         if not await server.databases.catch_up(opened.name):
             raise
-        index = await _open(opened, query_plan, question)
+        index_source = await _find(opened, query_plan, question)
+    job = Job(opened.database.id)
+    try:
+        moment = index_source.open()
+    except WouldBlock:
+        moment = await server.query_threads.run(index_source.open, job)
+    index = OpenIndex(index_source.found)
+    view = index.view(moment.entries)
     definition = index.index.definition
     source = Source(
         definition.name,
         content_digest(definition),
         definition_json(definition),
         definition.is_map_reduce,
-        f"{opened.database.id} {index.index.created} {index.txn_id}",
-        opened.database.last_etag,
-        index.was_stale,
-        definition.is_map_reduce and _has_strings_for_times(index, query_plan, values),
-        index.map_counts,
+        f"{opened.database.id} {index.index.created} {moment.entries.txn_id}",
+        moment.last_etag,
+        moment.is_stale,
+        definition.is_map_reduce and _has_strings_for_times(view, query_plan, values),
+        index_source.map_counts,
     )
-    batches = _batches(_rows(server, opened, query_plan, values, index, question, source))
-    return Streamed(source, _from_threads(server, Job(opened.database.id), batches))
+    batches = _batches(_rows(opened, query_plan, values, definition, view, moment, question))
+    return Streamed(source, _from_threads(server, job, batches))
 
 
-async def _open(opened: OpenDatabase, query_plan: Plan, question: Question) -> OpenIndex:
-    """Open the index for a query, or its replacement if the question asks for the newest and there is one."""
+async def _find(opened: OpenDatabase, query_plan: Plan, question: Question) -> IndexSource:
+    """Wait for the index of a query, or for its replacement if the question asks for the newest and there is one."""
     indexes = opened.indexes
-    requirements = query_plan.requirements
-    if not question.request.creates_index and requirements is not None and indexes.covering(requirements) is None:
-        raise IndexDoesNotExist("the query needs a new automatic index, and 'DisableAutoIndexCreation' forbids that")
     if question.wants_newest and query_plan.access is Access.INDEX:
         await indexes.reconcile()
         if indexes.get(replacement := REPLACEMENT_PREFIX + query_plan.index_name) is not None:
-            query_plan = replace(query_plan, index_name=replacement)
-    return await open_index(indexes, query_plan, question.request.wait_ms)
+            query_plan = msgspec.structs.replace(query_plan, index_name=replacement)
+    index_source = IndexSource(opened.pipelines.index_host, query_plan, question.request)
+    await index_source.wait()
+    return index_source
 
 
-def _has_strings_for_times(index: OpenIndex, query_plan: Plan, values: Values) -> bool:
+def _has_strings_for_times(view: IndexView, query_plan: Plan, values: Values) -> bool:
     """Return whether the query has a range of timestamps or durations over a field with other strings."""
     if not (ranges := ranges_in(query_plan.query.where)):
         return False
-    view = index.view()
-    with view.snapshot:
-        names = IndexNames(view.snapshot, query_plan.query, auto=view.auto, declared=None)
-        return any(has_strings(view.snapshot, field) for field, _ in time_ranges(ranges, names, values))
+    names = IndexNames(view.snapshot, query_plan.query, auto=view.auto, declared=None)
+    return any(has_strings(view.snapshot, field) for field, _ in time_ranges(ranges, names, values))
 
 
 def _rows(
-    server: Host,
     opened: OpenDatabase,
     query_plan: Plan,
     values: Values,
-    index: OpenIndex,
+    definition: Definition,
+    view: IndexView,
+    moment: Moment,
     question: Question,
-    source: Source,
 ) -> Iterator[Any]:
     """Yield the results of an automatic grouping, the parts of a static one, or else tallies and shares. Blocks."""
     database = opened.database
     query = query_plan.query
-    view = index.view()
-    with view.snapshot, database.snapshot() as documents:
-        if index.index.latest is not index.index or content_digest(index.index.definition) != source.digest:
-            raise ShardMoved(f"the index '{source.name}' was replaced while a query read it")
+    documents = moment.documents
+    with closing(moment):
         if (job := jobs.current()) is not None:
             job.brake_with(view.snapshot.stop_after)
-        scripts = QueryScripts(query, values.parameters, documents, server.scripts, {}, database.value_of, database.id)
+        scripts = QueryScripts(
+            query, values.parameters, documents, database.scripts, {}, database.value_of, database.id
+        )
         totals = Totals(question.known, 0)
         reading = AskingQuery(totals, query_plan, view, documents, values, scripts.find, once=False)
-        if source.is_map_reduce:
-            condition = None if question.wants_all_groups else key_condition(query, index.index.definition)
+        if definition.is_map_reduce:
+            condition = None if question.wants_all_groups else key_condition(query, definition)
             entries = reading.matcher.where(condition)
             yield from (auto_results if view.auto else static_parts)(view.snapshot, entries)
         else:

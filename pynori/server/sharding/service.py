@@ -25,7 +25,6 @@ from pynori.cluster.model import sharding
 from pynori.cluster.model.sharding import ShardMap, State
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
-from pynori.queries.sharding.quick import QuickParts
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.system.rand import Rand
@@ -84,7 +83,6 @@ class ShardingService(Service):
         self._databases = databases
         self._state = state
         self._clock = clock
-        self.quick_parts = QuickParts(clock)
         self._tasks = Tasks()
         self._has_shards = asyncio.Event()
         self._resharding_tasks: dict[int, asyncio.Task[None]] = {}  # by the id of the resharding

@@ -24,9 +24,10 @@ from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.errors import IndexDoesNotExist
 from pynori.indexes.progress import check_shards
 from pynori.queries.dependencies import reads_cluster_state
+from pynori.queries.facts import Facts, etag_number
 from pynori.queries.plan.planner import Access, Plan
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest
-from pynori.queries.results.execution import Distinct, Facts, etag_number
+from pynori.queries.results.execution import Distinct
 from pynori.queries.sharding.part import (
     GAP,
     KEYS_BATCH,
@@ -164,9 +165,7 @@ class ShardedQuery:
         facts.is_stale = any(opening.is_stale for opening in openings)
         match_count = sum(opening.total for opening in openings)
         facts.total = 0 if self._counts_passed else match_count
-        page = self.plan.page
-        if page.limited is not None:
-            facts.capped = max(0, min(page.limited, match_count - page.skip))
+        facts.cap_to(self.plan.page, match_count)
         if self.plan.query.filter is not None:
             facts.scanned = 0
         if openings[0].series_names is not None:

@@ -1,7 +1,7 @@
-"""Tells the engine what to highlight in the results of a prepared query.
+"""Tells the engine what to highlight in the results of a query.
 
 The engine reads a field from the stored document, so the field's path must consist of plain names. Other highlights,
-and those with a `GroupKey` or an analyzer in Python, are collected by rows.py.
+and those with a `GroupKey` or an analyzer in Python, are collected by results/highlights.py.
 """
 
 from __future__ import annotations
@@ -10,15 +10,14 @@ import re
 from typing import TYPE_CHECKING, Any, Final
 
 from pynori.queries.json_text import quoted
-from pynori.queries.prepared.results import UNUSED_TIME
 from pynori.queries.results.highlights import Highlight, compared_words, compares_words, highlighter_of, highlights_of
-from pynori.queries.values import Values
+from pynori.queries.values import UNUSED_TIME, Values
 from pynori.rql.ast import Parameter, included, walk
 
 if TYPE_CHECKING:
     from pynori_core.plans import Highlighted
 
-    from pynori.queries.prepared.index_plans import IndexPlans
+    from pynori.queries.match.index_plans import IndexPlans
     from pynori.rql.ast import Query
 
 PLAIN_PATH: Final = re.compile(r"\w+(?:\.\w+)*")

@@ -1,4 +1,4 @@
-"""The simple scripts of a prepared query, which the engine runs over stored documents without Python or JavaScript.
+"""The simple scripts of a query, which the engine runs over stored documents without Python or JavaScript.
 
 pynori/js/simple.py decides what is simple. The constructor raises `NotNative` for any other script.
 """
@@ -10,12 +10,32 @@ from typing import TYPE_CHECKING, Any
 from pynori_core.plans import BoundScript, NotNative
 
 from pynori.js.simple import steps_for_stored
+from pynori.js_syntax.facts import facts_of
+from pynori.limits import SCRIPT_SHORT_INPUT_SIZE_MAX
+from pynori.queries.json_text import encode
 from pynori.queries.match.loads import plain_id_path
-from pynori.queries.prepared.parameters import ScriptArguments
+from pynori.queries.match.native import require
 from pynori.queries.scripts import query_program
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
     from pynori.rql.ast import Query
+
+
+class ScriptArguments:
+    """The parameters that the sources of a script name. The constructor declines a script that reads all of them."""
+
+    def __init__(self, sources: Sequence[str]) -> None:
+        facts = facts_of(*sources)
+        require(not facts.reads_all_parameters)
+        self._names = sorted(facts.parameters)
+
+    def encode(self, parameters: Mapping[str, Any]) -> bytes:
+        """Return the JSON of those parameters of a request. Decline if it is long."""
+        arguments = encode({name: parameters[name] for name in self._names if name in parameters})
+        require(len(arguments) <= SCRIPT_SHORT_INPUT_SIZE_MAX)
+        return arguments
 
 
 class SimpleScript:
@@ -41,6 +61,6 @@ class SimpleScript:
             raise NotNative
         self._steps = steps
 
-    def bind(self, parameters: dict[str, Any], body: bytes) -> BoundScript:
+    def bind(self, parameters: dict[str, Any]) -> BoundScript:
         """Return the script with the parameters of a request."""
-        return BoundScript(self._steps, self._arguments.encode(parameters, body))
+        return BoundScript(self._steps, self._arguments.encode(parameters))

@@ -1,0 +1,379 @@
+"""Runs the batches of one index, one at a time, for its worker and for the queries that wait for it.
+
+A waiting query needs a `Moment` that is not stale. If documents have changed since the last batch, the query *catches
+up* itself: it locks the index, opens its snapshot of the documents, runs batches over that snapshot until nothing is
+left, and reads the index before it unlocks it. No batch can have read a later snapshot, and later writes add no work,
+so a steady writer cannot starve the query.
+
+A batch for which somebody waits is *published*: readers see it at once, and it becomes durable later. A crash may lose
+it, and the index then reads those documents again. The tombstones that this needs are kept (`Index.durable_progress`).
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import msgspec
+from pynori_core.base import EngineError, TooLarge
+from pynori_core.storage import page_budget
+
+from pynori import limits
+from pynori.errors import PynoriError
+from pynori.indexes.auto_feeder import AutoMapFeeder
+from pynori.indexes.batch import BatchOutcome, run_batch, settled
+from pynori.indexes.feeders import has_output
+from pynori.indexes.moment import Moment
+from pynori.runtime.reporting import log
+from pynori.runtime.scheduling import jobs
+
+if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot
+    from pynori_core.index import IndexWriter
+
+    from pynori.documents.database import Database
+    from pynori.indexes.backlog import Backlog
+    from pynori.indexes.index import Index
+    from pynori.indexes.progress import IndexingError, IndexProgress
+    from pynori.indexes.settings import WorkSettings
+    from pynori.runtime.time.clock import Clock
+
+BATCH_ERRORS: Final = (EngineError, PynoriError, OSError, MemoryError)  # any other is a defect
+NEAR_ETAGS_MAX: Final = 1_024  # a query leaves a longer way to the worker, and waits without a snapshot or a thread
+# A *brief* batch takes about a millisecond at most, so the event loop may run it.
+BRIEF_DOCUMENTS_MAX: Final = 64
+BRIEF_SIZE_BYTES_MAX: Final = 128 * limits.KIB
+
+
+class WorkDone(NamedTuple):
+    """The sums over all batches of an indexer."""
+
+    batch_count: int = 0
+    document_count: int = 0
+    duration_ms: float = 0.0
+    was_full: bool = False  # the last batch has left more to read
+
+
+class Indexer:
+    """The only writer of one index's entries and progress. Any thread may call it.
+
+    `notify` is called in the thread of a query that has run a batch. It tells the worker, which announces the batch.
+    """
+
+    def __init__(self, index: Index, database: Database, clock: Clock, notify: Callable[[], object]) -> None:
+        self._index = index
+        self._database = database
+        self._clock = clock
+        self._notify = notify
+        self.job = jobs.Job(f"indexes/{database.id}")  # Makes batches with scripts cancellable. Others are short.
+        self._lock = threading.Lock()  # held for a batch; guards all that follows
+        self.done = WorkDone()
+        self._is_stopped = False
+        self._changed_bytes_max: int = limits.INDEX_BATCH_CHANGED_BYTES_MAX
+        # The outcome of the last batch while readers do not see its commit yet. The index has not been told of it.
+        self._sealed: BatchOutcome | None = None
+        self._backlog: Backlog | None = None  # as the last batch has left it
+        self._failure: str | None = None  # why the index has stopped for its errors
+        self._notified_at: WorkDone | None = None  # what the worker had announced at the last notification
+        # Only the worker sets these.
+        self.announced = self.done
+        self.is_syncing = False
+        # A query holds this while it waits for the lock, which the worker then leaves alone.
+        self._queue = threading.Lock()
+
+    # ------------------------------------------------------------ for queries
+
+    @property
+    def may_take_long(self) -> bool:
+        """Whether even a single document may take minutes, because it goes to a script or a model."""
+        definition = self._index.definition
+        return definition.type.startswith("JavaScript") or definition.may_embed
+
+    @property
+    def is_near(self) -> bool:
+        """Whether a query is likely to catch up sooner than the worker would do it for the query."""
+        index = self._index
+        if self._lock.locked() or self.is_syncing or index.settings.interval_ms or not self._takes_queries:
+            return False
+        if self.may_take_long or index.references is not None or has_output(index.definition):
+            return False
+        return not index.is_stale(self._database.last_etag - NEAR_ETAGS_MAX)
+
+    @property
+    def _takes_queries(self) -> bool:
+        return not self._is_stopped and self._index.may_run
+
+    def catch_up_briefly(self, wait_s: float = 0) -> Moment | None:
+        """Return a moment that is not stale, or None if that needs more than a brief batch.
+
+        This waits neither for the disk nor, beyond `wait_s`, for another batch. The event loop may call it.
+        """
+        index = self._index
+        is_brief = isinstance(index.feeder, AutoMapFeeder) and index.feeder.is_native
+        if not is_brief or index.settings.interval_ms or not self._lock.acquire(timeout=wait_s):
+            return None
+        try:
+            return self._moment_after(self._run_brief_batch)
+        finally:
+            self._lock.release()
+
+    def catch_up(self, end_ms: float) -> Moment | None:
+        """Return a moment that is not stale. This blocks.
+
+        Return None if that has not succeeded at `end_ms`, or if the index does not take batches from queries now.
+        """
+        if not self._acquire_until(self._queue, end_ms):
+            return None
+        try:
+            if not self._acquire_until(self._lock, end_ms):
+                return None
+        finally:
+            self._queue.release()
+        try:
+            return self._moment_after(partial(self._run_batches_until, end_ms))
+        finally:
+            self._lock.release()
+
+    def _acquire_until(self, lock: threading.Lock, end_ms: float) -> bool:
+        while not lock.acquire(timeout=jobs.POLL_MS / 1_000):
+            jobs.check()
+            if self._clock.monotonic_ms() >= end_ms:
+                return False
+        return True
+
+    def _moment_after(self, run_batches: Callable[[DocumentSnapshot], bool]) -> Moment | None:
+        """Open the documents, let a function bring the index up to them, and open the index. The lock is held."""
+        if not self._takes_queries:
+            return None
+        index = self._index
+        documents = self._database.snapshot()
+        try:
+            if self._has_run(run_batches, documents):
+                return index.exact_moment(documents)
+        except BaseException:
+            documents.close()
+            raise
+        documents.close()
+        return None
+
+    def _has_run(self, run_batches: Callable[[DocumentSnapshot], bool], documents: DocumentSnapshot) -> bool:
+        """Return whether the index now has all of the documents. The worker meets and reports any error in its turn."""
+        if self._sealed is None and not self._index.is_behind(documents):
+            return True
+        try:
+            return run_batches(documents)
+        except BATCH_ERRORS:
+            jobs.check()
+            return False
+        finally:
+            if self._notified_at is not self.announced or self._index.hurry:
+                self._notified_at = self.announced
+                self._notify()
+
+    def _run_brief_batch(self, documents: DocumentSnapshot) -> bool:
+        index = self._index
+        if self._sealed is not None or self._backlog is not None or not self._are_changes_small(documents):
+            return False
+        assert index.store is not None
+        writer = index.store.try_write()
+        if writer is None:
+            return False
+        settings = _brief(index.settings)
+        return not self._run_batch(documents, settings, publishes=True, writer=writer).more
+
+    def _are_changes_small(self, documents: DocumentSnapshot) -> bool:
+        """Return whether the documents that the index lacks fit into a brief batch."""
+        index = self._index
+        if index.collections is None:
+            return False
+        (collection,) = index.collections
+        count = size_bytes = 0
+        since_etag = index.progress.etag_of(collection)
+        with documents.of_collection_since(collection, since_etag, count=BRIEF_DOCUMENTS_MAX + 1) as scan:
+            while (head := scan.next_head()) is not None:
+                count += 1
+                size_bytes += head.size_bytes
+        return count <= BRIEF_DOCUMENTS_MAX and size_bytes <= BRIEF_SIZE_BYTES_MAX
+
+    def _run_batches_until(self, end_ms: float, documents: DocumentSnapshot) -> bool:
+        """Run at least one batch. They are steps of the index's job, so no limit of the query fails a document."""
+        while True:
+            settings = self._settings()
+            if self.may_take_long and settings.batch_time_ms is None:
+                settings = msgspec.structs.replace(settings, batch_time_ms=jobs.POLL_MS)
+            outcome = self.job.step(partial(self._run_batch, documents, settings, publishes=True))
+            if not outcome.more:
+                return True
+            jobs.check()
+            if self._clock.monotonic_ms() >= end_ms or not self._takes_queries:
+                return False
+
+    # ------------------------------------------------------------ for the worker
+
+    def run_next(self) -> BatchOutcome | None:
+        """Run a batch over the present documents. This blocks. Return None if a query has the index, or wants it."""
+        if self._queue.locked() or not self._lock.acquire(blocking=False):
+            return None
+        try:
+            with closing(self._database.snapshot()) as documents:
+                is_awaited = self._index.hurry > 0
+                return self.job.step(partial(self._run_batch, documents, self._settings(), publishes=is_awaited))
+        finally:
+            self._lock.release()
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether readers see the last batch."""
+        return self._sealed is None
+
+    def settle(self) -> None:
+        """Block until readers see the last batch."""
+        with self._lock:
+            self._settle()
+
+    def sync(self) -> None:
+        """Block until the batches that were published so far are durable."""
+        index = self._index
+        assert index.store is not None
+        progress = index.progress
+        index.store.make_durable()
+        with self._lock:
+            if index.durable_progress is not None:
+                index.durable_progress = None if index.progress is progress else progress
+
+    def try_stop(self) -> bool:
+        """Refuse all further batches of queries. Return False if one is running, and the call has to be repeated."""
+        if not self._lock.acquire(blocking=False):
+            return False
+        self._is_stopped = True
+        self._lock.release()
+        return True
+
+    def give_up(self, counts: IndexProgress) -> None:
+        """Stop the index, because of the attempts and errors of all shards together."""
+        self._note_failure(counts, self._index.errors)
+        self._index.progress.failure = self._failure
+
+    # ------------------------------------------------------------ with the lock held
+
+    def _run_batch(
+        self, documents: DocumentSnapshot, settings: WorkSettings, publishes: bool, writer: IndexWriter | None = None
+    ) -> BatchOutcome:
+        """Run one batch, and record what readers now see."""
+        index = self._index
+        store = index.store
+        feeder = index.feeder
+        assert store is not None and feeder is not None
+        previous: BatchOutcome | Index = self._sealed or index
+        # What a batch stores elsewhere would outlast it in a crash, and no longer agree with the index.
+        publishes = publishes and index.references is None and not has_output(index.definition)
+        try:
+            outcome = run_batch(
+                self._database,
+                store,
+                feeder,
+                index.references,
+                previous.progress,
+                previous.errors,
+                self._clock,
+                settings,
+                previous.values_seen,
+                None if self._sealed is None else self._sealed.sealed,
+                index.definition.archived,
+                self._backlog,
+                documents,
+                publishes,
+                writer,
+            )
+        except BaseException as error:
+            if index.references is not None:
+                index.references.drop()
+            is_too_large = isinstance(error, TooLarge) and writer is None
+            if is_too_large and self._changed_bytes_max > limits.INDEX_BATCH_CHANGED_BYTES_MIN:
+                self._changed_bytes_max //= 2
+                return self._run_batch(documents, self._settings(), publishes)
+            # The sealed batch may be lost. If it is not, indexing its documents again is harmless.
+            self._sealed = self._backlog = None
+            raise
+        if self._sealed is not None:
+            self._record(self._sealed)
+        self._sealed = outcome
+        self._backlog = outcome.backlog
+        if outcome.sealed is None or self._fails_too_often(outcome):
+            self._settle()
+        return outcome
+
+    def _settle(self) -> None:
+        outcome = self._sealed
+        if outcome is None:
+            return
+        try:
+            self._record(settled(outcome))
+        except EngineError:
+            self._backlog = None
+            raise
+        finally:
+            self._sealed = None
+
+    def _record(self, outcome: BatchOutcome) -> None:
+        """Tell the index of a batch that readers see."""
+        index = self._index
+        if outcome.committed and self._fails_too_often(outcome):
+            self._note_failure(outcome.progress, outcome.errors)
+        if self._failure is not None:
+            outcome.progress.failure = self._failure
+        if outcome.is_published:
+            index.durable_progress = index.durable_progress or index.progress
+        elif outcome.committed:
+            index.durable_progress = None
+        if outcome.has_new_errors:
+            index.errors = outcome.errors
+        index.values_seen = outcome.values_seen
+        index.progress = outcome.progress
+        done = self.done
+        self.done = WorkDone(
+            done.batch_count + 1,
+            done.document_count + outcome.documents,
+            done.duration_ms + outcome.duration_ms,
+            outcome.more,
+        )
+
+    def _fails_too_often(self, outcome: BatchOutcome) -> bool:
+        """Return whether the index must stop. In a shard, the documents of all shards decide that: see `give_up`."""
+        progress = outcome.progress
+        has_errors = progress.map_errors or progress.reduce_errors
+        return bool(has_errors) and self._database.options.buckets is None and progress.fails_too_often(outcome.more)
+
+    def _note_failure(self, counts: IndexProgress, errors: list[IndexingError]) -> None:
+        last_error = errors[-1].error if errors else "unknown"
+        self._failure = f"{counts.describe_failures()}. The last error: {last_error}"
+        log.error("indexes", f"index {self._index.name}: {self._failure}", db=self._database.name)
+
+    def _settings(self) -> WorkSettings:
+        """Return the index's settings with a batch size that fits the memory budget.
+
+        A transaction holds all its pages in memory until it is written.
+        """
+        settings = self._index.settings
+        changed_bytes_max = self._changed_bytes_max
+        budget = page_budget()
+        parts = limits.INDEX_BATCH_BUDGET_PARTS
+        if self._index.definition.is_map_reduce:
+            settings = msgspec.structs.replace(settings, documents_enough=limits.INDEX_BATCH_DOCUMENTS_MANY)
+            parts *= limits.INDEX_REDUCE_BATCH_PARTS
+            changed_bytes_max //= 2  # the pages of its entries come when the batch has ended
+        if budget < limits.INDEX_DOCUMENT_BUDGET_BYTES:
+            return msgspec.structs.replace(settings, changed_bytes_max=changed_bytes_max)
+        documents_max = min(settings.documents_max, budget // limits.INDEX_DOCUMENT_BUDGET_BYTES)
+        return msgspec.structs.replace(
+            settings, documents_max=documents_max, changed_bytes_max=min(changed_bytes_max, budget // parts)
+        )
+
+
+def _brief(settings: WorkSettings) -> WorkSettings:
+    """Return the settings of a brief batch. Its deletions and its documents may each reach the limit."""
+    documents_max = min(settings.documents_max, 2 * BRIEF_DOCUMENTS_MAX)
+    return msgspec.structs.replace(settings, documents_max=documents_max, changed_bytes_max=None, batch_time_ms=None)

@@ -1,0 +1,28 @@
+"""`Moment`: a snapshot of an index together with a snapshot of the documents."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot
+    from pynori_core.index import IndexSnapshot
+
+
+class Moment(msgspec.Struct, gc=False):
+    """What one query reads. Its owner must close it soon.
+
+    The documents are never older than anything that the index has read. Unless the moment is stale, the entries are
+    exactly those that a new index would make of these documents.
+    """
+
+    entries: IndexSnapshot
+    documents: DocumentSnapshot
+    last_etag: int  # of the documents
+    is_stale: bool
+
+    def close(self) -> None:
+        self.documents.close()
+        self.entries.close()

@@ -1,0 +1,109 @@
+"""Completes a response whose results the native stages have written.
+
+Python adds the members that need only the ids of the results: included counters, time series, revisions and
+compare-exchange values, explanations and timings. It reads a result's document only if an include has a path into it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import repeat
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from pynori.queries.json_text import encode
+from pynori.queries.match.rows import Row
+from pynori.queries.results.execution import NOTHING_INCLUDED, explanations_of
+from pynori.queries.results.includes import IncludeClause, Includes
+
+if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot
+    from pynori_core.plans import Written
+
+    from pynori.queries.context import QueryContext
+
+_decode_ids = msgspec.json.Decoder(list[str]).decode
+_decode_rows = msgspec.json.Decoder(list[tuple[str, float | None, float | None]]).decode
+_decode_results = msgspec.json.Decoder(list[msgspec.Raw]).decode
+
+
+class _RowsOnDemand(msgspec.Struct):
+    """The rows of some documents, which are made when the first include goes through them."""
+
+    documents: DocumentSnapshot
+    ids: list[str]
+    rows: list[Row] | None = None
+
+    def __iter__(self) -> Iterator[Row]:
+        if self.rows is None:
+            self.rows = list(map(Row, repeat(self.documents), self.ids))
+        return iter(self.rows)
+
+
+class WrittenResponse:
+    """Has the same ways to write a response as an `Execution`, and likewise closes its context."""
+
+    __slots__ = ("_clause", "_context", "_unranked_score", "_written", "close", "facts")
+
+    def __init__(
+        self, context: QueryContext, written: Written, clause: IncludeClause, unranked_score: float | None
+    ) -> None:
+        self._context = context
+        self._written = written
+        self._clause = clause
+        self._unranked_score = unranked_score
+        self.close = context.close
+        self.facts = facts = context.facts
+        facts.total = written.total
+        facts.skipped = written.skipped
+        facts.scanned = written.scanned
+        facts.cap_to(context.plan.page, written.match_count)
+        context.matched_ms = context.clock.monotonic_ms() - written.retrieved_ms
+        if context.timings is not None:
+            context.timings.add("Match", written.matched_ms)
+            context.timings.add("Retrieve", written.retrieved_ms)
+            context.timings.add("Project", 0)
+
+    def pieces(self) -> Iterator[bytes]:
+        """Yield the complete response of /queries."""
+        context = self._context
+        members = self._members()
+        ending = self.facts.ending(self._clause.paths, context.clock, context.began_ms)
+        yield b"%b,%b" % (self._written.head, encode(ending | members)[1:])
+
+    def _members(self) -> dict[str, Any]:
+        context = self._context
+        members: dict[str, Any] = {}
+        if self._clause.has_members:
+            context.python_stage_count += 1
+            ids = _decode_ids(self._written.ids)
+            includes = Includes(self._clause, context.values, NOTHING_INCLUDED, are_whole=True)
+            includes.add_for_members(ids, _RowsOnDemand(context.documents, ids))
+            members = includes.members(context.documents)
+        if self._clause.is_explained and (explanations := explanations_of(context.plan.query, context.values)):
+            context.python_stage_count += 1
+            for id, score, distance in _decode_rows(self._written.rows):
+                row = Row(context.documents, id)
+                row.score = self._unranked_score if score is None else score
+                row.distance = distance
+                explanations.add(row)
+            members["Explanations"] = explanations.found
+        if context.timings is not None:
+            members["Timings"] = context.timings.as_json()
+        return members
+
+    def _results(self) -> bytes:
+        """Return the array of the results."""
+        written = self._written
+        return written.head[written.results_start - 1 : written.results_end + 1]
+
+    def lines(self) -> Iterator[bytes]:
+        """Yield the response of /streams/queries as JSON lines."""
+        start = encode(self.facts.stream_start(self._context.clock))
+        items = [b'{"Item":%b}\n' % result for result in _decode_results(self._results())]
+        yield b"".join([b'{"Stats":%b}\n' % start, *items])
+
+    def object_pieces(self) -> Iterator[bytes]:
+        """Yield the response of /streams/queries as one JSON object."""
+        yield b'%b,"Results":%b}' % (encode(self.facts.stream_start(self._context.clock))[:-1], self._results())
