@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from pynori_core.base import DiskFull, EngineError, Poisoned, UnknownOutcome
 from pynori_core.index import IndexSnapshot, IndexStore, IndexWriter
-from pynori_core.storage import MODES, Env, FaultHandle, SimDisk, limit_journals
+from pynori_core.storage import MODES, Env, FaultHandle, SimDisk, limit_journals, release_quiet_memory
 from pynori_core.tools import check
 
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
@@ -180,6 +180,27 @@ def test_published_commits_become_durable(ending: str) -> None:
         assert count_after_power_cut(disk) == 2
 
 
+def test_a_quiet_index_logs_its_commits_and_frees_their_memory() -> None:
+    disk = SimDisk()
+    with IndexStore.create(disk) as store:
+        put(store.write(), 1).publish()
+        release_quiet_memory()
+        assert count_after_power_cut(disk) == 0
+        release_quiet_memory()
+        assert count_after_power_cut(disk) == 1
+        assert store.statistics()["scratch_bytes"] == 0
+
+
+def test_a_deleted_journal_loses_no_published_commit(tmp_path: Path) -> None:
+    with IndexStore.create(tmp_path) as store:
+        put(store.write(), 1).publish()
+        for journal in tmp_path.glob("journal.*"):
+            journal.unlink()
+    with IndexStore.open(tmp_path) as store:
+        assert count(store) == 1
+    assert check(tmp_path) == []
+
+
 def test_a_checkpoint_leaves_out_the_open_writer() -> None:
     disk = SimDisk()
     with IndexStore.create(disk) as store:
@@ -244,14 +265,15 @@ def test_records_are_complete_beside_publishing_and_checkpoints(key: Key | None)
     chance = random.Random(1)
     states: dict[int, State] = {1: ({}, {})}
     finished = threading.Event()
-    durable: list[tuple[int, int]] = []  # a point on the disk, and a commit that was durable there
+    durable: set[int] = set()
 
     def keep_syncing() -> None:
         while not finished.is_set():
             txn_id = store.statistics()["published_txn"]
             store.make_durable()
-            if not durable or durable[-1][1] != txn_id:
-                durable.append((disk.calls, txn_id))
+            if txn_id not in durable:
+                disk.mark_ack(txn_id)
+                durable.add(txn_id)
 
     with IndexStore.create(disk, key=key, checkpoint_bytes=100_000) as store, ThreadPoolExecutor(1) as pool:
         syncing = pool.submit(keep_syncing)
@@ -260,11 +282,12 @@ def test_records_are_complete_beside_publishing_and_checkpoints(key: Key | None)
                 writer = store.write()
                 states[txn_id] = change_at_random(writer, states[txn_id - 1], chance)
                 writer.publish()
+            wait_until(lambda: durable)
         finally:
             finished.set()
         syncing.result()
-    assert durable
-    for point, txn_id in durable:
+    points = [call + 1 for call in range(disk.calls) if disk.kind(call) == "ack"]
+    for point, txn_id in zip(points, sorted(durable), strict=True):
         with IndexStore.open(disk.crash(point, MODES.index("random")), key=key) as store, store.read() as snapshot:
             assert snapshot.txn_id >= txn_id
             assert read_state(snapshot) == states[snapshot.txn_id]
@@ -304,3 +327,25 @@ def test_a_failed_sync_ends_publishing(tmp_path: Path) -> None:
 def test_only_an_index_publishes() -> None:
     with Env.create(None) as env, pytest.raises((EngineError, ValueError), match="only an index"):
         env.write().publish()
+
+
+@pytest.mark.parametrize("share", [1.0, 0.5, 0.1, 0.003], ids=["run", "bits", "distances", "long distances"])
+def test_single_changes_keep_every_kind_of_block_right(tmp_path: Path, share: float) -> None:
+    """A commit of one document patches a block of ids without decoding it."""
+    chance = random.Random(1)
+    flags = {number: chance.random() < share for number in range(8100)}
+    with IndexStore.create(tmp_path) as store:
+        with store.write() as writer:
+            field = writer.field("Flag")
+            for number, flag in flags.items():
+                writer.put(f"goods/{number}", [{field: flag}])
+        for step in range(900):
+            number = len(flags) if step < 300 or step % 3 == 0 else chance.randrange(len(flags))
+            flags[number] = not flags[number] if number in flags else chance.random() < share
+            writer = store.write()
+            writer.put(f"goods/{number}", [{field: flags[number]}])
+            writer.publish()
+        with store.read() as snapshot:
+            flagged = snapshot.documents(snapshot.equal(field, True))
+        assert flagged == [f"goods/{number}" for number, flag in flags.items() if flag]
+    assert check(tmp_path) == []

@@ -26,7 +26,7 @@ from pynori_core.trees cimport (
 )
 
 cdef enum:
-    CHANGES_FIRST = 1024
+    CHANGES_FIRST = 16             # so that the merge of one document gets its memory from the allocator's fast lists
     CHANGES_MAX = 0xFFFFFFFF
     AHEAD = 8                      # how many items ahead to prefetch
 
@@ -706,7 +706,8 @@ cdef bint sorted_reserve(Flush* flush, size_t count) noexcept nogil:
 cdef int term_apply(Flush* flush, uint32_t field, const uint8_t* term, size_t size, size_t count) noexcept nogil:
     """Merge the first `count` of flush.sorted into the blocks of a term."""
     cdef uint8_t key[TERM_KEY_MAX]
-    cdef uint64_t old_first, bound
+    cdef Block block
+    cdef uint64_t bound
     cdef size_t done = 0
     cdef size_t end
     cdef size_t prefix = size + 2
@@ -716,21 +717,37 @@ cdef int term_apply(Flush* flush, uint32_t field, const uint8_t* term, size_t si
         field != FIELD_ALL and term[0] != TERM_PRESENCE and flush.trees.fields.records[field].flags & FIELD_TEXT)
     while done < count:
         term_key(key, field, term, size, flush.sorted[done].id)
-        code = block_find(flush, key, prefix, &found, &old_first, &bound)
+        code = block_find(flush, key, prefix, &found, &block, &bound)
         if code != OK:
             return code
         end = done + 1
         while end < count and flush.sorted[end].id < bound:
             end += 1
-        code = list_merge(&flush.old, flush.sorted + done, end - done, &flush.merged)
-        if code == OK:
-            if flush.merged.with_payload and flush.merged.count >= BOUNDED_IDS_MIN:
-                lengths_complete(flush, field)
-            code = blocks_write(flush, key, prefix, found, old_first)
+        output_clear(&flush.blocks)
+        if found and end == done + 1 and not flush.old.with_payload \
+                and block_patch(&block, &flush.sorted[done], &flush.blocks):
+            store64_be(key + prefix, block.first)
+            code = flush.blocks.failure or finger_put(&flush.finger, key, prefix + 8, flush.blocks.data,
+                                                      flush.blocks.size)
+        else:
+            code = block_merge(flush, field, &block if found else NULL, done, end) \
+                or blocks_write(flush, key, prefix, found, block.first if found else 0)
         if code != OK:
             return code
         done = end
     return OK
+
+
+cdef int block_merge(Flush* flush, uint32_t field, const Block* block, size_t start, size_t end) noexcept nogil:
+    """Decode a block (NULL: none) into flush.old, and merge it with flush.sorted[start:end] into flush.merged."""
+    cdef int code
+    flush.old.count = 0
+    if block != NULL and block_list(block, &flush.old) != OK:
+        return trees_corrupt(flush.trees, b"X6 violated: a block of ids is broken, the first is", block.first)
+    code = list_merge(&flush.old, flush.sorted + start, end - start, &flush.merged)
+    if code == OK and flush.merged.with_payload and flush.merged.count >= BOUNDED_IDS_MIN:
+        lengths_complete(flush, field)
+    return code
 
 
 cdef void lengths_complete(Flush* flush, uint32_t field) noexcept nogil:
@@ -746,16 +763,14 @@ cdef void lengths_complete(Flush* flush, uint32_t field) noexcept nogil:
             payload.length_min = length_read(flush.trees, field, flush.merged.ids[index], &group, &lengths)
 
 
-cdef int block_find(Flush* flush, const uint8_t* key, size_t prefix, bint* found, uint64_t* first,
+cdef int block_find(Flush* flush, const uint8_t* key, size_t prefix, bint* found, Block* block,
                     uint64_t* bound) noexcept nogil:
-    """Read the block that an id belongs to into flush.old: the last one that begins at or before it, else the first
-    one of the term. `bound`: where the next block begins."""
+    """Open the block that an id belongs to: the last one that begins at or before it, else the first one of the
+    term. `bound`: where the next block begins."""
     cdef Cursor* cursor = &flush.cursor
-    cdef Block block
     cdef int code
     found[0] = False
     bound[0] = <uint64_t>-1
-    flush.old.count = 0
     if term_is_new(flush, key, prefix):
         return OK
     code = finger_seek_before(&flush.finger, cursor, key, prefix + 8)
@@ -766,13 +781,10 @@ cdef int block_find(Flush* flush, const uint8_t* key, size_t prefix, bint* found
     if code == E_NOT_FOUND or (code == OK and not at_term(cursor, key, prefix)):
         return OK
     if code == OK:
-        code = block_at(flush.trees, cursor, &block)
-    if code == OK and block_list(&block, &flush.old) != OK:
-        return trees_corrupt(flush.trees, b"X6 violated: a block of ids is broken, the first is", block.first)
+        code = block_at(flush.trees, cursor, block)
     if code != OK:
         return code
     found[0] = True
-    first[0] = block.first
     code = cursor_next(cursor)
     if code == OK and at_term(cursor, key, prefix):
         bound[0] = load64_be(cursor.key + prefix)

@@ -2,7 +2,7 @@
 
 Postings are stored in *blocks*. A block's first id is in its key, and its value has one of four encodings: a single id
 (BLOCK_ONE), consecutive ids (BLOCK_RUN), a bitmap (BLOCK_BITS), or varint distances (BLOCK_DELTAS). A PostingList is
-the decoded form, into which changes are merged.
+the decoded form, into which changes are merged. A single change is usually patched into the encoded block instead.
 
 In a text field, each id also has a *payload*: the token's frequency and positions in that entry. A larger block of a
 text field has *bounds* too, the shortest entry length for each class of frequency, which let rank.pyx skip the block.
@@ -11,7 +11,7 @@ pynori/indexes/FORMAT.md gives the layouts.
 
 from libc.stdint cimport UINT16_MAX
 from libc.stdlib cimport free, realloc
-from libc.string cimport memset
+from libc.string cimport memcpy, memset
 
 from pynori_core.base cimport (
     E_CORRUPT, E_NO_MEMORY, OK, load16, load64, output_append, output_byte, output_reserve, popcount64, store16,
@@ -284,6 +284,88 @@ cdef uint32_t payload_positions(const Payload* payload, uint32_t* out) noexcept 
         out[count] = position
         count += 1
     return count
+
+
+# ---- changing one id
+
+cdef bint block_patch(const Block* block, const PostingChange* change, Output* out) noexcept nogil:
+    """Write a block with one id added or removed to `out`, without decoding it. Its first id and encoding stay.
+
+    Return False if that is not possible, and the block must be merged as a list. Failures are those of `out`.
+    """
+    if block.payload != NULL or change.id <= block.first:
+        return False
+    if block.encoding == BLOCK_RUN:
+        return run_patch(block, change, out)
+    if block.encoding == BLOCK_BITS:
+        return bits_patch(block, change, out)
+    return block.encoding == BLOCK_DELTAS and deltas_patch(block, change, out)
+
+
+cdef bint run_patch(const Block* block, const PostingChange* change, Output* out) noexcept nogil:
+    if change.removed or change.id != block.first + block.count or block.count == BLOCK_RUN_MAX:
+        return False
+    head_write(out, BLOCK_RUN, block.count + 1)
+    return True
+
+
+cdef bint bits_patch(const Block* block, const PostingChange* change, Output* out) noexcept nogil:
+    cdef uint64_t place = change.id - block.first
+    cdef size_t size = max(block.ids_size, <size_t>(place // 64 + 1) * 8)
+    cdef uint8_t mask = <uint8_t>(1 << (place & 7))
+    cdef bint is_there = place // 8 < block.ids_size and block.ids[place // 8] & mask != 0
+    if place >= BLOCK_BITS_MAX or is_there != change.removed:
+        return False
+    if change.removed and (block.count <= BITS_IDS_MIN or place // 8 + 8 >= size):     # The block may become shorter.
+        return False
+    head_write(out, BLOCK_BITS, block.count - 1 if change.removed else block.count + 1)
+    if output_reserve(out, size):
+        memset(out.data + out.size, 0, size)
+        memcpy(out.data + out.size, block.ids, block.ids_size)
+        out.data[out.size + place // 8] ^= mask
+        out.size += size
+    return True
+
+
+cdef bint deltas_patch(const Block* block, const PostingChange* change, Output* out) noexcept nogil:
+    """Replace the distances on both sides of the id, and copy the others."""
+    cdef const uint8_t* end = block.ids + block.ids_size
+    cdef const uint8_t* start = block.ids      # of the distance that leads to the first id at or after the changed one
+    cdef const uint8_t* rest = start
+    cdef uint64_t previous = block.first
+    cdef uint64_t following = 0                # the first id after the changed one; 0: there is none
+    cdef uint64_t distance = 0
+    cdef size_t count = block.count - 1 if change.removed else block.count + 1
+    cdef uint8_t spliced[20]
+    cdef size_t size = 0
+    if not 2 <= count <= BLOCK_IDS_MAX:
+        return False
+    while start < end:
+        if not varint_read(&rest, end, &distance):
+            return False
+        if distance >= change.id - previous:
+            following = previous + distance
+            break
+        previous += distance
+        start = rest
+    if (following == change.id) != change.removed:
+        return False
+    if not change.removed:
+        size = varint_write(spliced, change.id - previous)
+        previous = change.id
+    elif rest == end:
+        following = 0
+    elif varint_read(&rest, end, &distance):
+        following += distance
+    else:
+        return False
+    if following != 0:
+        size += varint_write(spliced + size, following - previous)
+    head_write(out, BLOCK_DELTAS, count)
+    output_append(out, block.ids, <size_t>(start - block.ids))
+    output_append(out, spliced, size)
+    output_append(out, rest, <size_t>(end - rest))
+    return True
 
 
 # ---- writing

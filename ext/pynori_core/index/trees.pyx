@@ -16,7 +16,7 @@ from posix.time cimport CLOCK_THREAD_CPUTIME_ID, clock_gettime, timespec
 
 from pynori_core.base cimport (
     E_CLOSED, E_CORRUPT, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, E_VERSION, OK, atomic_load64, error_set, load16,
-    store16, store64,
+    store16, store64, trailing_zeros64,
 )
 from pynori_core.storage cimport TREE_INTEGER
 from pynori_core.documents cimport monotonic_ns
@@ -405,7 +405,8 @@ cdef int column_write(IndexTrees* trees, uint32_t field, ColumnBlock* block) noe
     cdef uint8_t key[10]
     cdef uint64_t size = COLUMN_SIZE
     cdef uint8_t* values
-    cdef size_t index
+    cdef uint64_t changed
+    cdef size_t word, index
     lengths_key(key, field, block.group)
     values = tree_update(&trees.columns, key, sizeof(key), &size)
     if values == NULL and trees.txn.error.code == OK:
@@ -416,8 +417,11 @@ cdef int column_write(IndexTrees* trees, uint32_t field, ColumnBlock* block) noe
         return trees.txn.error.code
     if size != COLUMN_SIZE:
         return trees_corrupt(trees, b"X14 violated: a block of a column has another size", block.group << COLUMN_SHIFT)
-    for index in range(COLUMN_ENTRIES):
-        if (block.changed[index >> 6] >> (index & 63)) & 1:
+    for word in range(COLUMN_ENTRIES // 64):
+        changed = block.changed[word]
+        while changed:
+            index = word * 64 + <size_t>trailing_zeros64(changed)
             store64(values + 8 * index, block.values[index])
+            changed &= changed - 1
     memset(block.changed, 0, sizeof(block.changed))
     return OK

@@ -339,6 +339,9 @@ cdef inline int64_t used_pages(const Allocation* allocation) noexcept nogil:
 
 cdef IndexWriter writer_open(WriteTxn txn, ColumnCache columns):
     cdef IndexWriter writer = IndexWriter.__new__(IndexWriter)
+    cdef const uint8_t* name = NULL
+    cdef size_t size = 0
+    cdef uint32_t number
     cdef int code
     writer.txn, writer.columns = txn, columns
     writer.ended = False
@@ -348,7 +351,9 @@ cdef IndexWriter writer_open(WriteTxn txn, ColumnCache columns):
             raise_txn(&txn.memory, code, txn.owner.directory)
         finally:
             writer.abort()
-    writer.numbers = {field.name: field.number for field in fields_list(&writer.trees)}
+    for number in range(1, writer.trees.state.fields + 1):
+        writer.checked(field_name(&writer.trees, number, &name, &size))
+        writer.numbers[PyUnicode_DecodeUTF8(<const char*>name, <Py_ssize_t>size, NULL)] = number
     return writer
 
 
