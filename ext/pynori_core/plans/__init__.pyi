@@ -44,7 +44,7 @@ PlainAggregation = tuple[bytes, int, bytes]
 PlainFacet = tuple[int | None, tuple[PlainRange, ...], tuple[PlainAggregation, ...]]
 
 class NotNative(Exception):
-    """The query needs the general path, which answers it or says what is wrong with it."""
+    """The query needs the Python form, which answers it or says what is wrong with it."""
 
 @final
 class Plan:
@@ -159,7 +159,7 @@ Selected = tuple[bytes, tuple[bytes, ...], tuple[bytes, ...], bool]
 
 @final
 class Selection:
-    """The fields of a `select`, for the general path to cut out of one document at a time."""
+    """The fields of a `select`, for the Python form to cut out of one document at a time."""
 
     def __init__(self, fields: tuple[Selected, ...]) -> None: ...
     def project(self, json: bytes, stored: bytes) -> bytes | None:
@@ -299,6 +299,7 @@ class Finished:
 
     body: Final[bytes]
     etag: Final[int]
+    last_etag: Final[int]  # of the documents that it was made of
     is_volatile: Final[bool]  # it may change although no document does
 
 @final

@@ -7,7 +7,7 @@ Conditions that affect the score are in words.pyx.
 The *reach* of a test says whether it also covers terms of other kinds than that of its value. Binding narrows it
 where the index has no such terms.
 
-Binding needs the GIL. It raises NotNative for what it leaves to the general path.
+Binding needs the GIL. It raises NotNative for what it leaves to the Python form.
 """
 
 cimport cython

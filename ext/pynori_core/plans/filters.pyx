@@ -300,7 +300,7 @@ cdef int entry_test(Filtering* filtering, Snapshot* documents, const EntryView* 
     return code or document_test(filtering, documents, Text(entry.id, entry.id_size), &item, passes)
 
 
-# ---- batches, for the general path
+# ---- batches, for the Python form
 
 cdef void batch_init(Batch* batch) noexcept nogil:
     batch.tested_count = 0

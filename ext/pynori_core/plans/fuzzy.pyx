@@ -22,7 +22,7 @@ from pynori_core.text cimport Likeness, likeness_edits
 from pynori_core.trees cimport Cursor, cursor_next
 
 cdef enum:
-    FUZZY_TERMS_MAX = 1024             # SEARCH_TERMS_MAX of pynori/limits.py; the general path chooses among more
+    FUZZY_TERMS_MAX = 1024             # SEARCH_TERMS_MAX of pynori/limits.py; the Python form chooses among more
     FUZZY_LETTERS_MAX = 32             # of the word, so that no term which is near it is long enough to have been cut
 
 cdef struct Fuzzy:

@@ -1,7 +1,7 @@
 """Lifts the literals out of a query's text, so that queries which differ only in their values share one plan.
 
 Plain strings and numbers in `where`, `filter` and `limit` become the parameters `$__0`, `$__1` and so on. The scanner
-knows no grammar. Where it takes a name for a value, the new text gets no plan, and the general path reads the original.
+knows no grammar. Where it takes a name for a value, the new text gets no plan, and the Python form reads the original.
 
 The scanner only tracks which clause it is in, and whether the previous token lets a value follow. It stops at the
 first script or comment, and leaves strings with escapes in place. The values are added to the `parameters` that it

@@ -37,7 +37,7 @@ cdef struct Placed:
 
 
 cdef int page_find(Finding* finding) noexcept nogil:
-    """Fill `total`, `page`, `scores` and `distances`. E_BUSY: only the general path can tell the scores."""
+    """Fill `total`, `page`, `scores` and `distances`. E_BUSY: only the Python form can tell the scores."""
     cdef IndexTrees* trees = finding.trees
     cdef uint64_t skip = finding.skip  # it falls for a time, as matches before the page are struck out
     cdef EntrySet found
@@ -83,7 +83,7 @@ cdef int tree_arrange(Finding* finding) noexcept nogil:
     child = finding.root.first
     for _ in range(finding.values_first if finding.weighs_rarity and code == OK else 0):
         if child.estimate > RARE_ENTRIES and child.estimate >= finding.trees.state.entries // 2:
-            return E_BUSY              # the general path matches it after the search, whose prefixes then score less
+            return E_BUSY              # the Python form matches it after the search, whose prefixes then score less
         child = child.next
     return code
 

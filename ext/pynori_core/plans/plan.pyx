@@ -2,7 +2,7 @@
 
 A plan never changes, so any number of threads may run it. Each call binds it to its parameters in a `Finding` of its
 own (`plan_bind`, with the GIL), and then searches without the GIL. `Plan.page` returns one ordered page, and
-`Plan.matches` all matches without scores. Both raise NotNative if the general path has to answer. `__init__.pyi`
+`Plan.matches` all matches without scores. Both raise NotNative if Python has to answer. `__init__.pyi`
 documents the arguments.
 """
 
@@ -113,7 +113,7 @@ cdef int matches_find(Finding* finding, const EntrySet* within, EntrySet* found)
 cdef int view_leave(IndexSnapshot snapshot, View* view, int code) except -1:
     snapshot.leave(view, OK if code == E_BUSY else code)
     if code == E_BUSY:
-        raise NotNative("the general path has to answer")
+        raise NotNative("Python has to answer")
     return 0
 
 

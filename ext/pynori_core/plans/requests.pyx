@@ -45,6 +45,7 @@ cdef class Finished:
     """The whole response to a query."""
     cdef readonly bytes body           # JSON; empty if the client's cached copy is current
     cdef readonly uint64_t etag
+    cdef readonly uint64_t last_etag   # of the documents that it was made of
     cdef readonly bint is_volatile     # it may change although no document does
 
 
@@ -134,6 +135,7 @@ cdef class Call:
     cdef bint is_index_spare           # it goes back to the entry
     cdef DocumentSnapshot documents
     cdef bint is_stale
+    cdef uint64_t last_etag
     cdef uint64_t etag
     cdef uint64_t limit                # of the query's own clause
     cdef object future                 # while a worker has its run
@@ -322,6 +324,7 @@ cdef bint call_open_moment(Call call, DocumentStore store) except -1:
             call.is_stale = moment.is_stale
             last_etag = moment.last_etag
         txn_id = call.index.txn.memory.id
+    call.last_etag = last_etag
     call.etag = etag_of(seed, last_etag, call.is_stale, txn_id, call.text, call.start, call.page_size,
                         call.parameters_json)
     return True
@@ -521,6 +524,7 @@ cdef Finished finished_new(Call call, bytes body):
     cdef Finished finished = Finished.__new__(Finished)
     finished.body = body
     finished.etag = call.etag
+    finished.last_etag = call.last_etag
     finished.is_volatile = call.binding.is_volatile
     return finished
 

@@ -13,7 +13,7 @@ from pynori_core.documents cimport Text
 
 cdef enum:
     SEEN_SLOTS_MIN = 64
-    SEEN_MAX = 524288                  # below QUERY_DISTINCT_MAX, beyond which the general path raises
+    SEEN_MAX = 524288                  # below QUERY_DISTINCT_MAX, beyond which the Python form raises
 
 cdef struct Digest:
     uint64_t low                       # 0: a free slot

@@ -382,7 +382,7 @@ cdef void group_write(Text json, Output* output) noexcept nogil:
 
 @cython.final
 cdef class Selection:
-    """The fields of a `select`, for the general path to cut out of one document at a time."""
+    """The fields of a `select`, for the Python form to cut out of one document at a time."""
     cdef tuple fields
 
     def __cinit__(self, tuple fields not None):

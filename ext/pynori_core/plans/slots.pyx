@@ -17,7 +17,7 @@ cdef enum:
 
 
 class NotNative(Exception):
-    """The query needs the general path, which answers it or says what is wrong with it."""
+    """The query needs the Python form, which answers it or says what is wrong with it."""
 
 
 cdef inline object given_in(slot, dict parameters):

@@ -5,7 +5,7 @@ bonuses (see nodes.pyx). `Binder.factor` is the product of the enclosing boosts,
 search consists of *pieces*, each of which is a word, a phrase or a prefix. The *slop* of a phrase is how far its
 words may be from their exact positions.
 
-As in binding.pyx, NotNative is raised for whatever is left to the general path.
+As in binding.pyx, NotNative is raised for whatever is left to the Python form.
 """
 
 from libc.stddef cimport size_t
