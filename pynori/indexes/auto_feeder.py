@@ -24,7 +24,7 @@ from pynori.vectors.embedder import Embedder
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot, StoredDocument
-    from pynori_core.index import IndexWriter
+    from pynori_core.index import Fed, IndexWriter
 
     from pynori.indexes.references import References
 
@@ -61,32 +61,52 @@ class AutoMapFeeder:
         self.is_native = not (self._places or self._vectors)  # The engine has the analyzer that searches use.
         self.declared_fields: frozenset[str] | None = frozenset((*definition.fields, *self._options))
         self._paths: FieldPaths | None = None
-        self._numbers: list[tuple[int | None, str]] = []  # of the fields for which `_paths` was made, with their paths
+        self._has_text_fields = SEARCH in self._options.values()
         self._entries: EntryWriter | None = None
 
     def start(self, writer: IndexWriter) -> None:
         if self.is_native:
             numbers = [(native_field(writer, name, options), path) for name, path, options in self._fields]
-            if self._paths is None or numbers != self._numbers:
-                self._paths = FieldPaths([(number, path) for number, path in numbers if number is not None])
-                self._numbers = numbers
+            self._paths = FieldPaths([(number, path) for number, path in numbers if number is not None])
         else:
             self._entries = EntryWriter(writer, lambda name: self._options.get(name, PLAIN), self._embedder)
+
+    def resume(self, writer: IndexWriter) -> None:
+        """As `start` for a native feeder, after a commit has stored the fields. Only analyzers must be set again."""
+        if self._paths is None or self._has_text_fields:
+            self.start(writer)
 
     def feed(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int,
         etags: memoryview | None = None,
     ) -> FeedResult:  # fmt: skip
         if self._paths is not None:
-            fed = writer.feed(
-                documents, collection, since_etag, self._paths,
-                documents_max=documents_max, bytes_max=INDEX_BATCH_SIZE_BYTES_MAX, etags=etags,
-            )  # fmt: skip
-            return FeedResult.of(fed)
+            return FeedResult.of(self.feed_natively(writer, documents, collection, since_etag, documents_max, etags))
         result = FeedResult(since_etag)
         if self._vectors:
             documents_max = min(documents_max, self._vectors_max)
         return self._put(writer, each_document(documents, collection, since_etag, documents_max, result, etags), result)
+
+    def feed_natively(
+        self,
+        writer: IndexWriter,
+        documents: DocumentSnapshot,
+        collection: str,
+        since_etag: int,
+        documents_max: int,
+        etags: memoryview | None = None,
+    ) -> Fed:
+        """As `feed`, for a feeder that `is_native`."""
+        assert self._paths is not None, "start comes first"
+        return writer.feed(
+            documents,
+            collection,
+            since_etag,
+            self._paths,
+            documents_max=documents_max,
+            bytes_max=INDEX_BATCH_SIZE_BYTES_MAX,
+            etags=etags,
+        )
 
     def feed_ids(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, ids: Sequence[str]

@@ -87,7 +87,6 @@ def run_batch(
     backlog: Backlog | None = None,
     documents: DocumentSnapshot | None = None,
     publishes: bool = False,
-    writer: IndexWriter | None = None,
 ) -> BatchOutcome:
     """Run one batch. Errors of the disk or the engine propagate, and leave the index unchanged.
 
@@ -97,7 +96,6 @@ def run_batch(
     backlog: what the previous batch has left to be indexed in page order.
     documents: the snapshot to read. It must not be older than that of any earlier batch. None: a new one.
     publishes: if the batch leaves nothing to read, do not wait until it is durable.
-    writer: the transaction to use, if the caller has begun it.
     """
     started_ms = clock.monotonic_ms()
     value_changes = database.value_changes
@@ -116,7 +114,7 @@ def run_batch(
         if feeder.reads_values and value_changes != values_seen:
             batch.values_seen = values_seen
             batch.values = (database.value_of, value_changes)
-        sealed = batch.run(writer or store.write())
+        sealed = batch.run(store.write())
     finally:
         if documents is None:
             snapshot.close()

@@ -326,9 +326,8 @@ class Index:
         """Whether nothing has been written since the index last had all documents."""
         return self.current_etag == self._database.last_etag
 
-    def exact_moment(self, documents: DocumentSnapshot) -> Moment:
+    def exact_moment(self, documents: DocumentSnapshot, last_etag: int) -> Moment:
         """Return the moment of documents that the index has caught up with. The caller keeps it from going further."""
-        last_etag = documents.counts()[2]
         moment = Moment(self.read(), documents, last_etag, is_stale=False)
         self._note_current(last_etag)
         return moment

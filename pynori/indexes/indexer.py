@@ -11,11 +11,12 @@ it, and the index then reads those documents again. The tombstones that this nee
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 from pynori_core.base import EngineError, TooLarge
@@ -23,16 +24,16 @@ from pynori_core.storage import page_budget
 
 from pynori import limits
 from pynori.errors import PynoriError
-from pynori.indexes.auto_feeder import AutoMapFeeder
 from pynori.indexes.batch import BatchOutcome, run_batch, settled
+from pynori.indexes.brief import brief_batches_of
 from pynori.indexes.feeders import has_output
 from pynori.indexes.moment import Moment
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling import jobs
+from pynori.runtime.time.clock import wire_time
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
-    from pynori_core.index import IndexWriter
 
     from pynori.documents.database import Database
     from pynori.indexes.backlog import Backlog
@@ -43,15 +44,12 @@ if TYPE_CHECKING:
 
 BATCH_ERRORS: Final = (EngineError, PynoriError, OSError, MemoryError)  # any other is a defect
 NEAR_ETAGS_MAX: Final = 1_024  # a query leaves a longer way to the worker, and waits without a snapshot or a thread
-# A *brief* batch takes about a millisecond at most, so the event loop may run it.
-BRIEF_DOCUMENTS_MAX: Final = 64
-BRIEF_SIZE_BYTES_MAX: Final = 128 * limits.KIB
+TIME_VALID_MS: Final = 10  # for so long, brief batches state the same time
 
 
-class WorkDone(NamedTuple):
+class WorkDone(msgspec.Struct, frozen=True, gc=False):
     """The sums over all batches of an indexer."""
 
-    batch_count: int = 0
     document_count: int = 0
     duration_ms: float = 0.0
     was_full: bool = False  # the last batch has left more to read
@@ -77,6 +75,9 @@ class Indexer:
         self._sealed: BatchOutcome | None = None
         self._backlog: Backlog | None = None  # as the last batch has left it
         self._failure: str | None = None  # why the index has stopped for its errors
+        self._brief = brief_batches_of(index)
+        self._now = ""  # the time that brief batches state
+        self._now_valid_until_ms = -math.inf
         self._notified_at: WorkDone | None = None  # what the worker had announced at the last notification
         # Only the worker sets these.
         self.announced = self.done
@@ -107,13 +108,11 @@ class Indexer:
         return not self._is_stopped and self._index.may_run
 
     def catch_up_briefly(self, wait_s: float = 0) -> Moment | None:
-        """Return a moment that is not stale, or None if that needs more than a brief batch.
+        """Return a moment that is not stale, or None if that needs more than a brief batch (`brief.py`).
 
         This waits neither for the disk nor, beyond `wait_s`, for another batch. The event loop may call it.
         """
-        index = self._index
-        is_brief = isinstance(index.feeder, AutoMapFeeder) and index.feeder.is_native
-        if not is_brief or index.settings.interval_ms or not self._lock.acquire(timeout=wait_s):
+        if self._brief is None or self._index.settings.interval_ms or not self._lock.acquire(True, wait_s):
             return None
         try:
             return self._moment_after(self._run_brief_batch)
@@ -144,62 +143,53 @@ class Indexer:
                 return False
         return True
 
-    def _moment_after(self, run_batches: Callable[[DocumentSnapshot], bool]) -> Moment | None:
-        """Open the documents, let a function bring the index up to them, and open the index. The lock is held."""
-        if not self._takes_queries:
-            return None
-        index = self._index
-        documents = self._database.snapshot()
-        try:
-            if self._has_run(run_batches, documents):
-                return index.exact_moment(documents)
-        except BaseException:
-            documents.close()
-            raise
-        documents.close()
-        return None
+    def _moment_after(self, run_batches: Callable[[DocumentSnapshot, int], bool]) -> Moment | None:
+        """Open the documents, let a function bring the index up to them, and open the index. The lock is held.
 
-    def _has_run(self, run_batches: Callable[[DocumentSnapshot], bool], documents: DocumentSnapshot) -> bool:
-        """Return whether the index now has all of the documents. The worker meets and reports any error in its turn."""
-        if self._sealed is None and not self._index.is_behind(documents):
-            return True
+        The function gets the documents and their last etag, and returns whether it has succeeded.
+        """
+        index = self._index
+        if self._is_stopped or not index.may_run:
+            return None
+        documents = self._database.snapshot()
+        moment = None
         try:
-            return run_batches(documents)
-        except BATCH_ERRORS:
+            last_etag = documents.counts()[2]
+            if run_batches(documents, last_etag):
+                moment = index.exact_moment(documents, last_etag)
+        except BATCH_ERRORS:  # the worker meets the error in its turn, and reports it
             jobs.check()
-            return False
         finally:
-            if self._notified_at is not self.announced or self._index.hurry:
+            if moment is None:
+                documents.close()
+            if self.done is not self.announced and (self._notified_at is not self.announced or index.hurry):
                 self._notified_at = self.announced
                 self._notify()
+        return moment
 
-    def _run_brief_batch(self, documents: DocumentSnapshot) -> bool:
+    def _run_brief_batch(self, documents: DocumentSnapshot, last_etag: int) -> bool:
         index = self._index
-        if self._sealed is not None or self._backlog is not None or not self._are_changes_small(documents):
+        if self._brief is None or self._sealed is not None or self._backlog is not None:
             return False
-        assert index.store is not None
-        writer = index.store.try_write()
-        if writer is None:
+        before = index.progress
+        began_ms = self._clock.monotonic_ms()
+        if began_ms >= self._now_valid_until_ms:
+            self._now = wire_time(self._clock.now())
+            self._now_valid_until_ms = began_ms + TIME_VALID_MS
+        outcome = self._brief.run(documents, last_etag, before, self._now)
+        if outcome is None:
             return False
-        settings = _brief(index.settings)
-        return not self._run_batch(documents, settings, publishes=True, writer=writer).more
+        progress, change_count = outcome
+        if progress is not before:
+            index.durable_progress = index.durable_progress or before
+            index.progress = progress
+            self._count(change_count, self._clock.monotonic_ms() - began_ms, False)
+        return True
 
-    def _are_changes_small(self, documents: DocumentSnapshot) -> bool:
-        """Return whether the documents that the index lacks fit into a brief batch."""
-        index = self._index
-        if index.collections is None:
-            return False
-        (collection,) = index.collections
-        count = size_bytes = 0
-        since_etag = index.progress.etag_of(collection)
-        with documents.of_collection_since(collection, since_etag, count=BRIEF_DOCUMENTS_MAX + 1) as scan:
-            while (head := scan.next_head()) is not None:
-                count += 1
-                size_bytes += head.size_bytes
-        return count <= BRIEF_DOCUMENTS_MAX and size_bytes <= BRIEF_SIZE_BYTES_MAX
-
-    def _run_batches_until(self, end_ms: float, documents: DocumentSnapshot) -> bool:
-        """Run at least one batch. They are steps of the index's job, so no limit of the query fails a document."""
+    def _run_batches_until(self, end_ms: float, documents: DocumentSnapshot, last_etag: int) -> bool:
+        """Run ordinary batches. They are steps of the index's job, so no limit of the query fails a document."""
+        if self._sealed is None and not self._index.is_behind(documents):
+            return True
         while True:
             settings = self._settings()
             if self.may_take_long and settings.batch_time_ms is None:
@@ -259,9 +249,7 @@ class Indexer:
 
     # ------------------------------------------------------------ with the lock held
 
-    def _run_batch(
-        self, documents: DocumentSnapshot, settings: WorkSettings, publishes: bool, writer: IndexWriter | None = None
-    ) -> BatchOutcome:
+    def _run_batch(self, documents: DocumentSnapshot, settings: WorkSettings, publishes: bool) -> BatchOutcome:
         """Run one batch, and record what readers now see."""
         index = self._index
         store = index.store
@@ -286,13 +274,11 @@ class Indexer:
                 self._backlog,
                 documents,
                 publishes,
-                writer,
             )
         except BaseException as error:
             if index.references is not None:
                 index.references.drop()
-            is_too_large = isinstance(error, TooLarge) and writer is None
-            if is_too_large and self._changed_bytes_max > limits.INDEX_BATCH_CHANGED_BYTES_MIN:
+            if isinstance(error, TooLarge) and self._changed_bytes_max > limits.INDEX_BATCH_CHANGED_BYTES_MIN:
                 self._changed_bytes_max //= 2
                 return self._run_batch(documents, self._settings(), publishes)
             # The sealed batch may be lost. If it is not, indexing its documents again is harmless.
@@ -333,13 +319,11 @@ class Indexer:
             index.errors = outcome.errors
         index.values_seen = outcome.values_seen
         index.progress = outcome.progress
+        self._count(outcome.documents, outcome.duration_ms, outcome.more)
+
+    def _count(self, document_count: int, duration_ms: float, was_full: bool) -> None:
         done = self.done
-        self.done = WorkDone(
-            done.batch_count + 1,
-            done.document_count + outcome.documents,
-            done.duration_ms + outcome.duration_ms,
-            outcome.more,
-        )
+        self.done = WorkDone(done.document_count + document_count, done.duration_ms + duration_ms, was_full)
 
     def _fails_too_often(self, outcome: BatchOutcome) -> bool:
         """Return whether the index must stop. In a shard, the documents of all shards decide that: see `give_up`."""
@@ -371,9 +355,3 @@ class Indexer:
         return msgspec.structs.replace(
             settings, documents_max=documents_max, changed_bytes_max=min(changed_bytes_max, budget // parts)
         )
-
-
-def _brief(settings: WorkSettings) -> WorkSettings:
-    """Return the settings of a brief batch. Its deletions and its documents may each reach the limit."""
-    documents_max = min(settings.documents_max, 2 * BRIEF_DOCUMENTS_MAX)
-    return msgspec.structs.replace(settings, documents_max=documents_max, changed_bytes_max=None, batch_time_ms=None)

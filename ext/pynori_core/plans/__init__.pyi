@@ -107,7 +107,7 @@ class DocumentFilter:
     ) -> None:
         """With `reads_metadata`, the condition also sees the metadata that the server adds to a document.
 
-        A match also has to pass `script`, which gets the outcomes of `inner`. Only a prepared query may have one.
+        A match also has to pass `script`, which gets the outcomes of `inner`. Only `NativeStages` take one.
         For a script that is not simple, `open_batches` instead returns a function like `PlainCalls.run_joined`.
         """
     def test_entries(
@@ -184,9 +184,14 @@ class NativeStages:
     def read_prefix(self, prefix: Slot) -> None:
         """Take the documents whose ids begin with a prefix."""
     def read_index(
-        self, index: IndexStore, is_reduced: bool, is_once: bool, plan_for: Callable[[IndexSnapshot], Plan | None]
+        self,
+        index: IndexStore,
+        is_reduced: bool,
+        is_once: bool,
+        plan_for: Callable[[IndexSnapshot], Plan | None],
+        is_plan_per_commit: bool,
     ) -> None:
-        """Take the results from an index. `plan_for` is called once for each of its commits.
+        """Take the results from an index. `plan_for` is called when it has new fields, or else after each commit.
 
         With `is_once`, a document that has several matching entries counts once, by the first of them.
         """

@@ -38,7 +38,7 @@ cdef struct Counted:
     Text term
     uint64_t count
 
-cdef enum AggregateKind:               # in the order of AGGREGATE_KINDS of pynori/queries/prepared/results.py
+cdef enum AggregateKind:               # in the order of AGGREGATE_KINDS of pynori/queries/pipeline/facets.py
     AGGREGATE_SUM
     AGGREGATE_AVERAGE
     AGGREGATE_MIN

@@ -3,7 +3,7 @@
 The condition is a program of `pynori_core.expressions`. A `DocumentFilter` holds it with the parameters of one request,
 and never changes. A `Filtering` is the memory that one thread needs to evaluate it.
 
-The filter of a prepared query may also have a simple script, which decides about the matches that meet the condition.
+The filter of native stages may also have a simple script, which decides about the matches that meet the condition.
 A test fails with E_BUSY where that script needs the script engine. Any other script runs in batches
 (script_batches.pyx).
 """

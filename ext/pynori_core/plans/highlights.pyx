@@ -1,4 +1,4 @@
-"""Writes the member `Highlightings` of a prepared query's response: `{field: {id: [fragments]}}`.
+"""Writes the member `Highlightings` of a query's response: `{field: {id: [fragments]}}`.
 
 It equals that of pynori/queries/results/highlights.py. Nothing here needs the GIL. The codes are those of results.pyx.
 """

@@ -1,6 +1,6 @@
 """The native form of a query's stages: source, match, order, filter, project, include and write, in one call.
 
-`NativeStages` holds what all requests of one shape share, and a `Run` executes them for one request. It has three steps:
+`NativeStages` holds what all requests of one shape share, and a `Run` executes them for one request, in three steps:
 
 1. `run_begin` binds the parameters. It needs the GIL.
 2. `work_execute` finds the matches and writes the results. It touches no Python object, except that it takes the GIL
@@ -8,8 +8,8 @@
 3. `run_check` raises NotNative if a stage has given up. It needs the GIL.
 
 A stage gives up when it meets something unusual, large or wrong. The pipeline (`pynori/queries/pipeline/`) then goes on
-with the Python form of that stage, which gives the same response or words the error. It may also have matched in Python,
-and hand the page to the stages that follow.
+with the Python form of that stage, which gives the same response or words the error. It may also have matched in
+Python, and hand the page to the stages that follow.
 """
 
 cimport cython
@@ -62,7 +62,8 @@ cdef class NativeStages:
     cdef bint is_once                  # a document with several matching entries is returned once
     cdef object plan_for               # returns the Plan for a snapshot of the index, or None
     cdef Plan plan                     # its last result,
-    cdef uint64_t plan_txn_id          # which is valid for this commit of the index
+    cdef uint64_t plan_version         # which is valid for this number of fields, or else for this commit of the index
+    cdef bint is_plan_per_commit
     cdef object filter_for             # returns the DocumentFilter for a request; None without a filter
     cdef object filter_limit           # a slot
     cdef bint filters_in_batches       # the filter has a script that is not simple
@@ -75,7 +76,7 @@ cdef class NativeStages:
         self.size_bytes_max = size_bytes_max
         self.access = OF_COLLECTION
         self.collection = b""
-        self.plan_txn_id = UINT64_MAX
+        self.plan_version = UINT64_MAX
 
     def read_collection(self, str name not None):
         self.collection = lowered(name)
@@ -88,7 +89,9 @@ cdef class NativeStages:
         self.access = OF_PREFIX
         self.ids = (prefix,)
 
-    def read_index(self, IndexStore index not None, bint is_reduced, bint is_once, plan_for not None):
+    def read_index(self, IndexStore index not None, bint is_reduced, bint is_once, plan_for not None,
+                   bint is_plan_per_commit):
+        self.is_plan_per_commit = is_plan_per_commit
         self.access = OF_INDEX
         self.index = index
         self.plan_for = plan_for
@@ -217,12 +220,13 @@ cdef Run run_new(NativeStages stages, IndexSnapshot index, DocumentSnapshot docu
 
 
 cdef Plan stages_plan(NativeStages stages, IndexSnapshot index):
-    """Return the plan for a snapshot, or None if it has none. Python is asked once for each commit of the index."""
+    """Return the plan for a snapshot, or None if it has none. Python is asked only if it may be another."""
     cdef Plan plan = stages.plan
-    if stages.plan_txn_id != index.txn.memory.id:
+    cdef uint64_t version = index.txn.memory.id if stages.is_plan_per_commit else index.trees.state.fields
+    if stages.plan_version != version:
         plan = stages.plan_for(index)
         stages.plan = plan
-        stages.plan_txn_id = index.txn.memory.id
+        stages.plan_version = version
     return plan
 
 

@@ -1,19 +1,20 @@
 """Keeps the native plan of a query's shape in step with its index.
 
-A plan names fields by their numbers in the index, and an index gains fields as it meets new documents. Its sort keys
-depend on the kinds of values in a field. So there is a plan for each commit of the index, and the query is compiled
-again if there are new fields.
+A plan names fields by their numbers in the index, and an index gains fields as it meets new documents. The query is
+compiled again when that has happened. The sort key of an order such as `as long` also depends on the kinds of values in
+its field, so such a query has a plan for each commit of the index.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from pynori.queries.match.computed import ComputedParameters
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.native import DECLINED, Compiler
-from pynori.rql.ast import walk
+from pynori.queries.plan.grouping import order_of
+from pynori.rql.ast import OrderKind, walk
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
     from pynori.queries.match.index_source import OpenIndex
     from pynori.queries.values import Values
     from pynori.rql.ast import Expression
+
+_DEPEND_ON_VALUES: Final = (OrderKind.STRING, OrderKind.LONG, OrderKind.DOUBLE)
 
 
 class _Compiled(NamedTuple):
@@ -45,6 +48,7 @@ class IndexPlans:
         self._computed = computed
         self._query = computed.query
         self.index = index
+        self.is_per_commit = any(order.kind in _DEPEND_ON_VALUES for order in order_of(self._query))
         self.plain_facets_for: Callable[[Compiler], tuple[PlainFacet, ...]] | None = None
         self._last: _Planned | None = None  # one tuple, so that a thread replaces all its parts at once
 
@@ -77,9 +81,13 @@ class IndexPlans:
         if last is not None and last.txn_id == snapshot.txn_id:
             return last
         field_count = len(snapshot.fields())
-        is_compiled = last is not None and last.compiled.field_count == field_count
-        compiled = last.compiled if last is not None and is_compiled else self._compile(snapshot, field_count)
-        planned = self._last = _Planned(snapshot.txn_id, compiled, self._plan(compiled.compiler, snapshot))
+        if last is None or last.compiled.field_count != field_count:
+            compiled = self._compile(snapshot, field_count)
+            plan = self._plan(compiled.compiler, snapshot)
+        else:
+            compiled = last.compiled
+            plan = self._plan(compiled.compiler, snapshot) if self.is_per_commit else last.plan
+        planned = self._last = _Planned(snapshot.txn_id, compiled, plan)
         return planned
 
     def _compile(self, snapshot: IndexSnapshot, field_count: int) -> _Compiled:

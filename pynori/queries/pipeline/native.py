@@ -111,7 +111,7 @@ class NativePlanner:
             raise NotNative
         require(select is None or self._shape.selects_by_terms or not index.stores_beside_results)
         drops_duplicates = select is None and not (index.is_reduced or self._options.skip_duplicate_checking)
-        stages.read_index(index.store, index.is_reduced, drops_duplicates, plans.plan_for)
+        stages.read_index(index.store, index.is_reduced, drops_duplicates, plans.plan_for, plans.is_per_commit)
 
     def _configure_filter(self, stages: NativeStages) -> None:
         """Tell the stages how to get the filter for a request."""
