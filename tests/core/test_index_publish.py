@@ -20,6 +20,8 @@ from tests.waiting import wait_until
 KEY = Key(bytes(range(32)))
 BLOB_NAMES = ("a", "b", "c")
 MEGABYTE = 1024 * 1024
+# A crash may tear one copy of the file header, which stays so until the next checkpoint.
+TORN_HEADERS = [[f"I4: header copy {copy} has no magic number"] for copy in ("A (page 0)", "B (page 8)")]
 State = tuple[dict[str, int], dict[str, bytes]]  # the price of each document, and the meta values
 
 
@@ -142,7 +144,7 @@ def test_a_crash_at_any_step_leaves_a_commit_not_older_than_the_durable_one(seed
             assert acknowledged <= snapshot.txn_id <= max(tried, 1), (point, mode)
             assert read_state(snapshot) == states[snapshot.txn_id], (point, mode)
         if point % 8 == 0:
-            assert check(image, key) == [], (point, mode)
+            assert check(image, key) in ([], *TORN_HEADERS), (point, mode)
 
 
 def test_publishing_does_not_touch_the_disk_and_one_sync_makes_all_durable(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from pynori_core.base import CorruptError, EngineError, VersionError, xxh3_64_of
-from pynori_core.storage import Env, FaultHandle
+from pynori_core.storage import MODES, Env, FaultHandle, SimDisk, limit_journals
 
 from tests.core import crash_writer
 from tests.core.page_model import PLAIN, Model, check_model, random_txn
@@ -429,3 +429,23 @@ def test_unknown_versions_and_features_are_refused(tmp_path: Path) -> None:
                 check_images(env, 1, 3)
     data.write_bytes(whole)
     Env.open(directory).close()
+
+
+def test_a_crash_between_two_journals_does_not_discard_the_one_that_the_header_names() -> None:
+    """The first commit after a checkpoint has ended a journal, and the crash comes before its record in the next."""
+    disk = SimDisk()
+    limit_journals(262144)  # Larger journals are deleted at once, instead of being kept as spares.
+    try:
+        with Env.create(disk) as env:
+            for size in (300_000, 350_000):
+                env.checkpoint()
+                first_point = disk.calls
+                with env.write() as txn:
+                    txn.tree(b"tree", create=True).put(b"key", random.Random(size).randbytes(size))
+        for point in range(first_point, disk.calls + 1):
+            image = disk.crash(point, MODES.index("all"))
+            Env.open(image).close()
+            with Env.open(image) as env, env.read() as snapshot:
+                assert len(snapshot.tree(b"tree").get(b"key")) in (300_000, 350_000)
+    finally:
+        limit_journals()

@@ -75,7 +75,7 @@ cdef int recovery_run(Env* env, uint64_t accept_loss_after, ErrorDetail* error) 
     if result == OK:
         result = judge_tail(&recovery, error)
     if result == OK and not env.read_only:
-        if recovery.last_txn == env.header.checkpoint_txn and recovery.tail_clean and not accept_loss_after:
+        if is_at_checkpoint(&recovery) and recovery.tail_clean and not accept_loss_after:
             result = journal_resume(&env.journal, recovery.reader.number, recovery.offset, recovery.chain, error)
             keep_spares(&recovery, recovery.reader.number)
         else:
@@ -91,6 +91,12 @@ cdef int recovery_run(Env* env, uint64_t accept_loss_after, ErrorDetail* error) 
     free(recovery.listing.numbers)
     free(recovery.page)
     return result
+
+
+cdef bint is_at_checkpoint(const Recovery* recovery) noexcept nogil:
+    """Whether the chain ends where the file header says. If it has entered another journal, the header must follow."""
+    return recovery.last_txn == recovery.env.header.checkpoint_txn \
+        and recovery.reader.number == recovery.env.header.journal_first
 
 
 # The journals that are there.
