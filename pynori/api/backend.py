@@ -369,6 +369,25 @@ class Backend(ABC):
         """As `ask`, from where the next write will go, and confirmed as `read_latest` is."""
         return self.ask([question])[0]
 
+    def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[bytes, str]:
+        """As `ask` or `ask_latest`, and also return a stamp that is equal for queries that have read the same
+        documents. The stamp is "" if the database gives none.
+        """
+        return self.ask_latest(query) if is_latest else self.ask([query])[0], ""
+
+    @abstractmethod
+    def hold_moment(self, queries: Sequence[Query], is_latest: bool = False) -> str:
+        """Make the database hold a snapshot with the indexes that some queries need. Return its id, or "" if the
+        database cannot do that. Raises PreconditionFailed if another attempt may succeed.
+        """
+
+    @abstractmethod
+    def ask_held(self, moment_id: str, query: Query) -> bytes:
+        """Run a query on a held snapshot. Raises PreconditionFailed if that is gone, or lacks the query's index."""
+
+    @abstractmethod
+    def release_moment(self, moment_id: str) -> None: ...
+
     def ask_for_session(self, questions: Sequence[Question]) -> list[bytes]:
         """As `ask`, but confirmed as `read_latest` is.
 

@@ -502,8 +502,8 @@ class _Scope:
                 "Use a new session, or db.transaction()."
             )
 
-    def guard(self, stored: Stored) -> None:
-        self._session._first_read.setdefault(folded(stored.id), stored.change_vector)
+    def guard(self, id: str, change_vector: str) -> None:
+        self._session._first_read.setdefault(folded(id), change_vector)
 
     @property
     def guards_reads(self) -> bool:

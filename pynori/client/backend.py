@@ -24,7 +24,17 @@ from urllib.parse import urlencode
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Amounts, Backend, Command, Load, Question, Rules, Transaction, running_transactions
+from pynori.api.backend import (
+    Amounts,
+    Backend,
+    Command,
+    Load,
+    Query,
+    Question,
+    Rules,
+    Transaction,
+    running_transactions,
+)
 from pynori.api.database import Database
 from pynori.api.document import WRITE_ID, Document
 from pynori.api.names import folded, quoted
@@ -40,14 +50,16 @@ from pynori.client.ids import ServerIds
 from pynori.client.node import Call, NoAnswer, Reply
 from pynori.client.operations import ServerOperations
 from pynori.client.router import Router
-from pynori.documents.wire import KNOWN_INDEX_FIELD, LATEST_INDEX, UNIQUE_PREFIX, ChangePage, unique_mark
+from pynori.documents.wire import KNOWN_INDEX_FIELD, LATEST_INDEX, STAMP_FIELD, UNIQUE_PREFIX, ChangePage, unique_mark
 from pynori.errors import (
     ConcurrencyError,
     IndexDoesNotExist,
     InvalidArgument,
+    NotSupportedInSharding,
     OperationFailed,
     PreconditionFailed,
     PynoriError,
+    RouteNotFound,
 )
 from pynori.runtime.net.address import UPGRADE, Address, is_secure
 from pynori.runtime.scheduling import threads
@@ -190,9 +202,48 @@ class ServerBackend(Backend):
         try:
             return self._ask([self._call_for(question) for question in questions], confirming)
         except PynoriError as error:
-            if self._options.embed is not None and "--embedding-url" in str(error):
-                error.args = (NOT_OWN_EMBED,)
+            self._explain_embed(error)
             raise
+
+    def _explain_embed(self, error: PynoriError) -> None:
+        """Reword the error of a server without an embedding model, if the program has passed a model of its own."""
+        if self._options.embed is not None and "--embedding-url" in str(error):
+            error.args = (NOT_OWN_EMBED,)
+
+    def _confirming_for(self, is_latest: bool) -> dict[str, str] | None:
+        return self._confirming if is_latest or running_transactions.get() else None
+
+    def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[bytes, str]:
+        call = Call(
+            "POST", database_path(self.name, "/queries"), query.body, self._options.timeout_ms, tells_stamp=True
+        )
+        confirming = self._confirming_for(is_latest)
+        try:
+            reply = self.router.send(call, fields=confirming)[0] if is_latest or confirming else self._cache.read(call)
+        except PynoriError as error:
+            self._explain_embed(error)
+            raise
+        return _body_of(reply), reply.fields.get(STAMP_FIELD.lower(), "")
+
+    # The next three requests are never balanced, so they reach the same node unless it fails.
+
+    def hold_moment(self, queries: Sequence[Query], is_latest: bool = False) -> str:
+        body = msgspec.json.encode({"Queries": [msgspec.Raw(query.body) for query in queries]})
+        call = Call("POST", database_path(self.name, "/queries/snapshots"), body, self._options.timeout_ms)
+        try:
+            return str(self.router.send(call, fields=self._confirming_for(is_latest))[0].json()["Id"])
+        except (RouteNotFound, NotSupportedInSharding):
+            return ""
+
+    def ask_held(self, moment_id: str, query: Query) -> bytes:
+        path = database_path(self.name, "/queries/snapshots/query", {"id": moment_id})
+        try:
+            return _body_of(self.router.send(Call("POST", path, query.body, self._options.timeout_ms))[0])
+        except (RouteNotFound, NotSupportedInSharding) as error:
+            raise PreconditionFailed("the node that responds now holds no snapshots") from error
+
+    def release_moment(self, moment_id: str) -> None:
+        self._send("POST", "/queries/snapshots/release", id=moment_id)
 
     def ask_latest(self, question: Question) -> bytes:
         return _body_of(self.router.send(self._call_for(question), fields=self._confirming)[0])

@@ -46,6 +46,7 @@ class Call:
     streams: bool = False
     tells_ticket: bool = False  # the response has the node's ticket, if the node takes request ids
     document_id: str = ""  # In a sharded database, the node that has this document is tried first.
+    tells_stamp: bool = False  # the response to this query says which documents it has read, if the node can
 
 
 @dataclass(slots=True)

@@ -32,7 +32,7 @@ from pynori.client.discovery import Discovery, Topology, not_reachable
 from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.sharding import Shard, ShardTable
-from pynori.documents.wire import PREFERRED_FIELD, TICKET_FIELD, Counts, counts_of, covers, merged
+from pynori.documents.wire import PREFERRED_FIELD, STAMP_FIELD, TICKET_FIELD, Counts, counts_of, covers, merged
 from pynori.errors import (
     CODE_FIELD,
     DatabaseClosed,
@@ -189,6 +189,8 @@ class Router:
             "Topology-Etag": str(self._topology_etag),
             "Client-Configuration-Etag": str(self._configuration_etag),
         }
+        if call.tells_stamp:
+            etag_fields[STAMP_FIELD] = "true"
         if is_tracing():
             with traced_request(node.url, self._name, _route_of(call)) as trace_fields:
                 reply = node.send(call, self.options.timeout_ms, {**etag_fields, **trace_fields, **fields})

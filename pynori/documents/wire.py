@@ -20,6 +20,8 @@ LITERAL_IDS_FIELD = "Pynori-Literal-Ids"
 PREFERRED_FIELD = "Pynori-Preferred-Instance"
 # A request with this header field and value is served only after all cluster-wide transactions that came before it.
 KNOWN_INDEX_FIELD, LATEST_INDEX = "Known-Raft-Index", "latest"
+# If a query has this header field, so has its response, with a value that is equal for queries of the same documents.
+STAMP_FIELD = "Pynori-Snapshot-Stamp"
 # A `TransactionMode`: cluster-wide, with the checks of an ordinary batch. Every refusal of it has its name in quotes.
 CHECKED_MODE = "ClusterWideChecked"
 LEVELS_UNKNOWN = "this node does not know whether all have it"  # ends such a refusal if another node may take the mode

@@ -37,7 +37,7 @@ from pynori_core.documents import (
 from pynori_core.writer import DocumentWriter
 
 from pynori import limits
-from pynori.api.backend import Backend, Command, Load, Question, Rules, Transaction
+from pynori.api.backend import Backend, Command, Load, Query, Question, Rules, Transaction
 from pynori.api.options import Options
 from pynori.api.snapshot import sizes
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
@@ -172,14 +172,31 @@ class Held(Backend):
     def ask(self, questions: Sequence[Question]) -> list[bytes]:
         return [
             self._reader.load(list(question.ids), list(question.includes)).body if isinstance(question, Load)
-            else self._answer(question.body)
+            else self._queries_for(question).answer(question.body)
             for question in questions
         ]  # fmt: skip
 
-    def _answer(self, body: bytes) -> bytes:
-        if self._options.embed is not None and b"vector.search" in body.lower():
+    @with_our_errors
+    def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[bytes, str]:
+        return self._queries_for(query).answer_stamped(query.body)
+
+    @with_our_errors
+    def hold_moment(self, queries: Sequence[Query], is_latest: bool = False) -> str:
+        return self.loaded_queries().hold_moment([query.body for query in queries])
+
+    @with_our_errors
+    def ask_held(self, moment_id: str, query: Query) -> bytes:
+        return self._queries_for(query).answer_held(moment_id, query.body)
+
+    @with_our_errors
+    def release_moment(self, moment_id: str) -> None:
+        self.loaded_queries().held_moments.release(moment_id)
+
+    def _queries_for(self, query: Query) -> EmbeddedQueries:
+        """Return what runs queries, after checking the embedding model if this one may use it."""
+        if self._options.embed is not None and b"vector.search" in query.body.lower():
             self.operations.check_model()
-        return self.loaded_queries().answer(body)
+        return self.loaded_queries()
 
     @with_our_errors
     def format_file(self, documents: Sequence[bytes], form: str) -> bytes:

@@ -20,13 +20,13 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import count, islice
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore, SnapshotScan
 
 from pynori import limits
-from pynori.api.backend import Amounts, Command, Question, Transaction
+from pynori.api.backend import Amounts, Command, Query, Question, Transaction
 from pynori.api.cancellation import Cancellation
 from pynori.api.names import folded
 from pynori.api.options import Options
@@ -42,9 +42,11 @@ from pynori.security.keys import check_value
 
 # The calls that a joined process may make, by the object that has the method: the backend, its `operations`, or the
 # `Guest`. COUNTED, below, has the calls that must not be applied twice.
+T = TypeVar("T")
 OF_BACKEND = frozenset((
     "checkpoint", "collections", "count", "delete_index", "head", "indexes", "last_etag", "new_ids", "parcel_after",
     "parcel_of_chunks", "put_indexes", "put_parcel", "read", "statistics", "back_up", "declare_unique",
+    "release_moment",
 ))  # fmt: skip
 OF_OPERATIONS = frozenset((
     "append_series", "back_up_to", "change_matching", "configuration", "configure", "counters", "delete_attachment",
@@ -53,7 +55,7 @@ OF_OPERATIONS = frozenset((
 ))  # fmt: skip
 OF_GUEST = frozenset((
     "ask", "begin_scan", "begin_snapshot", "changes_after", "end_abandoned", "of_snapshot", "put_attachment", "scan_on",
-    "become_worker",
+    "become_worker", "ask_stamped", "hold_moment", "ask_held",
 ))  # fmt: skip
 _asking: dict[Channel, Cancellation] = {}  # the queries that run for other processes
 _asking_lock = threading.Lock()
@@ -172,11 +174,24 @@ class Guest:
             )
 
     def ask(self, questions: list[Any]) -> list[bytes]:
+        return self._cancellable(partial(self._held.ask, msgspec.convert(questions, list[Question])))
+
+    def ask_stamped(self, query: Any) -> tuple[bytes, str]:
+        return self._cancellable(partial(self._held.ask_stamped, msgspec.convert(query, Query)))
+
+    def hold_moment(self, queries: list[Any]) -> str:
+        return self._cancellable(partial(self._held.hold_moment, msgspec.convert(queries, list[Query])))
+
+    def ask_held(self, moment_id: str, query: Any) -> bytes:
+        return self._cancellable(partial(self._held.ask_held, moment_id, msgspec.convert(query, Query)))
+
+    def _cancellable(self, call: Callable[[], T]) -> T:
+        """Make a call that `end_abandoned` can cancel."""
         cancellation = Cancellation()
         with _asking_lock:
             _asking[self._channel] = cancellation
         try:
-            return cancellation.run(partial(self._held.ask, msgspec.convert(questions, list[Question])))
+            return cancellation.run(call)
         finally:
             with _asking_lock:
                 del _asking[self._channel]

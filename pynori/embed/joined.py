@@ -24,7 +24,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Amounts, Backend, Command, Operations, Question, Rules, Transaction
+from pynori.api.backend import Amounts, Backend, Command, Operations, Query, Question, Rules, Transaction
 from pynori.api.cancellation import on_cancel
 from pynori.api.document import Document
 from pynori.api.options import Options
@@ -41,8 +41,10 @@ from pynori.embed.store import open_store
 from pynori.errors import (
     DatabaseClosed,
     DatabaseInUse,
+    InvalidArgument,
     OperationCanceled,
     OutcomeNotKnown,
+    PreconditionFailed,
     PynoriError,
     RequestTimeout,
     StorageFailed,
@@ -378,10 +380,43 @@ class Joined(Backend):
         return self._document("head", id)
 
     def ask(self, questions: Sequence[Question]) -> list[bytes]:
-        def there(channel: Channel) -> list[bytes]:
+        return list(self._query("ask", questions))
+
+    def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[bytes, str]:
+        try:
+            response, stamp = self._query("ask_stamped", query)
+        except InvalidArgument as error:
+            if "does not support 'ask_stamped'" not in error.message:
+                raise
+            return super().ask_stamped(query, is_latest)
+        return response, stamp
+
+    def hold_moment(self, queries: Sequence[Query], is_latest: bool = False) -> str:
+        try:
+            return str(self._query("hold_moment", queries))
+        except InvalidArgument as error:
+            if "does not support 'hold_moment'" not in error.message:
+                raise
+            return ""
+
+    def ask_held(self, moment_id: str, query: Query) -> bytes:
+        try:
+            return bytes(self._query("ask_held", moment_id, query))
+        except InvalidArgument as error:
+            if "does not support 'ask_held'" not in error.message:
+                raise
+            raise PreconditionFailed("another process holds the folder now") from error
+
+    def release_moment(self, moment_id: str) -> None:
+        self._call(type(None), "release_moment", moment_id)
+
+    def _query(self, name: str, *arguments: Any) -> Any:
+        """Call a method of the holder's backend that runs queries, which may take long and can be cancelled."""
+
+        def there(channel: Channel) -> Any:
             try:
                 with on_cancel(partial(channel.shut, socket.SHUT_RDWR)):
-                    return list(channel.call("ask", questions))
+                    return channel.call(name, *arguments)
             except OperationCanceled:
                 channel.close()
                 with contextlib.suppress(PynoriError):
@@ -392,7 +427,7 @@ class Joined(Backend):
                     error.args = (NOT_OWN_EMBED,)
                 raise
 
-        return self._run(lambda held: held.ask(questions), there, limits.QUERY_TIME_MS_DEFAULT)
+        return self._run(lambda held: getattr(held, name)(*arguments), there, limits.QUERY_TIME_MS_DEFAULT)
 
     def new_ids(self, prefix: str, count: int) -> list[str]:
         return self._call(list[str], "new_ids", prefix, count)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -26,15 +26,18 @@ from pynori.indexes.indexes import Indexes
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.part import Part
 from pynori.queries.pipeline.cache import NO_FLAGS, Pipelines
+from pynori.queries.pipeline.held import HeldMoments, stamp_of
 from pynori.queries.pipeline.planned import PlannedQuery, plan_query
 from pynori.queries.pipeline.shape import Shape
 from pynori.queries.request import QueryRequest, from_body
 from pynori.queries.running import RunningQueries
 from pynori.queries.threads import timed
+from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.scheduling.loop_thread import OnLoop
 from pynori.runtime.time.clock import Clock
 
 T = TypeVar("T")
+Argument = TypeVar("Argument")
 
 
 class _PipelinesForAnyThread(Pipelines):
@@ -83,6 +86,7 @@ class EmbeddedQueries(Part):
             await self.indexes.close()
             raise
         self._pipelines = _PipelinesForAnyThread(database, self.indexes, self._clock, self._running, self._on_loop)
+        self.held_moments = HeldMoments(self._pipelines)
         database.note_commit()
         self._embedded.parts.add(self)
 
@@ -91,6 +95,7 @@ class EmbeddedQueries(Part):
         await self.indexes.close()
 
     async def close(self) -> None:
+        await self.held_moments.close()
         for query in self._running.all():
             query.job.cancel(DatabaseClosed(CLOSED))
         async with self.indexes.steady():  # Do not cancel a call while it is creating an index.
@@ -100,17 +105,36 @@ class EmbeddedQueries(Part):
 
     def answer(self, body: bytes) -> bytes:
         """Return the response to a body of `POST /queries`."""
+        return self._while_open(self._answer, body)[0]
+
+    def answer_stamped(self, body: bytes) -> tuple[bytes, str]:
+        """As `answer`, together with the stamp of the documents that the query has read."""
+        response, last_etag = self._while_open(self._answer, body)
+        return response, stamp_of(self._database, last_etag)
+
+    def hold_moment(self, bodies: Sequence[bytes]) -> str:
+        """Hold a moment with the indexes that some queries need, and return its id."""
+        needed = self._on_loop(partial(self.held_moments.find_indexes, list(map(_request_of, bodies))))
+        hold = partial(self.held_moments.hold, needed)
+        return self._while_open(partial(self._run_step, Job(self._database.id)), hold)
+
+    def answer_held(self, id: str, body: bytes) -> bytes:
+        """As `answer`, at a held moment."""
+        planned = self._on_loop(partial(self.held_moments.plan, id, _request_of(body)))
+        return self._while_open(self._run, planned)[0]
+
+    def _while_open(self, call: Callable[[Argument], T], argument: Argument) -> T:
         try:
-            return self._answer(body)
+            return call(argument)
         except Exception as error:
             if self._embedded.is_closed:  # the error then comes from an index that was closed during the query
                 raise DatabaseClosed(CLOSED) from error
             raise
 
-    def _answer(self, body: bytes) -> bytes:
+    def _answer(self, body: bytes) -> tuple[bytes, int]:
         outcome = self._pipelines.try_run(body, NO_FLAGS)
         if isinstance(outcome, Finished):
-            return outcome.body
+            return outcome.body, outcome.last_etag
         planned = None
         try:
             if outcome is not None:
@@ -119,23 +143,26 @@ class EmbeddedQueries(Part):
         except InvalidQuery:
             if planned is not None and not planned.has_lifted_literals:
                 raise
-        return self._run(self._on_loop(partial(self.plan, from_body(msgspec.json.decode(body), body))))
+        return self._run(self._on_loop(partial(self.plan, _request_of(body))))
 
-    def _run(self, planned: PlannedQuery) -> bytes:
-        """Read the whole response of a planned query, within the limit of CPU time."""
+    def _run(self, planned: PlannedQuery) -> tuple[bytes, int]:
+        """Return the whole response of a planned query, and the last etag of the documents that it has read."""
         if not planned.is_ready:
             self._on_loop(planned.wait)
-        read = partial(timed, planned, partial(_read_response, planned))
-        step = partial(planned.job.step, read, limits.QUERY_TIME_MS_DEFAULT, _timeout_error, of_cpu=True)
+        return self._run_step(planned.job, partial(timed, planned, partial(_read_response, planned)))
+
+    def _run_step(self, job: Job, call: Callable[[], T]) -> T:
+        """Make a call as a step of a job, within the limit of CPU time."""
+        step = partial(job.step, call, limits.QUERY_TIME_MS_DEFAULT, _timeout_error, of_cpu=True)
         if asyncio._get_running_loop() is None:
-            with on_cancel(partial(planned.job.cancel, OperationCanceled(CANCELLED))):
+            with on_cancel(partial(job.cancel, OperationCanceled(CANCELLED))):
                 return step()
         # The caller's thread runs an event loop, as the cells of a notebook do. Scripts refuse to block one, so use a
         # thread of the pool.
         try:
             return self._thread.pool.submit(step).result()
         finally:
-            planned.job.cancel(OperationCanceled("the query was cancelled"))
+            job.cancel(OperationCanceled("the query was cancelled"))
 
     async def plan(self, request: QueryRequest) -> PlannedQuery:
         """Plan a query and wait for its index."""
@@ -157,9 +184,13 @@ class EmbeddedQueries(Part):
         self._on_loop(lambda: self.indexes.delete(name))
 
 
-def _read_response(planned: PlannedQuery) -> bytes:
+def _request_of(body: bytes) -> QueryRequest:
+    return from_body(msgspec.json.decode(body), body)
+
+
+def _read_response(planned: PlannedQuery) -> tuple[bytes, int]:
     with contextlib.closing(planned.respond(planned.open())) as response:
-        return b"".join(response.pieces())
+        return b"".join(response.pieces()), response.facts.last_etag
 
 
 def _timeout_error() -> Exception:

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -124,17 +124,29 @@ class Indexer:
 
         Return None if that has not succeeded at `end_ms`, or if the index does not take batches from queries now.
         """
-        if not self._acquire_until(self._queue, end_ms):
-            return None
+        with self.locked(end_ms) as is_locked:
+            return self._moment_after(partial(self._run_batches_until, end_ms)) if is_locked else None
+
+    @contextmanager
+    def locked(self, end_ms: float) -> Iterator[bool]:
+        """Keep all other batches out. This blocks, and yields False if the lock is still taken at `end_ms`."""
+        is_locked = False
+        if self._acquire_until(self._queue, end_ms):
+            try:
+                is_locked = self._acquire_until(self._lock, end_ms)
+            finally:
+                self._queue.release()
         try:
-            if not self._acquire_until(self._lock, end_ms):
-                return None
+            yield is_locked
         finally:
-            self._queue.release()
-        try:
-            return self._moment_after(partial(self._run_batches_until, end_ms))
-        finally:
-            self._lock.release()
+            if is_locked:
+                self._lock.release()
+
+    def catch_up_with(self, documents: DocumentSnapshot, end_ms: float) -> bool:
+        """Bring the index up to a snapshot that was opened within `locked`, and return whether that has succeeded."""
+        if self._takes_queries:
+            return self._has_run(partial(self._run_batches_until, end_ms), documents)
+        return not self._is_stopped and self._sealed is None and not self._index.is_behind(documents)
 
     def _acquire_until(self, lock: threading.Lock, end_ms: float) -> bool:
         while not lock.acquire(timeout=jobs.POLL_MS / 1_000):

@@ -115,9 +115,13 @@ class Indexes:
     def automatic(self) -> list[Index]:
         return [index for index in self._indexes.values() if index.is_auto]
 
+    def all_covering(self, need: AutoIndexDefinition) -> list[Index]:
+        """Return the automatic indexes that cover a need."""
+        return [index for index in self.automatic() if _serves(index, need)]
+
     def covering(self, need: AutoIndexDefinition) -> Index | None:
         """Return an automatic index that covers a need, or None. Prefer one that is not superseded, stale or wide."""
-        candidates = [index for index in self.automatic() if _serves(index, need)]
+        candidates = self.all_covering(need)
         if len(candidates) < 2:
             return candidates[0] if candidates else None
         return min(candidates, key=lambda index: (index.is_superseded, index.is_stale(), len(index.definition.fields)))

@@ -42,6 +42,7 @@ class QueryContext(msgspec.Struct):
     script_parameters: frozenset[str] | None = None  # the names that its scripts use; None: any
     answers: Answers = msgspec.field(default_factory=lambda: ANSWERS)  # serves reads of counters and other extensions
     on_close: Callable[[QueryContext], None] | None = None
+    owns_snapshots: bool = True  # False if they belong to a held moment, and outlast the query
     # What the stages report.
     matched_ms: float = 0.0  # when matching finished, or 0 until then
     result_count: int | None = None  # of the response, if it is known before they are written
@@ -74,9 +75,10 @@ class QueryContext(msgspec.Struct):
 
     def close(self) -> None:
         """Give back the snapshots."""
-        self.documents.close()
-        if self.view is not None:
-            self.view.snapshot.close()
+        if self.owns_snapshots:
+            self.documents.close()
+            if self.view is not None:
+                self.view.snapshot.close()
         on_close = self.on_close
         self.on_close = None
         if on_close is not None:

@@ -23,6 +23,7 @@ class Facts(msgspec.Struct):
     node_tag: str
     result_etag: int
     is_stale: bool = False
+    last_etag: int = 0  # of the documents that the query reads
     index_time: str = ""
     query_time: str = ""
     total: int = 0

@@ -34,6 +34,7 @@ UNUSUAL = {
         "POST ~/multi_get, POST ~/queries, POST ~/smuggler/export, POST ~/streams/queries, "
         "POST ~/subscriptions/try, POST ~/queries/check, "
         "POST ~/changes/page, POST ~/queries/page, POST ~/queries/values, "
+        "POST ~/queries/snapshots, POST ~/queries/snapshots/query, POST ~/queries/snapshots/release, "
         "PUT /kv/{key}, DELETE /kv/{key}, POST /admin/alerts/dismiss, POST /session, "
         "POST ~/schema-validation/validate, "
         "POST /admin/backup-task/delay, POST /admin/replication/conflicts/solver"  # their handlers ask for more

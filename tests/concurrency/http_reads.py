@@ -152,6 +152,14 @@ def index_tools(caller):
     )
 
 
+def held_snapshot(caller):
+    query = waiting_query("from Suppliers", {})
+    id = caller.call("POST", "queries/snapshots", {"Queries": [query]})["Id"]
+    response = caller.call("POST", "queries/snapshots/query", query, id=id)
+    caller.call("POST", "queries/snapshots/release", id=id)
+    return stable(response)
+
+
 def reports(paths, caller):
     """Their figures change all the time, so only their success is compared."""
     for path in paths:
@@ -234,6 +242,7 @@ SCENARIOS = {
     "attachments": attachments,
     "counters and series": counters_and_series,
     "revisions": revisions,
+    "held snapshot": held_snapshot,
     "index tools": index_tools,
     "reports of the database": partial(reports, DATABASE_REPORTS),
     "reports of all indexes": partial(reports, INDEX_REPORTS),

@@ -14,12 +14,11 @@ from uuid import UUID
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Load
 from pynori.api.documents import Documents
 from pynori.api.names import folded
 from pynori.api.querying.matching import Matching, Row
 from pynori.api.querying.paths import FieldPath, items_of
-from pynori.api.results import read_answer, received
+from pynori.api.results import received
 
 _MISSING = msgspec.Raw(b"null")
 
@@ -41,11 +40,10 @@ def included_for(
     matching: Matching[Any], rows: Iterable[Row[Any]], includes: Sequence[Include]
 ) -> dict[str, msgspec.Raw]:
     """Return the JSON of the documents that some rows refer to, by id. It is null for one that does not exist."""
-    documents = matching.documents
     wanted = {folded(id): id for row in rows for include in includes for id in include.ids_in(row.record)}
     texts = {folded(id): text for id, text in matching.included.items()}
     if ids_to_load := [id for key, id in wanted.items() if key not in texts]:
-        answer = read_answer(documents.database.backend.ask([Load(tuple(ids_to_load))])[0])
+        answer = matching.documents_by_id(ids_to_load)
         texts |= {folded(stored.id): text for text in answer.results if (stored := received(text)) is not None}
     return {id: texts.get(key, _MISSING) for key, id in wanted.items()}
 

@@ -2,7 +2,8 @@
 
 It works in two steps. A query with the condition's upper bound (`bounds.py`) gets the *candidates* from an index. Each
 candidate is then read as an object, and the condition is tested on that in Python. Those that pass are the *matches*.
-Parts of the condition that are RQL cannot be tested in Python, so the index *confirms* them.
+Parts of the condition that are RQL cannot be tested in Python, so the index *confirms* them. A read
+makes all these requests within `at_one_moment`. A write does not, because it expects the versions that it has tested.
 
 Three kinds of documents have no object to test:
 
@@ -14,8 +15,8 @@ Three kinds of documents have no object to test:
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterable, Iterator, Sequence
-from functools import lru_cache
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import lru_cache, partial
 from itertools import chain, islice
 from typing import Any, Generic, TypeVar
 
@@ -23,13 +24,14 @@ import msgspec
 
 from pynori import limits
 from pynori.api import queries
-from pynori.api.backend import Load, Question
+from pynori.api.backend import Load, Query, Question
 from pynori.api.documents import Documents
 from pynori.api.mapping.codec import CLASS
 from pynori.api.names import NAMES_CACHED, folded, quoted
 from pynori.api.options import Options
 from pynori.api.querying.bounds import bounds_of
 from pynori.api.querying.conditions import AllOf, Condition, Rql
+from pynori.api.querying.one_moment import OneMoment
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped, name_in_rql, negated
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import Answer, fresh_answer, read_answer
@@ -37,6 +39,7 @@ from pynori.errors import DocumentDoesNotFit
 from pynori.runtime.time.clock import SystemClock, wire_time
 
 T = TypeVar("T")
+Result = TypeVar("Result")
 EVERYTHING = 2**31 - 1  # The page size that means no limit.
 LOAD_DOCUMENTS_MIN = 64
 LOAD_SIZE_BYTES = 8 * limits.MIB  # about as much is loaded at a time
@@ -104,8 +107,29 @@ class Matching(Generic[T]):
         self._is_for_write = is_for_write
         self._includes = includes
         self._rql_parts = condition._rql_parts()
+        self._moment: OneMoment | None = None  # during `at_one_moment`
 
     # ---- requests
+
+    def at_one_moment(self, read: Callable[[], Result]) -> Result:
+        """Return the result of a function, all of whose requests through this object see the same documents.
+
+        The function may be interrupted and run again (`one_moment.py`). So it must have no effects, and must not return
+        a lazy iterator.
+        """
+        if self._moment is not None or self._options.allow_stale:
+            return read()
+
+        def attempt() -> Result:
+            self.included = {}
+            self.has_rejected = False
+            return read()
+
+        self._moment = OneMoment(self.documents.database.backend, self._is_for_write)
+        try:
+            return self._moment.run(attempt)
+        finally:
+            self._moment = None
 
     def ask(self, clause: Clause, rest: str = "", take: int = EVERYTHING, skip: int = 0) -> Answer:
         """Query the collection with `clause` as the condition. `rest` has the further clauses, such as `order by`."""
@@ -115,7 +139,11 @@ class Matching(Generic[T]):
         parameters = dict(zip(names, clause.values, strict=False))
         build = queries.request if self._rql_parts else queries.unchecked_request
         request = build(text, parameters, self._options, None if take == EVERYTHING else take, skip)
-        return fresh_answer(self._send(request), self._options)
+        return self._answer_to(text, request)
+
+    def _answer_to(self, text: str, query: Query) -> Answer:
+        response = self._send(query) if self._moment is None else self._moment.ask(text, query)
+        return fresh_answer(response, self._options)
 
     def _send(self, question: Question) -> bytes:
         backend = self.documents.database.backend
@@ -129,18 +157,26 @@ class Matching(Generic[T]):
 
     def rows_in(self, clause: Clause, order: str = "", take: int = EVERYTHING, skip: int = 0) -> list[Row[T]]:
         """Return one page of the candidates that a clause finds, without testing them."""
-        include = f" include {', '.join(self._includes)}" if self._includes else ""
-        self.answer = answer = self.ask(clause, order + include, take, skip)
+        self.answer = answer = self.ask(clause, order + _include_clause(self._includes), take, skip)
         self.included |= answer.includes
         return [Row(self.documents, text) for text in answer.results]
 
     def load(self, ids: Sequence[str]) -> list[Row[T]]:
-        """Load the current versions of some documents, and return those that match."""
-        request = Load(tuple(ids), tuple(path.replace("'", "") for path in self._includes))
-        answer = read_answer(self._send(request))
+        """Load some documents, and return those that match, in the order of `ids`."""
+        answer = self.documents_by_id(ids, self._includes)
         self.included |= answer.includes
         rows = [Row(self.documents, text) for text in answer.results if len(text) > len(b"null")]
+        positions = {folded(id): position for position, id in enumerate(ids)}
+        rows.sort(key=lambda row: positions.get(folded(row.stored.id), 0))
         return self.matches_among(rows, self._rql_parts)
+
+    def documents_by_id(self, ids: Sequence[str], includes: Sequence[str] = ()) -> Answer:
+        """Read documents of any collection, in any order. A missing one is left out, or is null."""
+        if self._moment is None or not self._moment.is_kept:
+            return read_answer(self._send(Load(tuple(ids), tuple(path.replace("'", "") for path in includes))))
+        # Unlike a load, a query can be kept to the moment.
+        text = f"from {_ALL_DOCUMENTS} where id() in ($ids){_include_clause(includes)}"
+        return self._answer_to(text, queries.unchecked_request(text, {"ids": ids}, self._options, None, 0))
 
     # ---- the rule
 
@@ -264,7 +300,9 @@ class Matching(Generic[T]):
 
     def count(self, certain: Clause | None = None) -> int:
         """Return the number of matches. The index counts the certain ones, and only the other candidates are read."""
-        certain = self.certain() if certain is None else certain
+        return self.at_one_moment(partial(self._count, self.certain() if certain is None else certain))
+
+    def _count(self, certain: Clause) -> int:
         doubtful = 0 if certain is self.upper else sum(1 for _ in self.stream(negated(certain)))
         return self.count_in(certain) + doubtful
 
@@ -275,6 +313,10 @@ def _query_text(collection: str, condition: str, value_count: int, rest: str) ->
     names = tuple(f"p{number}" for number in range(value_count))
     where = "" if condition == ALWAYS.text else " where " + condition.format(*(f"${name}" for name in names))
     return f"from {quoted(collection)}{' as ' + ALIAS if ALIAS in rest else ''}{where}{rest}", names
+
+
+def _include_clause(paths: Sequence[str]) -> str:
+    return f" include {', '.join(paths)}" if paths else ""
 
 
 def _has_other_value(name: str, values: list[Any]) -> Clause:

@@ -4,6 +4,9 @@ A selection is an immutable description of a query (`_Query`). Each method that 
 finds the matches (`matching.py`). `ordering.py` sorts and pages them, and `writing.py` changes them. Where an index is
 known to give exactly the result that the objects would, the work is left to the database.
 
+A read makes all its requests in a function that it passes to `Matching.at_one_moment`, which may run that again. Only
+afterwards does it tell the session or the transaction what it has read.
+
 A selection from `Session.where` has a `Scope`, through which it returns the session's tracked objects. Its writes then
 change only those objects, and are stored when the session is saved. In a transaction, the versions that a result
 depends on are *guarded*: the commit checks that they are unchanged.
@@ -15,6 +18,7 @@ import builtins
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
+from functools import partial
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 import msgspec
@@ -44,6 +48,7 @@ from pynori.api.results import Answer, Results, prefix_of
 from pynori.errors import ConcurrencyError, InvalidArgument, InvalidQuery, PynoriError, TimeoutExpired
 
 T = TypeVar("T")
+Result = TypeVar("Result")
 
 
 class Match(NamedTuple, Generic[T]):
@@ -75,7 +80,7 @@ class Scope(Protocol):
     def check_current(self, stored: Stored) -> None:
         """Raise ConcurrencyError if the session's object for a document is an older version."""
 
-    def guard(self, stored: Stored) -> None:
+    def guard(self, id: str, change_vector: str) -> None:
         """Let a transaction fail if this version is replaced."""
 
     @property
@@ -101,6 +106,20 @@ class _Query(NamedTuple):
     @property
     def limit_of_first(self) -> int:
         return 0 if self.limit == 0 else 1
+
+
+class _Total(NamedTuple):
+    """The number of all matches of a page's query, or that of its candidates if they are too many to read now."""
+
+    number: int
+    is_upper_bound: bool = False
+
+    def set_in(self, results: Results[Any], matching: Matching[Any]) -> None:
+        if self.is_upper_bound:
+            count = LateCount(matching, self.number)
+            results.count_later(count, count.count_ahead)
+        else:
+            results.total = self.number
 
 
 class Selection(Generic[T]):
@@ -188,17 +207,29 @@ class Selection(Generic[T]):
         return Matching(documents, condition, options, includes, is_for_write)
 
     def _included(self, matching: Matching[T], rows: Iterable[Row[T]]) -> dict[str, msgspec.Raw]:
-        """Return the included documents of some matches, and make them known to the session or the running
-        transaction.
-        """
-        if not self._query.includes:
-            return {}
-        included = included_for(matching, rows, self._query.includes)
+        """Return the included documents of some matches."""
+        return included_for(matching, rows, self._query.includes) if self._query.includes else {}
+
+    def _note_included(self, included: Mapping[str, msgspec.Raw]) -> None:
+        """Make included documents known to the session or the running transaction."""
+        if not included:
+            return
         if self._scope is not None:
             self._scope.note_included(included)
         else:
             self._documents.guard_included(included)
-        return included
+
+    def _objects(self, find_rows: Callable[[Matching[T]], list[Row[T]]]) -> list[T]:
+        """Return the objects of the matches that a function finds. A session also gets their included documents."""
+        matching = self._matching()
+
+        def read() -> tuple[list[Row[T]], dict[str, msgspec.Raw]]:
+            rows = find_rows(matching)
+            return rows, {} if self._scope is None else self._included(matching, rows)
+
+        rows, included = matching.at_one_moment(read)
+        self._note_included(included)
+        return list(map(self._object, rows))
 
     def _page(self, matching: Matching[T]) -> list[Row[T]]:
         return ordering.page(matching, self._query.order, self._query.offset, self._query.limit)
@@ -210,12 +241,30 @@ class Selection(Generic[T]):
         """
         return self._scope is not None and self._scope.guards_reads
 
-    def _guarded(self, rows: Iterable[Row[T]]) -> Iterator[Row[T]]:
-        """Yield the rows, and in a transaction's session make the commit check the version of each."""
-        for row in rows:
-            if self._scope is not None and self._scope.guards_reads:
-                self._scope.guard(row.stored)
-            yield row
+    def _summarize(
+        self,
+        matching: Matching[T],
+        find_rows: Callable[[], Iterable[Row[T]]],
+        summarize: Callable[[Iterator[Row[T]]], Result],
+    ) -> Result:
+        """Compute a result from rows of one moment. In a transaction's session, the commit checks their versions."""
+        is_guarded = self._is_guarded
+        versions: dict[str, str] = {}
+
+        def noted(row: Row[T]) -> Row[T]:
+            versions[row.stored.id] = row.stored.change_vector
+            return row
+
+        def read() -> Result:
+            versions.clear()
+            return summarize(map(noted, find_rows()) if is_guarded else iter(find_rows()))
+
+        try:
+            return matching.at_one_moment(read)
+        finally:  # a transaction may also act on an error that a value has caused
+            if self._scope is not None:
+                for id, change_vector in versions.items():
+                    self._scope.guard(id, change_vector)
 
     def _object(self, row: Row[T]) -> T:
         """Return the object of a match: the session's, if there is one. Raises DocumentDoesNotFit."""
@@ -231,9 +280,14 @@ class Selection(Generic[T]):
     def all(self) -> Results[T]:
         """Return the matching objects."""
         matching, model = self._matching(), self._documents.model
-        rows = self._page(matching)
-        last_response = matching.answer
-        included = without_expired(self._documents, self._included(matching, rows))
+
+        def read() -> tuple[list[Row[T]], Answer, dict[str, msgspec.Raw], _Total]:
+            rows = self._page(matching)
+            return rows, matching.answer, self._included(matching, rows), self._total(matching, len(rows))
+
+        rows, last_response, included, total = matching.at_one_moment(read)
+        self._note_included(included)
+        included = without_expired(self._documents, included)
         answer = Answer(
             [row.text for row in rows], included, len(rows), last_response.index_name, last_response.is_stale
         )
@@ -244,58 +298,46 @@ class Selection(Generic[T]):
             self._documents.database.note_read(*(row.stored for row in rows))
         if self._scope is not None:
             results.read_related = self._scope.related
-        self._note_total(results, matching)
+        total.set_in(results, matching)
         return results
 
-    def _note_total(self, results: Results[T], matching: Matching[T]) -> None:
-        """Set `results.total`: from the page itself if it is the last one, by counting now if that is cheap, or else
-        lazily.
-        """
+    def _total(self, matching: Matching[T], page_count: int) -> _Total:
+        """Return the total of a page: from the page itself if it is the last one, or by counting if that is cheap."""
         query = self._query
-        if (query.limit is None or len(results) < query.limit) and (results or not query.offset):
-            results.total = query.offset + len(results)
-            return
+        if (query.limit is None or page_count < query.limit) and (page_count or not query.offset):
+            return _Total(query.offset + page_count)
         certain = matching.certain()
         candidates_to_read = matching.count_in(matching.upper) if certain is NEVER else 0
         if candidates_to_read > limits.BY_QUERY_BATCH:
-            count = LateCount(matching, candidates_to_read)
-            results.count_later(count, count.count_ahead)
-        elif certain is matching.upper and not query.order and query.limit and not matching.has_rejected:
-            results.total = matching.answer.total_results
-        else:
-            results.total = matching.count(certain)
+            return _Total(candidates_to_read, is_upper_bound=True)
+        if certain is matching.upper and not query.order and query.limit and not matching.has_rejected:
+            return _Total(matching.answer.total_results)
+        return _Total(matching.count(certain))
 
     def __iter__(self) -> Iterator[T]:
-        matching = self._matching()
-        rows = self._page(matching)
-        objects = list(map(self._object, rows))
-        if self._scope is not None:
-            self._included(matching, rows)
-        return iter(objects)
+        return iter(self._objects(self._page))
 
     def __bool__(self) -> bool:
-        query = self._query
-        return bool(list(self._guarded(ordering.page(self._matching(), (), query.offset, query.limit_of_first))))
+        matching = self._matching()
+        find_first = partial(ordering.page, matching, (), self._query.offset, self._query.limit_of_first)
+        return bool(self._summarize(matching, find_first, list))
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         return self.all().__arrow_c_stream__(requested_schema)
 
     def first(self) -> T | None:
         """Return the first matching object, or `None`."""
-        matching, query = self._matching(), self._query
-        if query.order or query.offset or query.limit == 0:
-            row = next(iter(ordering.page(matching, query.order, query.offset, query.limit_of_first)), None)
-        else:
-            row = next(matching.stream(wanted=1), None)
-        if self._scope is not None and row is not None:
-            self._included(matching, [row])
-        return None if row is None else self._object(row)
+        return next(iter(self._objects(self._first_rows)), None)
+
+    def _first_rows(self, matching: Matching[T]) -> list[Row[T]]:
+        query = self._query
+        return ordering.page(matching, query.order, query.offset, query.limit_of_first)
 
     def count(self) -> int:
         """Return the number of matching documents, within `limit` and `offset`."""
         matching = self._matching()
         if self._is_guarded:
-            return builtins.sum(1 for _ in self._rows(matching))
+            return self._summarize(matching, partial(self._rows, matching), lambda rows: builtins.sum(1 for _ in rows))
         total = builtins.max(0, matching.count() - self._query.offset)
         return total if self._query.limit is None else builtins.min(total, self._query.limit)
 
@@ -305,22 +347,36 @@ class Selection(Generic[T]):
             raise InvalidArgument("select() expects at least one field")
         columns = (f"{_selected(path)} as {quoted(path.title)}" for path in map(self._path, fields))
         select = f" select {', '.join(columns)}"
-        query = self._query
         matching = self._matching()
-        take = EVERYTHING if query.limit is None else query.limit
         database = self._documents.database
-        is_guarded = self._is_guarded or database.is_in_transaction()
-        try:
-            if not is_guarded and (order := ordering.settled_order(matching, query.order)) is not None:
-                return Results(matching.ask(matching.upper, order + select, take, query.offset), Document.of)
-        except InvalidQuery:  # The server cannot sort case-sensitively; see `ordering.page`.
-            pass
-        rows = list(self._guarded(self._page(matching)))
-        if not self._is_guarded:
+        needs_versions = self._is_guarded or database.is_in_transaction()
+
+        def read() -> tuple[list[Row[T]], Answer, _Total]:
+            if not needs_versions and (answer := self._projected_by_index(matching, select)) is not None:
+                return [], answer, _Total(answer.total_results)
+            rows = self._page(matching)
+            answer = _projected(matching, rows, select)
+            return rows, answer, self._total(matching, len(answer.results))
+
+        rows, answer, total = matching.at_one_moment(read)
+        if self._scope is not None and self._is_guarded:
+            for row in rows:
+                self._scope.guard(row.stored.id, row.stored.change_vector)
+        else:
             database.note_read(*(row.stored for row in rows))
-        results = Results(_projected(matching, rows, select), Document.of)
-        self._note_total(results, matching)  # type: ignore[arg-type]
+        results = Results(answer, Document.of)
+        total.set_in(results, matching)
         return results
+
+    def _projected_by_index(self, matching: Matching[T], select: str) -> Answer | None:
+        """Let the database find, sort and project the page, or return None if its result might differ from Python's."""
+        query = self._query
+        take = EVERYTHING if query.limit is None else query.limit
+        try:
+            order = ordering.settled_order(matching, query.order)
+            return None if order is None else matching.ask(matching.upper, order + select, take, query.offset)
+        except InvalidQuery:  # The server cannot sort case-sensitively; see `ordering.page`.
+            return None
 
     # ---- aggregates
 
@@ -352,29 +408,34 @@ class Selection(Generic[T]):
 
         This reads every match; a grouping in RQL is kept up to date by an index.
         """
-        return grouped(self._records(), self._documents.root, fields, aggregates)
+        root = self._documents.root
+        return self._aggregate(self._matching(), lambda records: grouped(records, root, fields, aggregates))
 
-    def _records(self, matching: Matching[T] | None = None) -> Iterator[Any]:
-        return (row.record for row in self._rows(matching or self._matching()))
+    def _aggregate(self, matching: Matching[T], aggregate: Callable[[Iterator[Any]], Result]) -> Result:
+        """Compute a result from the objects of the matches within `limit` and `offset`."""
+        find_rows = partial(self._rows, matching)
+        return self._summarize(matching, find_rows, lambda rows: aggregate(row.record for row in rows))
 
-    def _rows(self, matching: Matching[T]) -> Iterator[Row[T]]:
+    def _rows(self, matching: Matching[T]) -> Iterable[Row[T]]:
         """Iterate over the matches within `limit` and `offset`, in any order."""
-        return self._guarded(self._page(matching) if self._query.is_paged else matching.stream())
+        return self._page(matching) if self._query.is_paged else matching.stream()
 
     def _totals(self, path: FieldPath) -> tuple[Any, int]:
         """Return the sum of a numeric field, and the number of its values."""
         check_numeric(path)
         matching = self._matching()
-        if not self._query.is_paged and self._scope is None and (totals := _indexed_totals(matching, path)):
+        may_use_index = not self._query.is_paged and self._scope is None
+        if may_use_index and (totals := matching.at_one_moment(partial(_indexed_totals, matching, path))):
             return totals
-        tally = _tallied(path, self._records(matching))
+        tally = self._aggregate(matching, partial(_tallied, path))
         return tally.total, tally.count
 
     def _extremes(self, path: FieldPath, is_greatest: bool) -> Tally:
         """Return a tally that has a field's greatest or least value. Where possible, only one document is read."""
         if self._query.is_paged or self._scope or path.is_list or path.is_fanned_out or path.is_untyped:
-            return _tallied(path, self._records())
-        rows = ordering.page(self._matching(Not(Among(path, [None]))), [SortKey(path, is_greatest)], 0, 1)
+            return self._aggregate(self._matching(), partial(_tallied, path))
+        matching = self._matching(Not(Among(path, [None])))
+        rows = matching.at_one_moment(partial(ordering.page, matching, [SortKey(path, is_greatest)], 0, 1))
         return _tallied(path, (row.record for row in rows))
 
     def nearest(self, to: Any, k: int = 10, *, field: Field | None = None) -> list[Match[T]]:
@@ -382,7 +443,8 @@ class Selection(Generic[T]):
         path = vector_path(self._documents.root) if field is None else self._path(field)
         if self._query.is_paged or self._query.order or _validate_count("k", k) == 0:
             raise InvalidArgument("nearest() needs k of at least 1, and takes no order_by, limit or offset")
-        rows = nearest_rows(self._matching(), path, to, int(k))
+        matching = self._matching()
+        rows = matching.at_one_moment(partial(nearest_rows, matching, path, to, int(k)))
         return [Match(self._object(row), metadata_of(row.text).score, row.stored.id) for row in rows]
 
     # ---- writes

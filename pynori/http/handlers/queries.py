@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import msgspec
 from pynori_core.plans import Call, Finished, LeftToPython, is_metadata_only
 
+from pynori.documents.wire import STAMP_FIELD
 from pynori.errors import (
     IndexDoesNotExist,
     InvalidArgument,
@@ -52,6 +53,7 @@ from pynori.queries import by_query
 from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.json_text import fields_of
 from pynori.queries.pipeline.cache import ClusterValues, Flags, Pipelines
+from pynori.queries.pipeline.held import stamp_of
 from pynori.queries.pipeline.planned import PlannedQuery, plan_query
 from pynori.queries.pipeline.stages import QueryResponse
 from pynori.queries.plan.parsing import parsed
@@ -65,12 +67,14 @@ from pynori.runtime.time.clock import wire_time
 from pynori.runtime.time.durations import timespan_ms
 
 if TYPE_CHECKING:
+    from pynori.documents.database import Database
     from pynori.server.databases.open_database import OpenDatabase
     from pynori.server.server import Server
 
 T = TypeVar("T")
 
 NO_CACHE: Final = b"Cache-Control: no-cache\r\n"  # a client has to ask again each time, though it sees no change
+STAMP_KEY: Final = STAMP_FIELD.lower().encode()
 MERGED: Final = "merged"  # a query key with which a shard merges the groups, facets or suggestions of all shards
 CSV: Final = b"text/csv; charset=utf-8"
 CSV_FIELDS: Final = b'Content-Disposition: attachment; filename="results.csv"\r\n'
@@ -168,7 +172,15 @@ def finished_response(request: Request, finished: Finished) -> Response:
     response = tagged_response(request, finished.body, str(finished.etag))
     if finished.is_volatile:
         response.fields += NO_CACHE
+    if STAMP_KEY in request.fields:
+        response.fields += stamp_field(request.open_database().database, finished.last_etag)
     return response
+
+
+def stamp_field(database: Database, last_etag: int) -> bytes:
+    """Return the header field that says which documents a query has read."""
+    stamp = stamp_of(database, last_etag)
+    return f"{STAMP_FIELD}: {stamp}\r\n".encode() if stamp else b""
 
 
 async def go_on_after_worker(request: Request, pipelines: Pipelines, error: BaseException) -> Answer:
@@ -240,6 +252,8 @@ def begin_response(request: Request, planned: PlannedQuery, form: str, is_checke
         return begin_writing(response, stream_pieces(request, planned, response, form, is_checked))
     etag = str(context.facts.result_etag)
     fields = etag_field(etag) + (NO_CACHE if planned.shape.is_volatile else b"")
+    if STAMP_KEY in request.fields:
+        fields += stamp_field(context.database, context.facts.last_etag)
     if request.has_cached(etag):
         context.close()
         return Begun(b"", fields, 304)

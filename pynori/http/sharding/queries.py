@@ -20,7 +20,7 @@ from pynori.http.sharding import query_responses as responses
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.http.sharding.query_parts import QueryParts
 from pynori.http.sharding.query_responses import closing_query, open_query, respond
-from pynori.http.sharding.rules import HERE, Rules, by_id, own
+from pynori.http.sharding.rules import HERE, Rules, by_id, own, refused
 from pynori.queries.dependencies import is_volatile
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import QueryRequest
@@ -132,6 +132,7 @@ def register(server: Server) -> None:
 _QUERY = own(run_query, "each shard")
 _STREAM = own(stream, "each shard")
 
+_NO_SNAPSHOT = refused("has no snapshot of all its shards")
 RULES: Rules = {
     "GET /collections/export": own(exploring.export, "each shard"),
     "POST /debug/queries/kill": own(kill, "the shard that runs it"),
@@ -143,6 +144,9 @@ RULES: Rules = {
     "POST /queries/check": HERE,
     "POST /queries/page": own(exploring.page, "each shard"),
     "POST /queries/preview": own(exploring.preview, "each shard"),
+    "POST /queries/snapshots": _NO_SNAPSHOT,
+    "POST /queries/snapshots/query": _NO_SNAPSHOT,
+    "POST /queries/snapshots/release": _NO_SNAPSHOT,
     "POST /queries/try": by_id("id"),
     "POST /queries/values": own(exploring.values, "each shard"),
     "GET /streams/queries": _STREAM,

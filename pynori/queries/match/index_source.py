@@ -107,6 +107,18 @@ class IndexSource:
             if not index.latest.is_deleted:
                 return
 
+    def choose_among(self, held: list[Index]) -> bool:
+        """Take the first of these indexes that serves the query, instead of waiting. Return False if none does."""
+        indexes = self._host.indexes
+        needed = self._plan.requirements
+        if self._plan.access is Access.INDEX:
+            serving = [indexes.find(self._plan.index_name)]
+        else:
+            assert needed is not None, "only a query for an automatic index comes here"
+            serving = indexes.all_covering(needed)
+        self.index = next((index for index in held if index in serving), None)
+        return self.index is not None
+
     async def _find(self) -> Index:
         indexes = self._host.indexes
         needed = self._plan.requirements

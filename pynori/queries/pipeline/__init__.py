@@ -15,4 +15,5 @@ facets          describes plain facets to the engine
 written         completes a response whose results the engine has written
 cache           the shapes of one database, and the indexes that serve them
 planned         one request: waits for its index, opens its moment, and runs its pipeline
+held            moments that stay open for several queries of one client
 """

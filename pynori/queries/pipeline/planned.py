@@ -168,8 +168,12 @@ class PlannedQuery:
         except BaseException:
             (moment or documents).close()
             raise
+        return self._begin_job(context, moment)
+
+    def _begin_job(self, context: QueryContext, moment: Moment | None) -> QueryContext:
+        """Give the job what it needs to limit and to cancel an open query. Close the context if that fails."""
         job = self.job
-        job.memory = database.query_memory.open()
+        job.memory = self._pipelines.database.query_memory.open()
         job.close = context.close
         try:
             if self.is_listed:
@@ -195,7 +199,8 @@ class PlannedQuery:
         shape = self.shape
         pipeline = self._pipeline = self._find_pipeline()
         view = None if moment is None or pipeline.index is None else pipeline.index.view(moment.entries)
-        etag = self._result_etag(pipeline, documents.counts()[2] if moment is None else moment.last_etag, moment)
+        last_etag = documents.counts()[2] if moment is None else moment.last_etag
+        etag = self._result_etag(pipeline, last_etag, moment)
         is_stale = moment is not None and moment.is_stale
         self._opened_ms = pipelines.clock.monotonic_ms()
         return QueryContext(
@@ -204,7 +209,7 @@ class PlannedQuery:
             self.values,
             documents,
             view,
-            Facts(pipeline.index_name, pipelines.database.options.node_tag, etag, is_stale),
+            Facts(pipeline.index_name, pipelines.database.options.node_tag, etag, is_stale, last_etag),
             pipelines.database,
             pipelines.clock,
             self.job,

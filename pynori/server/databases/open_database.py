@@ -29,6 +29,7 @@ from pynori.indexes.worker import IndexThreads
 from pynori.parts.assembly import Parts
 from pynori.parts.part import Part
 from pynori.queries.pipeline.cache import Pipelines
+from pynori.queries.pipeline.held import HeldMoments
 from pynori.queries.running import RunningQueries
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
@@ -98,6 +99,7 @@ class OpenDatabase:
         self.indexes = parts.add(DatabaseIndexes(database, record, state, index_path, threads, clock))
         self.limits = parts.add(DatabaseLimits(database, record, state, self.indexes, tenants or Tenants(), clock))
         self.pipelines = Pipelines(database, self.indexes, clock, self.running_queries)
+        self.held_moments = parts.add(HeldMoments(self.pipelines))
         self.transactions = parts.add(ClusterTransactions(database, record, state, self._resolve_conflicts))
         self.replication = parts.add(DatabaseReplication(database, record, state, self.transactions, self.tasks, clock))
         self.holds = parts.add(Holds(database, state, self.transactions, self._has_all_documents))

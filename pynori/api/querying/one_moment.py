@@ -1,0 +1,91 @@
+"""Makes all queries of one reading call see the same documents.
+
+A call first runs its queries in the ordinary way. Each response has a *stamp*, which is equal for two of them only if
+they have read the same documents. A call that needs one query, or during which nothing is written, is done with that.
+
+At the first stamp that differs, the call begins again on a moment that the database *holds* for it
+(`queries/pipeline/held.py`). Writes cannot disturb that, so a steady writer cannot starve the call. It begins once more
+only if it turns out to need another index, or if the moment is lost, as in a failover.
+
+A sharded database and version 0.3.0 send no stamps. Each query then has a moment of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TypeVar
+
+from pynori import limits
+from pynori.api.backend import Backend, Query, pause_ms
+from pynori.errors import OperationFailed, PreconditionFailed, PynoriError
+from pynori.runtime.scheduling.threads import sleep
+
+T = TypeVar("T")
+TRIES_WITHOUT_PAUSE = 4
+
+
+class _OtherMoment(Exception):
+    """A query could not read the documents that the earlier ones have read."""
+
+
+class OneMoment:
+    """Sends the queries of one call. With `is_latest`, they go where `Backend.ask_latest` sends them."""
+
+    __slots__ = ("_backend", "_held_id", "_is_latest", "_queries", "_stamp")
+
+    def __init__(self, backend: Backend, is_latest: bool) -> None:
+        self._backend = backend
+        self._is_latest = is_latest
+        self._queries: dict[str, Query] = {}  # one for each text, from which the database learns the needed indexes
+        self._stamp: str | None = None  # of the attempt's first response
+        self._held_id = ""
+
+    @property
+    def is_kept(self) -> bool:
+        """Whether the database keeps the queries to one moment. This is known after the first response."""
+        return bool(self._held_id or self._stamp)
+
+    def run(self, read: Callable[[], T]) -> T:
+        """Return the result of a function that reads through `ask`. It may run again, so it must have no effects."""
+        try:
+            return read()
+        except _OtherMoment as error:
+            reason: Exception = error
+        for attempt in range(limits.UPDATE_TRIES_MAX):
+            if attempt > TRIES_WITHOUT_PAUSE:
+                sleep(pause_ms(attempt - TRIES_WITHOUT_PAUSE))
+            try:
+                return self._run_on_held_moment(read)
+            except _OtherMoment as error:
+                reason = error
+        raise OperationFailed(f"the read could not keep a snapshot in {limits.UPDATE_TRIES_MAX} attempts: {reason}")
+
+    def _run_on_held_moment(self, read: Callable[[], T]) -> T:
+        self._stamp = None
+        try:
+            self._held_id = self._backend.hold_moment(list(self._queries.values()), self._is_latest)
+        except PreconditionFailed as error:
+            raise _OtherMoment(error.message) from error
+        try:
+            return read()
+        finally:
+            if self._held_id:
+                with suppress(PynoriError):  # the database then releases it after a while
+                    self._backend.release_moment(self._held_id)
+
+    def ask(self, text: str, query: Query) -> bytes:
+        """Return the response to a query, whose RQL is `text`."""
+        if self._held_id:
+            try:
+                return self._backend.ask_held(self._held_id, query)
+            except PreconditionFailed as error:
+                self._queries[text] = query
+                raise _OtherMoment(error.message) from error
+        response, stamp = self._backend.ask_stamped(query, self._is_latest)
+        self._queries[text] = query
+        if self._stamp is None:
+            self._stamp = stamp
+        elif stamp != self._stamp:
+            raise _OtherMoment("the documents have changed")
+        return response

@@ -1,0 +1,51 @@
+"""The HTTP routes with which several queries read one snapshot (`queries/pipeline/held.py`)."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import msgspec
+
+from pynori.errors import InvalidArgument
+from pynori.http.core.request import Request
+from pynori.http.core.response import Answer, Response, json_response
+from pynori.http.handlers.queries import RESULTS, pipelines_of, query_in_body, run_planned, with_known_indexes
+from pynori.limits import QUERY_SNAPSHOT_QUERIES_MAX
+from pynori.queries.json_text import fields_of
+from pynori.queries.pipeline.held import HeldMoments
+from pynori.queries.request import from_body
+from pynori.runtime.scheduling.jobs import Job
+
+_split = msgspec.json.Decoder(list[msgspec.Raw]).decode
+
+
+async def hold(request: Request) -> Response:
+    """Hold a snapshot with the indexes that the `Queries` in the body need, and return its `Id`."""
+    bodies = request.json_object().get("Queries")
+    is_list = isinstance(bodies, list) and all(isinstance(body, dict) for body in bodies)
+    if bodies is None or not is_list or len(bodies) > QUERY_SNAPSHOT_QUERIES_MAX:
+        raise InvalidArgument(f"the body must have 'Queries', a list of at most {QUERY_SNAPSHOT_QUERIES_MAX} objects")
+    texts = _split(fields_of(request.body)["Queries"])
+    queries = [from_body(body, bytes(text)) for body, text in zip(bodies, texts, strict=True)]
+    moments = _moments_of(request)
+    job = Job(request.open_database().database.id)
+    needed = await with_known_indexes(request, partial(moments.find_indexes, queries))
+    return json_response({"Id": await request.server.query_threads.run(partial(moments.hold, needed), job)})
+
+
+async def query(request: Request) -> Answer:
+    """Run the query in the body on the held snapshot `id`. The status is 412 if that cannot serve it."""
+    planned = await _moments_of(request).plan(request.required("id"), query_in_body(request))
+    return await run_planned(request, planned, RESULTS)
+
+
+def release(request: Request) -> Response:
+    """Release the held snapshot `id`."""
+    _moments_of(request).release(request.required("id"))
+    return Response(204)
+
+
+def _moments_of(request: Request) -> HeldMoments:
+    opened = request.open_database()
+    pipelines_of(request.server, opened)
+    return opened.held_moments

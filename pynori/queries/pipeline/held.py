@@ -1,0 +1,258 @@
+"""Holds a moment open, so that several queries of one client read the same documents.
+
+The client names the queries that it knows of. Their indexes are all brought up to one snapshot of the documents, and
+the client gets an id. Any query that one of those indexes serves, or that needs none, can then run at that moment, one
+at a time. Any other is refused with PreconditionFailed, as is one whose moment is no longer held. The client then
+begins again with a new moment (`api/querying/one_moment.py`), so no result depends on how long a moment is held.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Sequence
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from pynori import limits
+from pynori.errors import DatabaseClosed, IndexDoesNotExist, PreconditionFailed, RequestTimeout
+from pynori.indexes.moment import Moment
+from pynori.parts.part import Part
+from pynori.queries.pipeline.planned import PlannedQuery, find_shape, plan_query
+from pynori.queries.pipeline.stages import NO_OVERRIDES, Overrides
+from pynori.runtime.system.rand import SystemRand
+
+if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot
+    from pynori_core.index import IndexSnapshot
+
+    from pynori.documents.database import Database
+    from pynori.indexes.index import Index
+    from pynori.queries.context import QueryContext
+    from pynori.queries.pipeline.cache import Pipelines
+    from pynori.queries.request import QueryRequest
+
+SWEEP_MS: Final = 1_000  # between two looks for moments that their clients have abandoned
+ID_SIZE_BYTES: Final = 16
+
+
+def stamp_of(database: Database, last_etag: int) -> str:
+    """Return a string that is equal for two queries only if they have read the same documents.
+
+    It is empty for a shard, whose response is only a part of what the client gets.
+    """
+    return f"{database.id}/{last_etag}" if database.options.buckets is None else ""
+
+
+class HeldMoment(msgspec.Struct):
+    """A snapshot of the documents, with the entries that some indexes have for exactly these documents."""
+
+    documents: DocumentSnapshot
+    entries: dict[Index, IndexSnapshot]
+    used_ms: float
+    is_in_use: bool = False  # by a query, which closes the moment if it is released meanwhile
+
+    def close(self) -> None:
+        self.documents.close()
+        for snapshot in self.entries.values():
+            snapshot.close()
+
+
+class NeededIndexes(msgspec.Struct):
+    """The indexes that a moment is to have, and the time by which they must have caught up."""
+
+    indexes: list[Index]
+    end_ms: float
+
+
+class HeldMoments(Part):
+    """The held moments of one database. It must be created on the database's event loop."""
+
+    def __init__(self, pipelines: Pipelines) -> None:
+        self._pipelines = pipelines
+        self._clock = pipelines.clock
+        self._loop = asyncio.get_running_loop()
+        self._sweep_timer: asyncio.TimerHandle | None = None  # belongs to the loop
+        self._lock = threading.Lock()  # guards all that follows, and the fields of the moments
+        self._moments: dict[str, HeldMoment] = {}
+        self._is_closed = False
+
+    # ---- on the event loop
+
+    async def find_indexes(self, requests: Sequence[QueryRequest]) -> NeededIndexes:
+        """Find or create the indexes of some queries, and wait until they are nearly up to date."""
+        wait_ms = max((request.wait_ms or limits.QUERY_WAIT_MS_DEFAULT for request in requests), default=0)
+        end_ms = self._clock.monotonic_ms() + wait_ms
+        indexes = []
+        for request in requests:
+            source = (await plan_query(self._pipelines, request)).source
+            if source is not None:
+                indexes.append(source.found)
+            if self._clock.monotonic_ms() >= end_ms and source is not None:
+                raise _still_stale(source.found)
+        return NeededIndexes(indexes, end_ms)
+
+    async def plan(self, id: str, request: QueryRequest) -> PlannedQuery:
+        """Plan a query that reads a held moment. Raises InvalidQuery, and PreconditionFailed if it cannot read it."""
+        query = _HeldQuery(self._pipelines, await find_shape(self._pipelines, request), request)
+        query.moments = self
+        query.moment_id = id
+        with self._lock:
+            indexes = list(self._find(id).entries)
+        if query.source is not None and not query.source.choose_among(indexes):
+            raise PreconditionFailed("the snapshot has no index that serves this query")
+        return query
+
+    def _schedule_sweep(self) -> None:
+        if self._sweep_timer is None and self._moments:
+            self._sweep_timer = self._loop.call_later(SWEEP_MS / 1_000, self._sweep)
+
+    def _sweep(self) -> None:
+        """Release the moments that were abandoned, and those that keep the files of an index from being removed."""
+        self._sweep_timer = None
+        oldest_ms = self._clock.monotonic_ms() - limits.QUERY_SNAPSHOT_IDLE_MS_MAX
+        with self._lock:
+            moments = list(self._moments.items())
+        for id, moment in moments:
+            is_abandoned = not moment.is_in_use and moment.used_ms < oldest_ms
+            if is_abandoned or any(map(_is_gone, moment.entries)):
+                self.release(id)
+        self._schedule_sweep()
+
+    async def close(self) -> None:
+        with self._lock:
+            self._is_closed = True
+            ids = list(self._moments)
+        for id in ids:
+            self.release(id)
+        if self._sweep_timer is not None:
+            self._sweep_timer.cancel()
+
+    # ---- in any thread
+
+    def hold(self, needed: NeededIndexes) -> str:
+        """Open a moment that is not older than this call, and return its id. This blocks.
+
+        Raises RequestTimeout if an index is still stale at the end of the wait, and PreconditionFailed if another
+        attempt may succeed.
+        """
+        moment = self._open(needed)
+        id = SystemRand().random_bytes(ID_SIZE_BYTES).hex()
+        with self._lock:
+            if not self._is_closed and len(self._moments) < limits.QUERY_SNAPSHOTS_MAX:
+                self._moments[id] = moment
+                self._loop.call_soon_threadsafe(self._schedule_sweep)
+                return id
+        moment.close()
+        if self._is_closed:
+            raise DatabaseClosed(f"the database '{self._pipelines.database.name}' is closed")
+        raise PreconditionFailed(f"the database holds {limits.QUERY_SNAPSHOTS_MAX} snapshots (QUERY_SNAPSHOTS_MAX)")
+
+    def _open(self, needed: NeededIndexes) -> HeldMoment:
+        """Lock the indexes, open the documents, and bring each index up to them. Later writes add no work to that."""
+        # Every thread locks indexes in the same order, so that no two wait for each other.
+        indexes = sorted({index.latest for index in needed.indexes}, key=id)
+        with ExitStack() as locks:
+            for index in indexes:
+                if index.indexer is not None and not locks.enter_context(index.indexer.locked(needed.end_ms)):
+                    raise _still_stale(index)
+            moment = HeldMoment(self._pipelines.database.snapshot(), {}, 0)
+            try:
+                for index in indexes:
+                    self._add_entries(moment, index, needed.end_ms)
+            except BaseException:
+                moment.close()
+                raise
+        moment.used_ms = self._clock.monotonic_ms()
+        return moment
+
+    def _add_entries(self, moment: HeldMoment, index: Index, end_ms: float) -> None:
+        """Bring a locked index up to the documents of a moment, and open it."""
+        if index.indexer is None:
+            has_caught_up = not _is_gone(index) and not index.is_behind(moment.documents)
+        else:
+            has_caught_up = index.indexer.catch_up_with(moment.documents, end_ms)
+        if has_caught_up:
+            try:
+                moment.entries[index] = index.read()
+            except IndexDoesNotExist:
+                has_caught_up = False
+        if has_caught_up and not _is_gone(index):
+            return
+        if self._clock.monotonic_ms() >= end_ms:
+            raise _still_stale(index)
+        raise PreconditionFailed(f"the index '{index.name}' could not be brought up to the snapshot")
+
+    def take(self, id: str) -> HeldMoment:
+        """Return a moment for the use of one query, which must give it back. Raises PreconditionFailed."""
+        with self._lock:
+            moment = self._find(id)
+            if moment.is_in_use:
+                raise PreconditionFailed("another query is reading the snapshot")
+            moment.is_in_use = True
+        return moment
+
+    def give_back(self, id: str, moment: HeldMoment) -> None:
+        with self._lock:
+            moment.is_in_use = False
+            moment.used_ms = self._clock.monotonic_ms()
+            is_released = id not in self._moments
+        if is_released:
+            moment.close()
+
+    def release(self, id: str) -> None:
+        """Close a moment, at once or when its query has ended. An unknown id is ignored."""
+        with self._lock:
+            moment = self._moments.pop(id, None)
+            if moment is None or moment.is_in_use:
+                return
+        moment.close()
+
+    def _find(self, id: str) -> HeldMoment:
+        moment = self._moments.get(id)
+        if moment is None:
+            raise PreconditionFailed("the snapshot is not held by this node, or has been released")
+        return moment
+
+
+class _HeldQuery(PlannedQuery):
+    """A query that borrows the snapshots of a held moment instead of opening its own."""
+
+    moments: HeldMoments
+    moment_id: str
+    _held: HeldMoment
+
+    @property
+    def is_ready(self) -> bool:
+        return True
+
+    def open(self, overrides: Overrides = NO_OVERRIDES) -> QueryContext:
+        held = self._held = self.moments.take(self.moment_id)
+        try:
+            moment = None
+            if self.source is not None:
+                last_etag = held.documents.counts()[2]
+                moment = Moment(held.entries[self.source.found], held.documents, last_etag, is_stale=False)
+            context = self._context(held.documents, moment, overrides)
+        except BaseException:
+            self.moments.give_back(self.moment_id, held)
+            raise
+        context.owns_snapshots = False
+        return self._begin_job(context, moment)
+
+    def _end(self, context: QueryContext) -> None:
+        self.moments.give_back(self.moment_id, self._held)
+        super()._end(context)
+
+
+def _is_gone(index: Index) -> bool:
+    return index.is_deleted or index.successor is not None
+
+
+def _still_stale(index: Index) -> RequestTimeout:
+    return RequestTimeout(
+        f"the index '{index.name}' is still stale after the timeout. Retry, or open the database with a longer timeout "
+        "or with allow_stale=True."
+    )
