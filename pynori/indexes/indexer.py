@@ -142,11 +142,14 @@ class Indexer:
             if is_locked:
                 self._lock.release()
 
-    def catch_up_with(self, documents: DocumentSnapshot, end_ms: float) -> bool:
-        """Bring the index up to a snapshot that was opened within `locked`, and return whether that has succeeded."""
-        if self._takes_queries:
-            return self._has_run(partial(self._run_batches_until, end_ms), documents)
-        return not self._is_stopped and self._sealed is None and not self._index.is_behind(documents)
+    def catch_up_with(self, documents: DocumentSnapshot, end_ms: float) -> Moment | None:
+        """As `catch_up`, for a snapshot that was opened within `locked`. It stays open if the result is None."""
+        if self._is_stopped or (not self._index.may_run and self._has_work(documents)):
+            return None
+        return self._moment_at(documents, partial(self._run_batches_until, end_ms))
+
+    def _has_work(self, documents: DocumentSnapshot) -> bool:
+        return self._sealed is not None or self._index.is_behind(documents)
 
     def _acquire_until(self, lock: threading.Lock, end_ms: float) -> bool:
         while not lock.acquire(timeout=jobs.POLL_MS / 1_000):
@@ -160,24 +163,32 @@ class Indexer:
 
         The function gets the documents and their last etag, and returns whether it has succeeded.
         """
-        index = self._index
-        if self._is_stopped or not index.may_run:
+        if self._is_stopped or not self._index.may_run:
             return None
         documents = self._database.snapshot()
         moment = None
         try:
-            last_etag = documents.counts()[2]
-            if run_batches(documents, last_etag):
-                moment = index.exact_moment(documents, last_etag)
-        except BATCH_ERRORS:  # the worker meets the error in its turn, and reports it
-            jobs.check()
+            moment = self._moment_at(documents, run_batches)
         finally:
             if moment is None:
                 documents.close()
+        return moment
+
+    def _moment_at(
+        self, documents: DocumentSnapshot, run_batches: Callable[[DocumentSnapshot, int], bool]
+    ) -> Moment | None:
+        index = self._index
+        try:
+            last_etag = documents.counts()[2]
+            if run_batches(documents, last_etag):
+                return index.exact_moment(documents, last_etag)
+        except BATCH_ERRORS:  # the worker meets the error in its turn, and reports it
+            jobs.check()
+        finally:
             if self.done is not self.announced and (self._notified_at is not self.announced or index.hurry):
                 self._notified_at = self.announced
                 self._notify()
-        return moment
+        return None
 
     def _run_brief_batch(self, documents: DocumentSnapshot, last_etag: int) -> bool:
         index = self._index
@@ -200,7 +211,7 @@ class Indexer:
 
     def _run_batches_until(self, end_ms: float, documents: DocumentSnapshot, last_etag: int) -> bool:
         """Run ordinary batches. They are steps of the index's job, so no limit of the query fails a document."""
-        if self._sealed is None and not self._index.is_behind(documents):
+        if not self._has_work(documents):
             return True
         while True:
             settings = self._settings()

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from pynori import limits
-from pynori.errors import DatabaseClosed, IndexDoesNotExist, PreconditionFailed, RequestTimeout
+from pynori.errors import DatabaseClosed, PreconditionFailed, RequestTimeout
 from pynori.indexes.moment import Moment
 from pynori.parts.part import Part
 from pynori.queries.pipeline.planned import PlannedQuery, find_shape, plan_query
@@ -53,6 +53,10 @@ class HeldMoment(msgspec.Struct):
     entries: dict[Index, IndexSnapshot]
     used_ms: float
     is_in_use: bool = False  # by a query, which closes the moment if it is released meanwhile
+
+    def is_obsolete(self, oldest_ms: float) -> bool:
+        """Whether it has been idle since before `oldest_ms`, or keeps the files of an index from being removed."""
+        return (not self.is_in_use and self.used_ms < oldest_ms) or any(map(_is_gone, self.entries))
 
     def close(self) -> None:
         self.documents.close()
@@ -106,19 +110,18 @@ class HeldMoments(Part):
         return query
 
     def _schedule_sweep(self) -> None:
-        if self._sweep_timer is None and self._moments:
+        with self._lock:
+            has_moments = bool(self._moments)
+        if has_moments and self._sweep_timer is None:
             self._sweep_timer = self._loop.call_later(SWEEP_MS / 1_000, self._sweep)
 
     def _sweep(self) -> None:
-        """Release the moments that were abandoned, and those that keep the files of an index from being removed."""
         self._sweep_timer = None
         oldest_ms = self._clock.monotonic_ms() - limits.QUERY_SNAPSHOT_IDLE_MS_MAX
         with self._lock:
-            moments = list(self._moments.items())
-        for id, moment in moments:
-            is_abandoned = not moment.is_in_use and moment.used_ms < oldest_ms
-            if is_abandoned or any(map(_is_gone, moment.entries)):
-                self.release(id)
+            ids = [id for id, moment in self._moments.items() if moment.is_obsolete(oldest_ms)]
+        for id in ids:
+            self.release(id)
         self._schedule_sweep()
 
     async def close(self) -> None:
@@ -141,12 +144,13 @@ class HeldMoments(Part):
         moment = self._open(needed)
         id = SystemRand().random_bytes(ID_SIZE_BYTES).hex()
         with self._lock:
-            if not self._is_closed and len(self._moments) < limits.QUERY_SNAPSHOTS_MAX:
+            is_closed = self._is_closed
+            if not is_closed and len(self._moments) < limits.QUERY_SNAPSHOTS_MAX:
                 self._moments[id] = moment
                 self._loop.call_soon_threadsafe(self._schedule_sweep)
                 return id
         moment.close()
-        if self._is_closed:
+        if is_closed:
             raise DatabaseClosed(f"the database '{self._pipelines.database.name}' is closed")
         raise PreconditionFailed(f"the database holds {limits.QUERY_SNAPSHOTS_MAX} snapshots (QUERY_SNAPSHOTS_MAX)")
 
@@ -170,16 +174,12 @@ class HeldMoments(Part):
 
     def _add_entries(self, moment: HeldMoment, index: Index, end_ms: float) -> None:
         """Bring a locked index up to the documents of a moment, and open it."""
-        if index.indexer is None:
-            has_caught_up = not _is_gone(index) and not index.is_behind(moment.documents)
-        else:
-            has_caught_up = index.indexer.catch_up_with(moment.documents, end_ms)
-        if has_caught_up:
-            try:
-                moment.entries[index] = index.read()
-            except IndexDoesNotExist:
-                has_caught_up = False
-        if has_caught_up and not _is_gone(index):
+        if index.indexer is not None:
+            if (caught_up := index.indexer.catch_up_with(moment.documents, end_ms)) is not None:
+                moment.entries[index] = caught_up.entries
+        elif not _is_gone(index) and not index.is_behind(moment.documents):
+            moment.entries[index] = index.read()
+        if index in moment.entries and not _is_gone(index):
             return
         if self._clock.monotonic_ms() >= end_ms:
             raise _still_stale(index)
