@@ -95,7 +95,7 @@ class EmbeddedQueries(Part):
         await self.indexes.close()
 
     async def close(self) -> None:
-        await self.held_moments.close()
+        self.held_moments.close()
         for query in self._running.all():
             query.job.cancel(DatabaseClosed(CLOSED))
         async with self.indexes.steady():  # Do not cancel a call while it is creating an index.

@@ -19,7 +19,6 @@ import msgspec
 from pynori import limits
 from pynori.errors import DatabaseClosed, PreconditionFailed, RequestTimeout
 from pynori.indexes.moment import Moment
-from pynori.parts.part import Part
 from pynori.queries.pipeline.planned import PlannedQuery, find_shape, plan_query
 from pynori.queries.pipeline.stages import NO_OVERRIDES, Overrides
 from pynori.runtime.system.rand import SystemRand
@@ -71,7 +70,7 @@ class NeededIndexes(msgspec.Struct):
     end_ms: float
 
 
-class HeldMoments(Part):
+class HeldMoments:
     """The held moments of one database. It must be created on the database's event loop."""
 
     def __init__(self, pipelines: Pipelines) -> None:
@@ -124,7 +123,8 @@ class HeldMoments(Part):
             self.release(id)
         self._schedule_sweep()
 
-    async def close(self) -> None:
+    def close(self) -> None:
+        """Release all moments and refuse new ones. This comes before the indexes and the documents are closed."""
         with self._lock:
             self._is_closed = True
             ids = list(self._moments)

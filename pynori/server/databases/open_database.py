@@ -99,7 +99,7 @@ class OpenDatabase:
         self.indexes = parts.add(DatabaseIndexes(database, record, state, index_path, threads, clock))
         self.limits = parts.add(DatabaseLimits(database, record, state, self.indexes, tenants or Tenants(), clock))
         self.pipelines = Pipelines(database, self.indexes, clock, self.running_queries)
-        self.held_moments = parts.add(HeldMoments(self.pipelines))
+        self.held_moments = HeldMoments(self.pipelines)
         self.transactions = parts.add(ClusterTransactions(database, record, state, self._resolve_conflicts))
         self.replication = parts.add(DatabaseReplication(database, record, state, self.transactions, self.tasks, clock))
         self.holds = parts.add(Holds(database, state, self.transactions, self._has_all_documents))
@@ -232,5 +232,6 @@ class OpenDatabase:
 
     async def close(self) -> None:
         """Close the parts, the last one first, then the files."""
+        self.held_moments.close()
         await self._parts.close()
         await self.database.close()
