@@ -137,6 +137,7 @@ class Index:
         self.hurry = 0  # how many callers wait for the index, which makes its worker skip pauses
         self.retry_at_ms = 0.0
         self.wake: Callable[[], None] = _nobody
+        self.announce: Callable[[], None] = _nobody  # Reports the batches that queries have run.
         self.tell_broken: Callable[[], object] = _nobody  # Reports damage to the worker. Any thread may call it.
         self._database = database
         self._clock = clock
@@ -147,6 +148,10 @@ class Index:
         self._measured: tuple[IndexProgress, float, int] | None = None
         self.written_summary: WrittenSummary | None = None  # the cache of `statistics.summary_json`
         self._snapshots: SharedWeakSet[IndexSnapshot] = SharedWeakSet()  # the snapshots that `read` has handed out
+        self._read_progress()
+
+    def _read_progress(self) -> None:
+        """Set what its batches change, from its last commit."""
         self.indexer: Indexer | None = None  # None until it has a worker
         self.progress = IndexProgress()  # of the last commit that readers see
         self.durable_progress: IndexProgress | None = None  # what a crash would leave, if that may be less
@@ -158,8 +163,8 @@ class Index:
         self.values_seen = -1
         self.errors: list[IndexingError] = []
         self.merge_errors: list[IndexingError] = []  # Errors from merging the groups of all shards. Not stored.
-        if store is not None:
-            with store.read() as snapshot:
+        if self.store is not None:
+            with self.store.read() as snapshot:
                 self.progress = IndexProgress.read(snapshot)
                 self.errors = read_errors(snapshot)
 

@@ -218,6 +218,8 @@ class Indexer:
             if self.may_take_long and settings.batch_time_ms is None:
                 settings = msgspec.structs.replace(settings, batch_time_ms=jobs.POLL_MS)
             outcome = self.job.step(partial(self._run_batch, documents, settings, publishes=True))
+            if outcome.has_new_errors and self._database.options.buckets is not None:
+                return False  # whether they stop the index of a shard is decided when they are announced
             if not outcome.more:
                 return True
             jobs.check()
@@ -252,7 +254,8 @@ class Indexer:
         index = self._index
         assert index.store is not None
         progress = index.progress
-        index.store.make_durable()
+        if index.path is not None:  # nothing in memory outlasts a crash
+            index.store.make_durable()
         with self._lock:
             if index.durable_progress is not None:
                 index.durable_progress = None if index.progress is progress else progress

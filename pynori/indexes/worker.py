@@ -148,6 +148,7 @@ class IndexWorker:
         call_on_loop = asyncio.get_running_loop().call_soon_threadsafe
         self._indexer = index.indexer = Indexer(index, database, clock, functools.partial(call_on_loop, self.wake))
         index.wake = self.wake
+        index.announce = self._announce
         index.tell_broken = functools.partial(call_on_loop, self._report_stopped)
 
     def start(self) -> None:

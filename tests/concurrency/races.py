@@ -110,6 +110,8 @@ class Rewriter(ast.NodeTransformer):
             node.func.value = self._container(node.func.value, is_change=True)
             if node.func.attr.startswith("pop"):
                 return self._hook("race_taken", node, node)
+        elif isinstance(node.func, ast.Attribute) and node.func.attr in ("acquire", "release"):
+            node.func.value = self._hook("race_context", node, node.func.value)
         return node
 
     def visit_For(self, node):
@@ -147,7 +149,7 @@ class Access(NamedTuple):
 
 
 class HeldLock:
-    """Stands for a lock in a `with` statement, and notes that the thread holds it."""
+    """Stands for a lock in a `with` statement or a call, and notes that the thread holds it."""
 
     def __init__(self, lock, state):
         self._lock = lock
@@ -161,6 +163,17 @@ class HeldLock:
     def __exit__(self, *exception):
         self._state.locks = self._state.locks[:-1]
         return self._lock.__exit__(*exception)
+
+    def acquire(self, *arguments, **keywords):
+        is_acquired = self._lock.acquire(*arguments, **keywords)
+        # Without arguments, a lock may be a signal that another thread releases.
+        if is_acquired and (arguments or keywords):
+            self._state.locks += (id(self._lock),)
+        return is_acquired
+
+    def release(self):
+        self._state.locks = tuple(held for held in self._state.locks if held != id(self._lock))
+        self._lock.release()
 
 
 class Detector:
@@ -331,3 +344,7 @@ def install(packages, report):
         setattr(owner, name, synchronizing(getattr(owner, name), detector))
     logging.Handler.handle = holding_its_lock(logging.Handler.handle, detector)
     sys.meta_path.insert(0, RewritingFinder(packages))
+    if "pynori" in packages:
+        from pynori.embed.loop_call import LoopCall  # its queue is built in, and cannot be wrapped
+
+        LoopCall.wait = synchronizing(LoopCall.wait, detector)

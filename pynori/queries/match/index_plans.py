@@ -15,6 +15,7 @@ from pynori.queries.match.names import IndexNames
 from pynori.queries.match.native import DECLINED, Compiler
 from pynori.queries.plan.grouping import order_of
 from pynori.rql.ast import OrderKind, walk
+from pynori.runtime.threadsafe.locking import Locked
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
@@ -41,10 +42,11 @@ class _Planned(NamedTuple):
     plan: Plan | None
 
 
-class IndexPlans:
+class IndexPlans(Locked):
     """The native plans of one shape on one index. Any thread may use it, each with a snapshot of its own."""
 
     def __init__(self, computed: ComputedParameters, index: OpenIndex) -> None:
+        super().__init__()
         self._computed = computed
         self._query = computed.query
         self.index = index
@@ -87,7 +89,9 @@ class IndexPlans:
         else:
             compiled = last.compiled
             plan = self._plan(compiled.compiler, snapshot) if self.is_per_commit else last.plan
-        planned = self._last = _Planned(snapshot.txn_id, compiled, plan)
+        planned = _Planned(snapshot.txn_id, compiled, plan)
+        with self._lock:
+            self._last = planned
         return planned
 
     def _compile(self, snapshot: IndexSnapshot, field_count: int) -> _Compiled:

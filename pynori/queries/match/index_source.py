@@ -18,6 +18,7 @@ from pynori.limits import QUERY_WAIT_MS_DEFAULT
 from pynori.queries.match.view import IndexView
 from pynori.queries.plan.planner import Access, Plan
 from pynori.queries.threads import leave_the_loop
+from pynori.runtime.threadsafe.locking import Locked
 from pynori.text.analyzers import STANDARD, Analyzer
 
 if TYPE_CHECKING:
@@ -133,6 +134,7 @@ class IndexSource:
 
     async def _wait_for_worker(self, index: Index) -> None:
         """Wait until the index has all that is written now."""
+        index.announce()
         is_current = await index.wait_non_stale(None, max(0.0, self._left_ms()) / 1_000)
         latest = index.latest
         if latest.is_closed:
@@ -191,12 +193,11 @@ def _is_near(index: Index) -> bool:
     return index.is_known_current or (index.indexer is not None and index.indexer.is_near)
 
 
-class OpenIndex:
+class OpenIndex(Locked):
     """The facts about an index that the stages of a query need. Any thread may use it."""
 
-    __slots__ = ("_analyzers", "_index", "_settled")
-
     def __init__(self, index: Index) -> None:
+        super().__init__()
         self._index = index
         self._settled = (index.is_replacement, index.definition, index.settings.always_scores)
         self._analyzers: dict[str, tuple[object, Analyzer]] = {}  # by field, with the definition that has named each
@@ -275,7 +276,8 @@ class OpenIndex:
         cached = self._analyzers.get(field)
         if cached is None or cached[0] is not definition:
             cached = (definition, analyzer_of(field, index.options_of(field)) or STANDARD)
-            self._analyzers[field] = cached
+            with self._lock:
+                self._analyzers[field] = cached
         return cached[1]
 
     def _spatial(self, field: str) -> SpatialOptions:

@@ -23,6 +23,7 @@ from pynori.queries.results.facets import (
 )
 from pynori.queries.values import FUNCTIONS, UNUSED_TIME, Values
 from pynori.rql.ast import And, Call, Expression, Parameter, Path, Query, Select, children, is_call, walk
+from pynori.runtime.threadsafe.locking import Locked
 
 if TYPE_CHECKING:
     from pynori_core.plans import PlainAggregation, PlainFacet, PlainRange
@@ -49,10 +50,11 @@ def selected_facets(query: Query, plans: IndexPlans) -> SelectedFacets | None:
     return facets
 
 
-class SelectedFacets:
+class SelectedFacets(Locked):
     """The facets that a shape selects. Any thread may use it. The constructor raises one of `DECLINED`."""
 
     def __init__(self, query: Query, has_parameters: bool) -> None:
+        super().__init__()
         assert query.select is not None
         self._query = query
         self.constant = None if has_parameters else self._facets_for({})  # those of every request
@@ -78,7 +80,8 @@ class SelectedFacets:
                 described = compiler, tuple(self._plain_facet(facet, compiler) for facet in self.plain)
             except DECLINED:  # a field that the index lacks may be an error only for a query that has matches
                 described = compiler, ()
-            self._described = described
+            with self._lock:
+                self._described = described
         return described[1]
 
     def _plain_facet(self, facet: Facet, compiler: Compiler) -> PlainFacet:

@@ -13,6 +13,7 @@ from pynori.queries.json_text import quoted
 from pynori.queries.results.highlights import Highlight, compared_words, compares_words, highlighter_of, highlights_of
 from pynori.queries.values import UNUSED_TIME, Values
 from pynori.rql.ast import Parameter, included, walk
+from pynori.runtime.threadsafe.locking import Locked
 
 if TYPE_CHECKING:
     from pynori_core.plans import Highlighted
@@ -23,10 +24,11 @@ if TYPE_CHECKING:
 PLAIN_PATH: Final = re.compile(r"\w+(?:\.\w+)*")
 
 
-class HighlightedFields:
+class HighlightedFields(Locked):
     """A callable that returns the highlighted fields for the parameters of a request. Any thread may call it."""
 
     def __init__(self, query: Query, plans: IndexPlans) -> None:
+        super().__init__()
         self._query = query
         self._plans = plans
         nodes = [node for call in included(query, "highlight") for node in walk(call)]
@@ -40,8 +42,9 @@ class HighlightedFields:
         compiler = self._plans.compiler
         values = Values(parameters, UNUSED_TIME)
         highlights = self._constant_highlights or highlights_of(self._query, values)
-        if not self._has_parameters:
-            self._constant_highlights = highlights
+        if not self._has_parameters and self._constant_highlights is None:
+            with self._lock:
+                self._constant_highlights = highlights
         searched_words = compiler.searched(values)
         fields: dict[str, Highlighted] = {}
         for highlight in highlights:

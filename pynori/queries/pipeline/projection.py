@@ -13,6 +13,7 @@ from pynori.queries.request import ProjectionBehavior
 from pynori.queries.results.names import omits_missing
 from pynori.queries.results.projection import Fields, Projector, ScriptRunner, Sources, projector_of
 from pynori.queries.results.selection import CutFields
+from pynori.runtime.threadsafe.locking import Locked
 
 if TYPE_CHECKING:
     from pynori.queries.context import QueryContext
@@ -24,10 +25,11 @@ FROM_DOCUMENTS: Final = (ProjectionBehavior.FROM_DOCUMENT, ProjectionBehavior.FR
 LENIENT: Final = (ProjectionBehavior.DEFAULT, ProjectionBehavior.FROM_DOCUMENT)  # the engine knows only these
 
 
-class Projection:
+class Projection(Locked):
     """The projection of one shape on one index. Any thread may use it."""
 
     def __init__(self, shape: Shape, index: OpenIndex | None) -> None:
+        super().__init__()
         self._query = shape.plan.query
         self._options = shape.options
         self._index = index
@@ -49,7 +51,9 @@ class Projection:
         if not self._is_constant or context.answers is not ANSWERS:
             return projector_of(self._query, self._sources(context))
         if self._constant_projector is None:
-            self._constant_projector = self._with_engine(projector_of(self._query, self._sources(context)))
+            projector = self._with_engine(projector_of(self._query, self._sources(context)))
+            with self._lock:
+                self._constant_projector = projector
         return self._constant_projector
 
     def _sources(self, context: QueryContext) -> Sources:
@@ -90,7 +94,8 @@ class Projection:
             layout = SeriesLayout(self._query, functions, sources, options)
             if layout.is_constant:
                 plain_sources = msgspec.structs.replace(sources, script=_no_script, answers=None)
-                self._constant_layout = SeriesLayout(self._query, functions, plain_sources, options)
+                with self._lock:
+                    self._constant_layout = SeriesLayout(self._query, functions, plain_sources, options)
         projector = SeriesFields(layout, functions, options)
         if options.time_series_names:
             context.facts.more["TimeSeriesFields"] = projector.names

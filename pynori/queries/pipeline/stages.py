@@ -34,6 +34,7 @@ from pynori.queries.results.includes import IncludeClause
 from pynori.queries.timings import span
 from pynori.queries.values import FUNCTIONS
 from pynori.rql.ast import included
+from pynori.runtime.threadsafe.locking import Locked
 
 if TYPE_CHECKING:
     from pynori_core.index import Ordered
@@ -71,10 +72,11 @@ class Overrides(NamedTuple):
 NO_OVERRIDES: Final = Overrides()
 
 
-class Pipeline:
+class Pipeline(Locked):
     """Holds no state of a request, so any thread may use it."""
 
     def __init__(self, shape: Shape, index: OpenIndex | None, database: Database) -> None:
+        super().__init__()
         query = shape.plan.query
         options = shape.options
         self.shape = shape
@@ -111,12 +113,14 @@ class Pipeline:
         if not self._is_native_planned:
             planner = NativePlanner(self.shape, self.plans, self._database, values)
             try:
-                self._native = planner.stages(self.unranked_score, self.includes, self._facets)
+                native = planner.stages(self.unranked_score, self.includes, self._facets)
             except NotNative:
-                pass
+                native = None
             except DECLINED:  # the values are wrong, which the Python forms will say
                 return None
-            self._is_native_planned = True
+            with self._lock:
+                self._native = native
+                self._is_native_planned = True
         return self._native
 
     # ---- running a request
@@ -249,7 +253,9 @@ class Pipeline:
 
     def _planned_projection(self) -> Projection:
         if self._projection is None:
-            self._projection = Projection(self.shape, self.index)
+            projection = Projection(self.shape, self.index)
+            with self._lock:
+                self._projection = projection
         return self._projection
 
     def _filter(self, context: QueryContext) -> Filter:
@@ -258,5 +264,6 @@ class Pipeline:
         if split is None:
             split = SplitFilter(query, context.values)
             if query.called_names.isdisjoint(FUNCTIONS):  # otherwise its programs hold the values of this request
-                self._split_filter = split
+                with self._lock:
+                    self._split_filter = split
         return Filter(query, context.values, context.scripts, split=split)

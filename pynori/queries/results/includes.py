@@ -33,6 +33,7 @@ from pynori.queries.results.extensions import (
 from pynori.queries.values import FUNCTIONS, Values
 from pynori.rql.ast import Call, Expression, Parameter, Path, Query, as_path, children, included, split_path, walk
 from pynori.runtime.scheduling import jobs
+from pynori.runtime.threadsafe.locking import Locked
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -75,10 +76,11 @@ class IncludeArguments(msgspec.Struct, frozen=True):
     extensions: Mapping[str, BeginExtension]  # by the name of the function
 
 
-class IncludeClause:
+class IncludeClause(Locked):
     """The `include` of a query, sorted by kind. The requests of a shape share one, in any thread."""
 
     def __init__(self, query: Query) -> None:
+        super().__init__()
         self.query = query
         self.paths = tuple(item.without(query.source.alias) for item in query.includes if isinstance(item, Path))
         self._value_arguments = [argument for (argument,) in (call.arguments for call in included(query, "cmpxchg"))]
@@ -102,7 +104,8 @@ class IncludeClause:
             extensions[name] = EXTENSION_INCLUDES[name](calls, self.query, values)
         arguments = IncludeArguments(value_paths, extensions)
         if self._is_constant:
-            self._constant_arguments = arguments
+            with self._lock:
+                self._constant_arguments = arguments
         return arguments
 
 

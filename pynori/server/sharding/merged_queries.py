@@ -84,8 +84,6 @@ _kept = LruCache[Hashable, _Merged](limits.SHARD_MERGE_CACHE_SIZE_BYTES)
 class MergedIndex(OpenIndex):
     """Represents the indexes of all shards to a query. It holds their merged groups, or is empty for tallies."""
 
-    __slots__ = ("_sources",)
-
     def __init__(self, index: Index, sources: list[Source]) -> None:
         super().__init__(index)
         self._sources = sources
