@@ -26,9 +26,8 @@ import uvloop
 from queries import COUNTRIES, Pynori, orders, parameters
 
 from pynori.config import Settings
-from pynori.http.handlers import compare_exchange
+from pynori.queries.pipeline.planned import plan_query
 from pynori.queries.request import from_body
-from pynori.queries.service import plan_query
 from pynori.queries.threads import gather
 from pynori.server.server import Server
 
@@ -73,14 +72,10 @@ class Shop:
     async def ask(self, text: str, given: dict[str, Any]) -> bytes:
         """Plan and run a query in this process, and return the bytes of its results."""
         request = from_body({"Query": text, "QueryParameters": given})
-        opened, server = self.opened, self.server
-        planned = await plan_query(
-            opened.database, opened.indexes, request, server.scripts, server.clock,
-            compare_exchange.finder(server.state, "Shop"), server.state.raft_index, opened.running_queries,
-        )  # fmt: skip
-        execution = planned.begin()
-        results, _ = gather(execution.pieces())
-        execution.close()
+        planned = await plan_query(self.opened.pipelines, request)
+        response = planned.respond(planned.open())
+        results, _ = gather(response.pieces())
+        response.close()
         return results
 
     async def median_ms(self, text: str, count: int) -> float:

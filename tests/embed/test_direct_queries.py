@@ -1,34 +1,39 @@
-"""Which queries of an embedded database run in the calling thread."""
+"""The queries of an embedded database run in the calling thread."""
+
+import threading
 
 import pytest
 
 import pynori
-from pynori.embed.direct_queries import DirectQueries
+from pynori.queries.pipeline.stages import Pipeline
 
 
 @pytest.mark.parametrize(
-    ("text", "is_direct"),
+    ("text", "is_native"),
     [
         ("from Users", True),
         ("from Users where id() = 'users/1' limit 0, 5", True),
         ("from Users where id() in ('users/1', 'selection')", True),
         ("from Users // select Name", True),
-        ("from Users u select { Name: u.Name }", False),
-        ("declare function f(u) { return u.Name.length > 0 } from Users u filter f(u)", False),
+        ("from Users u select { Name: u.Name }", True),
+        ("declare function f(u) { return u.Name.length > 0 } from Users u filter f(u)", True),
+        ("from Users u select { Name: Object.values(u)[0] }", False),
+        ("from Users include counters()", False),
     ],
 )
-def test_only_a_query_without_scripts_runs_in_the_calling_thread(monkeypatch, text, is_direct):
-    responses = []
-    run_directly = DirectQueries.run_directly
+def test_a_query_runs_in_the_calling_thread_and_in_the_engine_if_it_can(monkeypatch, text, is_native):
+    monkeypatch.setattr("pynori.queries.pipeline.cache.QUERY_LOOP_MS_MAX", 60_000)
+    monkeypatch.setattr("pynori.queries.pipeline.shape.slow_ms", lambda: 60_000)
+    python_threads = []
+    respond = Pipeline.respond
 
-    def run_and_note(queries, body):
-        responses.append(run_directly(queries, body))
-        return responses[-1]
+    def note_thread(*arguments):
+        python_threads.append(threading.current_thread())
+        return respond(*arguments)
 
-    monkeypatch.setattr(DirectQueries, "run_directly", run_and_note)
+    monkeypatch.setattr(Pipeline, "respond", note_thread)
     with pynori.open("mem://") as db:
         db.put("users/1", {"Name": "Ann", "@metadata": {"@collection": "Users"}})
         for _ in range(5):
             assert [user["Name"] for user in db.query(text)] == ["Ann"]
-    assert len(responses) == 5
-    assert any(responses) == is_direct
+    assert python_threads == ([] if is_native else [threading.current_thread()] * 5)

@@ -90,7 +90,7 @@ def test_the_best_are_those_of_scoring_all(name: str, seed: int) -> None:
 
 @pytest.mark.parametrize("text", ["s?n", "*an", "*", "a\\ b", "san " * 33, "s* " * 5, "x" * 300, "\ud800", "7", "TRUE"])
 def test_other_texts_are_declined(text: str) -> None:
-    """Patterns, escapes, long texts, and numbers where the field has some, are left to the general path."""
+    """Patterns, escapes, long texts, and numbers where the field has some, are left to Python."""
     with IndexStore.create(None) as store:
         write(store, STANDARD, random.Random(1), 20, [7] * 20)
         with store.read() as snapshot:

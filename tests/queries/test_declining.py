@@ -1,10 +1,11 @@
-"""The fast paths of queries decline unusual values on purpose, and do not hide their own bugs by declining."""
+"""Native stages decline unusual values on purpose, and do not hide their own bugs by declining."""
 
 import json
 
 import pytest
 
-from tests.queries.test_prepared import TEXTS, ample_time  # noqa: F401
+from tests.queries.stages import ample_time as ample_time
+from tests.queries.test_stages import TEXTS
 
 PARTS = 6
 QUERIES = "/databases/db/queries"
@@ -34,8 +35,7 @@ def test_no_value_makes_a_query_fail_unexpectedly(desk, part):
             await desk.put(f"users/{number}", "Users", **fields, Home={"Town": "Ulm"}, Friend="users/1")
         unexpected = []
         for text in (text for text in TEXTS[part::PARTS] if not text.startswith("from index")):
-            for _ in range(3):  # then it is prepared
-                await desk.api.call("POST", QUERIES, {"Query": text, "QueryParameters": USUAL})
+            await desk.api.call("POST", QUERIES, {"Query": text, "QueryParameters": USUAL})
             for body in bodies_of(text):
                 response = await desk.api.call("POST", QUERIES, body)
                 if b"failed unexpectedly" in response.body:
@@ -56,7 +56,7 @@ def test_a_geospatial_query_may_name_a_field_without_points(desk, clauses):
     async def test(desk):
         await desk.put("users/1", "Users", Age=1, Place="unknown")
         await desk.define("Places", "from u in docs.Users select new { u.Age, u.Place }")
-        for _ in range(4):  # first as a new query, then as a prepared one
+        for _ in range(2):  # first as a new shape, then as a cached one
             assert await desk.ids(f"from index 'Places' {clauses}", WaitForNonStaleResults=True) == ["users/1"]
 
     desk(test)
@@ -79,7 +79,7 @@ def test_a_bug_in_a_native_plan_fails_the_query(desk, monkeypatch, bug):
     async def test(desk):
         await desk.put("users/1", "Users", A="7")
         monkeypatch.setattr("pynori.queries.match.native.written_as", fail)
-        for _ in range(4):  # first as a new query, then as a prepared one
+        for _ in range(2):  # first as a new shape, then as a cached one
             response = await desk.api.call("POST", QUERIES, {"Query": "from Users where A = '7'"})
             assert response.status == 500 and b"planted" in response.body
 

@@ -1,4 +1,4 @@
-"""Prepared queries test the matches of a script that is not simple in batches, and respond as the general path does."""
+"""Native stages test the matches of a script that is not simple in batches, and respond as Python stages do."""
 
 from __future__ import annotations
 
@@ -7,15 +7,21 @@ from typing import Any
 
 import pytest
 
-
 from pynori.js.many import PlainCalls
 from pynori.limits import SCRIPT_MANY_SIZE_BYTES, SCRIPT_SHORT_CALLS_MAX
-from pynori.queries.prepared.projections import ScriptProjection
-from tests.queries.conftest import Desk
+from pynori.queries.pipeline.cache import NO_FLAGS
+from tests.queries.conftest import IN_PYTHON, TIMES, Desk
 from tests.queries.helpers import Run
-from tests.queries.test_prepared import TIMES, run_prepared, settled
-from tests.queries.test_prepared import ample_time as ample_time
-from tests.queries.test_simple_scripts import GENERAL, ORDERS, fill
+from tests.queries.stages import ample_time as ample_time
+from tests.queries.stages import (
+    body_of,
+    make_slow,
+    pipelines_of,
+    run_counted,
+    run_natively,
+    settled,
+)
+from tests.queries.test_simple_scripts import ORDERS, fill
 
 FUNCTIONS = """
     declare function isLarge(order, least) { return !!order.Lines.findLast(line => line.Price * line.Count > least) }
@@ -23,22 +29,14 @@ FUNCTIONS = """
     declare function hasBoss(order) { return mentions(load(order.Buyer), 'people/1') }
 """
 DATE_FUNCTION = "declare function isEarly(order) { return new Date(2020, 0, order.Number).getMonth() === 0 }"
-FALLBACK_RUNS = 1024  # as in prepared.pyx
 
 
-def body_of(text: str, **parameters: object) -> bytes:
-    return json.dumps({"Query": text, "QueryParameters": parameters}).encode()
-
-
-def run_in_thread(desk: Desk, text: str, **parameters: object) -> Any:
-    """Return a coroutine that runs the prepared query in a thread, and gives None if that is declined."""
-    opened = desk.api.server.databases.find("db")
-    queries = opened.prepared_queries
-    body = body_of(text, **parameters)
-    queries.try_run(body)  # the shape is noted
-    call = queries.call_for_thread(body, False, True)
-    assert call is not None
-    return queries.run_in_pool(desk.api.server.query_threads, opened.running_queries, call, body, False)
+async def run_in_thread(desk: Desk, text: str, **parameters: object) -> Any:
+    """Run a query in a thread, and return its response. All its stages must be native."""
+    make_slow(desk, body_of(text, **parameters))
+    response, python_stages = await run_counted(desk, text, **parameters)
+    assert python_stages == 0
+    return response
 
 
 async def put_numbers(desk: Desk, count: int, **members: object) -> None:
@@ -65,7 +63,7 @@ async def put_numbers(desk: Desk, count: int, **members: object) -> None:
         "from index 'Buyers' as g filter mentions(g, 'people/') and g.Count > 3",
     ],
 )
-def test_batches_give_the_response_of_the_general_path(desk: Run, text: str) -> None:
+def test_batches_give_the_response_of_python_stages(desk: Run, text: str) -> None:
     if "isEarly" in text:
         text = f"{DATE_FUNCTION} {text}"
     text = FUNCTIONS + text
@@ -74,10 +72,10 @@ def test_batches_give_the_response_of_the_general_path(desk: Run, text: str) -> 
         await fill(desk)
         for first, least in [(0, 100), (12, 250.5), (39, 0), (40, 0)]:
             parameters = {"first": first, "least": least}
-            general = await desk.ask(text, flags=GENERAL, p=parameters)
+            in_python = await desk.ask(text, flags=IN_PYTHON, p=parameters)
             in_thread = await run_in_thread(desk, text, **parameters)
-            assert json.loads(in_thread.body) | TIMES == general | TIMES
-            assert run_prepared(desk, text, **parameters) | TIMES == general | TIMES
+            assert in_thread | TIMES == in_python | TIMES
+            assert run_natively(desk, text, **parameters) | TIMES == in_python | TIMES
 
     desk(body)
 
@@ -98,9 +96,9 @@ def test_many_and_large_documents_take_several_batches(
 
     async def body(desk: Desk) -> None:
         await put_numbers(desk, count, padding="x" * padding_size)
-        general = await desk.ask(text, flags=GENERAL)
+        in_python = await desk.ask(text, flags=IN_PYTHON)
         monkeypatch.setattr(PlainCalls, "run_joined", count_lines)
-        assert json.loads((await run_in_thread(desk, text)).body) | TIMES == general | TIMES
+        assert await run_in_thread(desk, text) | TIMES == in_python | TIMES
         assert max(line_counts) == {0: SCRIPT_SHORT_CALLS_MAX, 20_000: 3, 70_000: 1}[padding_size]
 
     desk(body)
@@ -138,8 +136,8 @@ def test_a_script_for_a_child_process_leaves_the_event_loop(desk: Run, text: str
     async def body(desk: Desk) -> None:
         await put_numbers(desk, 30)
         result = await run_in_thread(desk, text)
-        assert [document["n"] for document in json.loads(result.body)["Results"]] == [7, 17]
-        assert desk.api.server.databases.find("db").prepared_queries.try_run(body_of(text)) is Fallback.THREAD
+        assert [document["n"] for document in result["Results"]] == [7, 17]
+        assert pipelines_of(desk).try_run(body_of(text), NO_FLAGS).needs_thread
 
     desk(body)
 
@@ -147,7 +145,7 @@ def test_a_script_for_a_child_process_leaves_the_event_loop(desk: Run, text: str
 @pytest.mark.parametrize("source", ["A as d", "index 'Numbers' as d order by n as long"])
 @pytest.mark.parametrize("value", ["d.n", "JSON.parse(d.n)"], ids=["simple", "batches"])
 @pytest.mark.parametrize("clauses", ["filter f(d) limit $take", "filter d.n >= 2 select { Is: f(d) } limit $take"])
-def test_an_error_after_the_end_of_the_page_fails_on_neither_path(
+def test_an_error_after_the_end_of_the_page_fails_in_neither_form(
     desk: Run, source: str, value: str, clauses: str
 ) -> None:
     function = f"declare function f(d) {{ if (d.n === 4) throw new Error('four'); return {value} >= 2 }}"
@@ -155,11 +153,11 @@ def test_an_error_after_the_end_of_the_page_fails_on_neither_path(
 
     async def body(desk: Desk) -> None:
         await put_numbers(desk, 9)
-        general = await desk.ask(text, flags=GENERAL, p={"take": 2})
-        assert len(general["Results"]) == 2
-        assert run_prepared(desk, text, take=2) | TIMES == general | TIMES
-        assert run_prepared(desk, text, take=3) is None
-        for flags in ("", GENERAL):
+        in_python = await desk.ask(text, flags=IN_PYTHON, p={"take": 2})
+        assert len(in_python["Results"]) == 2
+        assert run_natively(desk, text, take=2) | TIMES == in_python | TIMES
+        assert run_natively(desk, text, take=3) is None
+        for flags in ("", IN_PYTHON):
             response = await desk.api.call("POST", f"/databases/db/queries?{flags}", body_of(text, take=3))
             assert "Error: four" in json.loads(response.body)["Message"]
 
@@ -181,9 +179,10 @@ def test_a_batch_keeps_the_limits_of_scripts(desk: Run, statement: str, message:
 
     async def body(desk: Desk) -> None:
         await put_numbers(desk, 4)
-        assert await run_in_thread(desk, text) is None
-        response = await desk.api.call("POST", f"/databases/db/queries?{GENERAL}", body_of(text))
-        assert message in json.loads(response.body)["Message"]
+        make_slow(desk, body_of(text))
+        for flags in ("", IN_PYTHON):
+            response = await desk.api.call("POST", f"/databases/db/queries?{flags}", body_of(text))
+            assert message in json.loads(response.body)["Message"]
 
     desk(body)
 
@@ -196,44 +195,31 @@ def test_a_call_sees_nothing_of_the_calls_before_it(desk: Run) -> None:
 
     async def body(desk: Desk) -> None:
         await put_numbers(desk, 5)
-        assert len(run_prepared(desk, text, list=[])["Results"]) == 5
+        assert len(run_natively(desk, text, list=[])["Results"]) == 5
 
     desk(body)
 
 
-def test_a_projection_returns_to_native_steps_after_an_unusual_document(
-    desk: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_unusual_document_takes_only_its_own_request_from_the_native_projection(desk: Run) -> None:
     text = "from A as d where id() = $id select { Next: d.n + 1 }"
-    slower_runs = []
-    project = ScriptProjection.__call__
-
-    def note_run(*arguments: Any) -> bytes | None:
-        slower_runs.append(True)
-        return project(*arguments)
 
     async def body(desk: Desk) -> None:
-        monkeypatch.setattr(ScriptProjection, "__call__", note_run)
         await desk.put("a/1", "A", n=1)
         await desk.put("a/2", "A", n=[1])
-        queries = desk.api.server.databases.find("db").prepared_queries
-        assert run_prepared(desk, text, id="a/1")["Results"][0]["Next"] == 2
-        assert queries.try_run(body_of(text, id="a/2")) is Fallback.GENERAL_PATH
-        for _ in range(FALLBACK_RUNS + 10):
-            assert isinstance(queries.try_run(body_of(text, id="a/1")), PreparedResult)
-        assert len(slower_runs) == FALLBACK_RUNS
+        for _ in range(3):
+            assert run_natively(desk, text, id="a/1")["Results"][0]["Next"] == 2
+            response, python_stages = await run_counted(desk, text, id="a/2")
+            assert (response["Results"][0]["Next"], python_stages) == ("11", 1)
 
     desk(body)
 
 
-def test_a_declared_function_named_id_is_called_on_both_paths(desk: Run) -> None:
+def test_a_declared_function_named_id_is_called_in_both_forms(desk: Run) -> None:
     functions = "declare function id(d) { return 5 } declare function f(d) { return true }"
-    query = {"Query": f"{functions} from A as d filter f(d) select id(d) as x, d.n"}
+    text = f"{functions} from A as d filter f(d) select id(d) as x, d.n"
 
     async def body(desk: Desk) -> None:
         await put_numbers(desk, 1)
-        for _ in range(4):
-            response = await desk.api.json("POST", "/databases/db/queries", query)
-            assert [result["x"] for result in response["Results"]] == [5]
+        assert [result["x"] for result in await desk.results(text)] == [5]
 
     desk(body)

@@ -22,7 +22,11 @@ from pynori.rql.parser import parse
 from pynori.text.analyzers import shipped
 from pynori.text.tokenizers import Token
 from tests.queries import naive_highlights
-from tests.queries.test_prepared import TIMES, ample_time, run_prepared, settled  # noqa: F401
+from tests.queries.stages import ample_time as ample_time
+from tests.queries.stages import (
+    run_in_both_forms,
+    settled,
+)
 
 TEXT = (
     "Itamar Syn-Hershko: Afraid of Map/Reduce? In this session, core RavenDB developer Itamar Syn-Hershko will walk "
@@ -186,10 +190,9 @@ def test_a_token_with_spaces_always_gets_its_fragment() -> None:
     assert "[ab cdefghij klmnopqrstuvw]" in fragments_of(text, highlight, ["a*"], lambda text: cut(r"[^!]+", text))
 
 
-def test_prepared_queries_highlight_as_the_general_path_does(desk) -> None:
+def test_native_stages_highlight_as_python_stages_do(desk) -> None:
     """This holds for arrays, nested and missing values, options, and for what the engine leaves to Python."""
     dice = random.Random(5)
-    ignored = TIMES | {"ResultEtag": 0}  # after `select`, only the general path hashes how an object was written
     texts = [
         "from Posts where search(Body, $words) include highlight(Body, 30, 2) limit 2, 9",
         "from Posts where search(Body, $words) or Title = 'red' select Title "
@@ -212,8 +215,6 @@ def test_prepared_queries_highlight_as_the_general_path_does(desk) -> None:
                 parameters = {"words": words, "length": 25, "options": options, "grouped": {"GroupKey": "Rank"}}
                 await desk.ask(text, p=parameters)
                 await settled(desk)
-                general = await desk.ask(text, flags="nativeStages=false", p=parameters)
-                prepared = run_prepared(desk, text, **parameters)
-                assert prepared | ignored == general | ignored, (text, words)
+                await run_in_both_forms(desk, text, python_stages=0 if text == texts[0] else 3, **parameters)
 
     desk(test)

@@ -1,10 +1,15 @@
-"""Filters, deep pages and the sums of facets over many matches agree with a model, on the general and the fast path."""
+"""Filters, deep pages and the sums of facets over many matches agree with a model, with both forms of stages."""
 
 import random
 
 import pytest
 
-from tests.queries.test_prepared import TIMES, ample_time, run_prepared, settled  # noqa: F401
+from tests.queries.conftest import IN_PYTHON
+from tests.queries.stages import ample_time as ample_time
+from tests.queries.stages import (
+    run_in_both_forms,
+    settled,
+)
 
 ORDER_COUNT = 1200
 INDEX = "from o in docs.Orders select new { o.Kind, o.Rank, o.Total, o.Name, o.Rates }"
@@ -41,13 +46,6 @@ async def fill(desk, dice):
     await desk.define("Orders", INDEX)
     await store(desk, orders)
     return orders
-
-
-async def on_both_paths(desk, text, **parameters):
-    """Return the response of the general path, after checking that the prepared query gives the same."""
-    general = await desk.ask(text, flags="nativeStages=false", p=parameters)
-    assert run_prepared(desk, text, **parameters) | TIMES == general | TIMES, (text, parameters)
-    return general
 
 
 def ids_of(response):
@@ -93,7 +91,7 @@ def test_a_filter_gives_the_page_and_the_counts_of_a_model(desk):
                     if 0 < take <= len(passed):
                         passed = passed[:take]
                         tested = tested[: tested.index(passed[-1]) + 1]
-                    response = await on_both_paths(desk, text, n=n, skip=skip, take=take, most=most)
+                    response = await run_in_both_forms(desk, text, n=n, skip=skip, take=take, most=most)
                     assert ids_of(response) == passed[:take], (text, n, skip, take, most)
                     assert response["ScannedResults"] == len(tested)
                     assert response["SkippedResults"] == len(tested) - len(passed)
@@ -109,7 +107,7 @@ def test_a_filter_skips_deleted_documents_and_reports_a_condition_that_fails(des
         indexes = desk.api.server.databases.find("db").indexes
         indexes.pause(indexes.find("Orders"))
         await desk.delete("orders/1")
-        response = await on_both_paths(desk, "from index Orders where Kind = 'a' filter Rank != 2")
+        response = await run_in_both_forms(desk, "from index Orders where Kind = 'a' filter Rank != 2")
         assert (ids_of(response), response["ScannedResults"], response["SkippedResults"]) == (["orders/0"], 3, 2)
         for source in ("Orders", "index Orders"):
             for _ in range(3):
@@ -129,12 +127,12 @@ def test_a_deep_page_is_a_slice_of_the_whole_order(desk, where):
         orders = await fill(desk, dice)
         for order_by in ["Rank desc", "Total", "Total desc, Rank", "Name", "Rank, Name desc", "Rates"]:
             text = f"from index Orders where {where} order by {order_by} select Rank"
-            whole = ids_of(await desk.ask(text, flags="nativeStages=false"))
+            whole = ids_of(await desk.ask(text, flags=IN_PYTHON))
             if order_by == "Rank desc":
                 assert whole == sorted(whole, key=lambda id: (-orders[id]["Rank"], id))
             for skip in [31, 32, *dice.sample(range(len(whole)), 5), len(whole) - 1, len(whole)]:
                 take = dice.choice([1, 10, 70])
-                response = await on_both_paths(desk, f"{text} limit $skip, $take", skip=skip, take=take)
+                response = await run_in_both_forms(desk, f"{text} limit $skip, $take", skip=skip, take=take)
                 assert ids_of(response) == whole[skip : skip + take], (text, skip, take)
                 assert response["TotalResults"] == len(whole)
 
@@ -163,7 +161,7 @@ def test_the_sums_of_facets_follow_every_commit(desk):
                 facets = f"facet(Kind, {sums}), facet(Rank < $middle, Rank between 20 and 30, {sums}), facet({sums})"
                 for least, initial in [(0, ""), (30, ""), (39, "é1"), (40, "")]:
                     text = f"from index Orders where Rank >= $least and startsWith(Name, $initial) select {facets}"
-                    response = await on_both_paths(desk, text, least=least, initial=initial, middle=35)
+                    response = await run_in_both_forms(desk, text, least=least, initial=initial, middle=35)
                     by_kind, by_rank, of_all = (facet["Values"] for facet in response["Results"])
                     matches = [o for o in orders.values() if o["Rank"] >= least and o["Name"].startswith(initial)]
                     groups = {}
@@ -187,10 +185,10 @@ def test_the_sums_of_facets_follow_every_commit(desk):
     desk(test)
 
 
-def test_a_response_of_several_hundred_kilobytes_is_prepared(desk):
+def test_a_response_of_several_hundred_kilobytes_is_written_natively(desk):
     async def test(desk):
         await store(desk, {f"orders/{n}": {"Note": "x" * 3000, "Next": f"orders/{n + 100}"} for n in range(200)})
-        response = await on_both_paths(desk, "from Orders include Next limit 100")
+        response = await run_in_both_forms(desk, "from Orders include Next limit 100")
         assert (len(response["Results"]), len(response["Includes"])) == (100, 100)
 
     desk(test)

@@ -7,8 +7,8 @@ import pytest
 from pynori.queries.results.projection import ScriptResults
 from tests.queries.conftest import Desk
 from tests.queries.helpers import Run
+from tests.queries.stages import ample_time as ample_time
 from tests.queries.test_filter_scripts import put_numbers
-from tests.queries.test_prepared import ample_time as ample_time
 
 REPEATS = 4
 SCANS = ["A as d", "A as d where startsWith(id(), 'a/')"]
@@ -16,7 +16,7 @@ INDEX = "index 'Numbers' as d order by n as long"
 
 
 async def fetch_page(desk: Desk, text: str, start: int, size: int):
-    """Return a page, which must be the same when its query is repeated and so prepared."""
+    """Return a page, which must be the same when its query is repeated."""
     body = {"Query": f"{text} limit $start, $size", "QueryParameters": {"start": start, "size": size}}
     pages = []
     for _ in range(REPEATS):

@@ -1,4 +1,4 @@
-"""A native plan gives the entries, order, scores, distances and total of the general path, while the index changes."""
+"""A native plan gives the entries, order, scores, distances and total of Python's matching, while the index changes."""
 
 from __future__ import annotations
 
@@ -222,7 +222,7 @@ def compare(store, dice, count, write_query):
 
 
 @pytest.mark.parametrize(("seed", "entries"), [(1, 60), (2, 3_000), (3, 12_000)])
-def test_random_plans_give_what_the_general_path_gives(seed, entries):
+def test_random_plans_give_what_python_gives(seed, entries):
     dice = random.Random(seed)
     with IndexStore.create(None) as store:
         for numbers in (range(entries), dice.sample(range(entries + 50), 50)):

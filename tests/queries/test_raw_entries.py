@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from tests.queries.conftest import Desk
+from tests.queries.conftest import IN_PYTHON, Desk
 from tests.queries.helpers import Run
-from tests.queries.test_prepared import ample_time as ample_time
-from tests.queries.test_prepared_streams import fetch
+from tests.queries.stages import ample_time as ample_time
+from tests.queries.test_stages_streams import fetch
 from tests.waiting import until
 
 
@@ -45,7 +45,7 @@ async def fill_index(desk: Desk) -> list[dict[str, Any]]:
     return entries
 
 
-def test_prepared_entries_are_those_of_the_general_path(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_entries_that_the_engine_matches_are_those_of_python_stages(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     texts = [
         "from index I",
         "from index I where N >= $least order by N desc limit 2, 5",
@@ -59,7 +59,7 @@ def test_prepared_entries_are_those_of_the_general_path(desk: Run, monkeypatch: 
     async def body(desk: Desk) -> None:
         await fill_index(desk)
         for text in texts:
-            expected = await fetch(desk, "queries?debug=entries&queryHash=1", text, least=1)
+            expected = await fetch(desk, f"queries?debug=entries&{IN_PYTHON}", text, least=1)
             with monkeypatch.context() as patches:
                 if "intersect" not in text:
                     patches.setattr("pynori.http.handlers.queries.plan_request", None)

@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from pynori.errors import OperationCanceled
+from pynori.queries.pipeline.planned import plan_query
 from pynori.queries.request import QueryRequest
-from pynori.queries.service import plan_query
 from tests.queries.conftest import Desk
 
 Run = Callable[[Callable[[Desk], Awaitable[None]]], None]
@@ -22,13 +22,8 @@ def test_a_query_is_listed_and_ended(desk: Run) -> None:
     async def test(desk: Desk) -> None:
         for number in range(60):
             await desk.put(f"users/{number}", "Users", n=number)
-        server = desk.api.server
-        opened = server.databases.find("db")
-        request = QueryRequest("from Users", streams=True)
-        planned = await plan_query(
-            opened.database, opened.indexes, request, server.scripts, server.clock, lambda key: None, 0,
-            opened.running_queries,
-        )  # fmt: skip
+        opened = desk.api.server.databases.find("db")
+        planned = await plan_query(opened.pipelines, QueryRequest("from Users", streams=True))
         execution = planned.begin()
         results = execution.results()
         next(results)

@@ -1,4 +1,4 @@
-"""Prepared queries run simple scripts and `load` clauses in the engine, and respond as the general path does."""
+"""Native stages run simple scripts and `load` clauses in the engine, and respond as Python stages do."""
 
 from __future__ import annotations
 
@@ -8,15 +8,20 @@ from typing import Any
 from urllib.parse import urlencode
 
 import pytest
-from pynori_core.plans import NotNative, PreparedResult
+from pynori_core.plans import Finished, NotNative
 
+from pynori.queries.pipeline.cache import NO_FLAGS
 from tests.js.test_simple import ARGUMENTS, ArrayDice, Dice, FunctionDice
-from tests.queries.conftest import Desk
+from tests.queries.conftest import IN_PYTHON, TIMES, Desk
 from tests.queries.helpers import Run, put_json
-from tests.queries.test_prepared import TIMES, in_a_worker, run_prepared, settled
-from tests.queries.test_prepared import ample_time as ample_time
+from tests.queries.stages import ample_time as ample_time
+from tests.queries.stages import (
+    in_a_worker,
+    pipelines_of,
+    run_natively,
+    settled,
+)
 
-GENERAL = "nativeStages=false"
 ORDERS = "from index 'Orders' as o where o.Number >= $first"
 FUNCTIONS = """
     declare function isLarge(order, least) { return order.Lines.some(line => line.Price * line.Count > least) }
@@ -34,13 +39,11 @@ FUNCTIONS = """
 
 @pytest.fixture(autouse=True)
 def without_python(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Leave prepared queries only the engine, and the general path only JavaScript."""
+    """Leave native stages only the engine, and Python stages only JavaScript."""
 
     def decline(*arguments: object) -> None:
         raise NotNative
 
-    monkeypatch.setattr("pynori.queries.prepared.rows.RowResults.__call__", decline)
-    monkeypatch.setattr("pynori.queries.prepared.projections.ScriptProjection.__call__", decline)
     monkeypatch.setattr("pynori.js.many.PlainCalls.run_joined", decline)
     monkeypatch.setattr("pynori.js.simple.steps_of", lambda program: None)
 
@@ -73,14 +76,13 @@ async def fill(desk: Desk) -> None:
 
 
 async def results_both_ways(desk: Desk, text: str, parameters: bytes) -> tuple[bytes, bytes] | None:
-    """Return the JSON of the results of the prepared query and of the general path; None if it is not prepared."""
+    """Return the JSON of the results of native and of Python stages, or None if the native ones give up."""
     body = b'{"Query":%b,"QueryParameters":%b}' % (json.dumps(text).encode(), parameters)
-    queries = desk.api.server.databases.find("db").prepared_queries
-    prepared = [queries.try_run(body) for _ in range(2)][-1]
-    if not isinstance(prepared, PreparedResult):
+    native = pipelines_of(desk).try_run(body, NO_FLAGS)
+    if not isinstance(native, Finished):
         return None
-    general = await desk.api.call("POST", f"/databases/db/queries?{GENERAL}", body)
-    return prepared.body.partition(b',"Includes":')[0], general.body.partition(b',"Includes":')[0]
+    in_python = await desk.api.call("POST", f"/databases/db/queries?{IN_PYTHON}", body)
+    return native.body.partition(b',"Includes":')[0], in_python.body.partition(b',"Includes":')[0]
 
 
 @pytest.mark.parametrize(
@@ -113,9 +115,9 @@ def test_everyday_queries_need_neither_python_nor_javascript(desk: Run, text: st
         await fill(desk)
         for first, least in [(0, 100), (12, 250.5), (39, 0)]:
             parameters: dict[str, Any] = {"first": first, "least": least, "list": [1, 13, "a", 2.5]}
-            general = await desk.ask(text, flags=GENERAL, p=parameters)
-            assert run_prepared(desk, text, **parameters) | TIMES == general | TIMES
-            assert await in_a_worker(desk, text, **parameters) | TIMES == general | TIMES
+            in_python = await desk.ask(text, flags=IN_PYTHON, p=parameters)
+            assert run_natively(desk, text, **parameters) | TIMES == in_python | TIMES
+            assert await in_a_worker(desk, text, **parameters) | TIMES == in_python | TIMES
 
     desk(body)
 
@@ -163,7 +165,7 @@ def test_a_filter_leaves_unusual_documents_to_javascript(
 
     async def body(desk: Desk) -> None:
         await put_json(desk, "a/1", "A", members)
-        assert run_prepared(desk, text) is None
+        assert run_natively(desk, text) is None
         assert await desk.ids(text) == expected
 
     desk(body)
@@ -184,9 +186,9 @@ def test_a_script_that_grows_or_throws_is_left_to_javascript(desk: Run, statemen
 
     async def body(desk: Desk) -> None:
         await desk.put("a/1", "A")
-        assert run_prepared(desk, text)["Results"][0]["Value"] is None
+        assert run_natively(desk, text)["Results"][0]["Value"] is None
         await desk.put("a/2", "A", s="x" * 5_000)
-        assert run_prepared(desk, text) is None
+        assert run_natively(desk, text) is None
 
     desk(body)
 

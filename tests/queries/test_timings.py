@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from pynori.cli.explain import asked, lines
-from pynori.queries.timings import Timings, span, timings_of
+from pynori.queries.timings import Timings, span
 from pynori.rql.parser import parse
 from pynori.runtime.time.clock import ManualClock
 
@@ -29,10 +29,14 @@ def test_spans_add_up() -> None:
     }  # fmt: skip
 
 
-def test_no_timings_unless_included() -> None:
+def test_no_timings_unless_included(desk: Run) -> None:
     """A query that does not include timings() has none, and its spans do nothing."""
-    assert timings_of(parse("from X include a"), ManualClock()) is None
-    assert timings_of(parse("from X include a, TIMINGS()"), ManualClock()) is not None
+
+    async def test(desk: Any) -> None:
+        assert "Timings" not in await desk.ask("from X include a")
+        assert "Timings" in await desk.ask("from X include a, TIMINGS()")
+
+    desk(test)
     with span(None, "x"):
         pass
 

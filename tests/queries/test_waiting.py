@@ -9,9 +9,8 @@ from typing import Any
 import pytest
 
 from pynori.errors import PynoriError
+from pynori.queries.pipeline.planned import plan_query
 from pynori.queries.request import QueryRequest
-from pynori.queries.service import plan_query
-from pynori.runtime.scheduling.query_threads import Pace
 from tests.queries.conftest import Desk
 from tests.waiting import until
 
@@ -56,10 +55,7 @@ def test_a_query_waits_again_for_an_index_that_is_reset_before_it_runs(desk: Run
         opened = server.databases.find("db")
         await desk.put("users/1", "Users", name="Ada")
         await desk.define("ByName", "from u in docs.Users select new { u.name }")
-        planned = await plan_query(
-            opened.database, opened.indexes, QueryRequest("from index ByName", wait_ms=30_000), server.scripts,
-            server.clock, lambda key: None, 0, opened.running_queries,
-        )  # fmt: skip
+        planned = await plan_query(opened.pipelines, QueryRequest("from index ByName", wait_ms=30_000))
         if not is_rebuilt:
             await desk.api.json("POST", "/databases/db/admin/indexes/stop", None, 204)
         await opened.indexes.reset("ByName")
@@ -83,27 +79,15 @@ def test_a_query_waits_again_for_an_index_that_is_reset_before_it_runs(desk: Run
 
 
 @pytest.mark.parametrize("is_short", [False, True])
-def test_a_query_whose_automatic_index_is_deleted_before_it_runs_builds_it_again(
-    desk: Run, is_short: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_query_whose_automatic_index_is_deleted_before_it_runs_builds_it_again(desk: Run, is_short: bool) -> None:
     """A short one may wait behind others too, and then begins on the event loop."""
-    monkeypatch.setattr(Pace, "is_short", lambda pace, text: is_short)
 
     async def test(desk: Desk) -> None:
         server = desk.api.server
         opened = server.databases.find("db")
         await desk.put("users/1", "Users", name="Ada")
         request = QueryRequest("from Users where name = 'Ada'")
-        planned = await plan_query(
-            opened.database,
-            opened.indexes,
-            request,
-            server.scripts,
-            server.clock,
-            lambda key: None,
-            0,
-            opened.running_queries,
-        )
+        planned = await plan_query(opened.pipelines, request)
         (index,) = opened.indexes.all()
         await opened.indexes.delete(index.name)
         await until(lambda: not opened.indexes._doomed)
@@ -112,7 +96,7 @@ def test_a_query_whose_automatic_index_is_deleted_before_it_runs_builds_it_again
             with closing(planned.begin()) as execution:
                 return b"".join(execution.pieces())
 
-        assert b"users/1" in await server.query_threads.answer(request.text, server.clock, answer, planned.job)
+        assert b"users/1" in await server.query_threads.answer(planned, answer, needs_thread=not is_short)
         assert [rebuilt.name for rebuilt in opened.indexes.all()] == [index.name]
 
     desk(test)

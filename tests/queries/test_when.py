@@ -1,4 +1,4 @@
-"""`when(test, clause)` keeps a clause by the parameters, as in RavenDB, on the general path and in prepared queries."""
+"""`when(test, clause)` keeps a clause by the parameters, as in RavenDB, with native and with Python stages."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from pynori.rql.optional import evaluate_tests
 from pynori.rql.parser import parse
 from tests.queries.conftest import Desk
 from tests.queries.helpers import Run, refusal, repeated
-from tests.queries.test_prepared import ample_time as ample_time
-from tests.queries.test_prepared import run_prepared
+from tests.queries.stages import ample_time as ample_time
+from tests.queries.stages import (
+    run_natively,
+)
 
 PARAMETERS = {"m": 3, "z": 0, "k": "x", "n": None, "t": True, "list": ["x", "y"], "empty": [], "digits": "3"}
 TRUE_TESTS = [
@@ -78,7 +80,7 @@ def test_a_clause_whose_test_fails_is_left_out(desk: Run) -> None:
     desk(body)
 
 
-def test_each_outcome_has_its_own_prepared_query(desk: Run) -> None:
+def test_each_outcome_has_its_own_shape(desk: Run) -> None:
     """The outcome follows the parameters and the literals of each request, also where the shape is the same."""
 
     async def body(desk: Desk) -> None:
@@ -88,7 +90,7 @@ def test_each_outcome_has_its_own_prepared_query(desk: Run) -> None:
             text = f"from D where S = 'a' and when($m > {bound}, N > $m) order by N"
             assert await repeated(desk, text, p={"m": least}) == list(ids)
             assert await repeated(desk, text, p={"$m": least}) == list(ids)
-            assert [result["@metadata"]["@id"] for result in run_prepared(desk, text, m=least)["Results"]] == list(ids)
+            assert [result["@metadata"]["@id"] for result in run_natively(desk, text, m=least)["Results"]] == list(ids)
         assert "cannot compare" in await refusal(desk, text, p={"m": "many"})
 
     desk(body)

@@ -1,31 +1,39 @@
-"""Prepared queries that Python matches, that read the time or the cluster's state, or that come in a URL.
+"""The stages of queries that Python matches, that read the time or the cluster's state, or that come in a URL.
 
-`test_both_ways_answer_alike` in test_prepared.py compares more of their shapes with the general path.
+`test_native_and_python_stages_agree` in test_stages.py compares more of their shapes.
 """
 
 from __future__ import annotations
 
-import asyncio
 import itertools
 import json
 import random
+import threading
 from typing import Any
 from urllib.parse import urlencode
 
 import pytest
-from pynori_core.plans import Fallback
 
 from pynori.queries.match.indexed import IndexedQuery
+from pynori.queries.match.order import Orderer
 from pynori.queries.match.vectors import Vectors
-from pynori.queries.prepared.rows import RowResults
 from pynori.queries.results.facets import Facets
-from tests.queries.conftest import Desk
+from tests.queries.conftest import IN_PYTHON, TIMES, Desk
 from tests.queries.helpers import Run
-from tests.queries.test_prepared import TIMES, run_prepared, settled, share_all
-from tests.queries.test_prepared import ample_time as ample_time
+from tests.queries.stages import ample_time as ample_time
+from tests.queries.stages import (
+    body_of,
+    busy_loop,
+    make_slow,
+    run_counted,
+    run_in_both_forms,
+    run_natively,
+    settled,
+)
 
-GENERAL = "nativeStages=false"
-PLAN_REQUEST = "pynori.http.handlers.queries.plan_request"  # only the general path calls it
+PLAN_REQUEST = (
+    "pynori.http.handlers.queries.plan_request"  # only an unusual request calls it
+)
 UNTAGGED = TIMES | {"ResultEtag": 0}
 
 
@@ -66,7 +74,7 @@ def count_edits(word: str, other: str) -> int:
         "from Users select suggest(Name, $words, $options)",
     ],
 )
-def test_vectors_chance_time_and_suggestions_give_the_general_results(desk: Run, text: str) -> None:
+def test_vectors_chance_time_and_suggestions_give_the_results_of_python_stages(desk: Run, text: str) -> None:
     dice = random.Random(6)
 
     async def body(desk: Desk) -> None:
@@ -75,10 +83,11 @@ def test_vectors_chance_time_and_suggestions_give_the_general_results(desk: Run,
             parameters: dict[str, Any] = {"seed": seed, "words": [f"ad{seed}1", "adaa"], "options": {"PageSize": 4}}
             if "$vector" in text:
                 parameters["vector"] = [dice.gauss(0, 1) for _ in range(400)]
-            await desk.ask(text, flags=GENERAL, p=parameters)
+            await desk.ask(text, flags=IN_PYTHON, p=parameters)
             await settled(desk)
-            general = await desk.ask(text, flags=GENERAL, p=parameters)
-            assert general["Results"] and run_prepared(desk, text, **parameters) | UNTAGGED == general | UNTAGGED
+            in_python = await desk.ask(text, flags=IN_PYTHON, p=parameters)
+            response, _ = await run_counted(desk, text, **parameters)
+            assert in_python["Results"] and response | UNTAGGED == in_python | UNTAGGED
 
     desk(body)
 
@@ -115,15 +124,14 @@ def test_a_native_plan_finds_the_vectors_that_python_finds(desk: Run, monkeypatc
                     "similarity": dice.choice([None, 0, 0.6, 1]),
                     "count": dice.choice([None, 1, 5, 200]),
                 }
-                await desk.ask(text, flags=GENERAL, p=parameters)
+                await desk.ask(text, flags=IN_PYTHON, p=parameters)
                 await settled(desk)
-                with monkeypatch.context() as patches:
-                    patches.setattr(IndexedQuery, "_found_natively", lambda self, page: None)
-                    expected = await desk.ask(text, flags=GENERAL, p=parameters)
+                expected = await desk.ask(text, flags=IN_PYTHON, p=parameters)
                 with monkeypatch.context() as patches:
                     if "$id" not in text:  # a document may have no vector, or several
                         patches.setattr(Vectors, "match", None)
-                    assert run_prepared(desk, text, **parameters) | UNTAGGED == expected | UNTAGGED, (text, parameters)
+                    response, _ = await run_counted(desk, text, **parameters)
+                    assert response | UNTAGGED == expected | UNTAGGED, (text, parameters)
 
     desk(body)
 
@@ -153,10 +161,11 @@ def test_the_engine_aggregates_facets_as_python_does(desk: Run, monkeypatch: pyt
             await settled(desk)
             for select, where, age in itertools.product(selects, wheres, (1, 2, 9)):
                 text = f"from index 'Goods' {where} select {select}"
-                general = await desk.ask(text, flags=GENERAL, p={"age": age})
+                in_python = await desk.ask(text, flags=IN_PYTHON, p={"age": age})
                 with monkeypatch.context() as patches:
                     patches.setattr(Facets, "answer", None)
-                    assert repr(run_prepared(desk, text, age=age)["Results"]) == repr(general["Results"]), text
+                    response, _ = await run_counted(desk, text, age=age)
+                    assert repr(response["Results"]) == repr(in_python["Results"]), text
 
     desk(body)
 
@@ -173,14 +182,12 @@ def test_the_engine_aggregates_facets_as_python_does(desk: Run, monkeypatch: pyt
         "from Users order by spatial.distance(spatial.point(Age, Age), spatial.point(1, 1)) include explanations()",
     ],
 )
-def test_results_that_the_engine_writes_are_explained(desk: Run, monkeypatch: pytest.MonkeyPatch, text: str) -> None:
+def test_results_that_the_engine_writes_are_explained(desk: Run, text: str) -> None:
     async def body(desk: Desk) -> None:
         await fill(desk)
-        await desk.ask(text, flags=GENERAL)
+        await desk.ask(text, flags=IN_PYTHON)
         await settled(desk)
-        general = await desk.ask(text, flags=GENERAL)
-        monkeypatch.setattr(RowResults, "__call__", None)
-        assert run_prepared(desk, text) | TIMES == general | TIMES
+        await run_in_both_forms(desk, text, python_stages=1)
 
     desk(body)
 
@@ -203,7 +210,7 @@ def test_a_volatile_query_is_computed_again_and_not_cached(desk: Run, monkeypatc
     desk(body)
 
 
-def test_a_prepared_query_follows_compare_exchange_values(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_cached_shape_follows_compare_exchange_values(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     texts = [
         "from Users where Name = cmpxchg('ada1') select Name",
         "from Users where id() = cmpxchg('ada1') select Name",
@@ -220,31 +227,31 @@ def test_a_prepared_query_follows_compare_exchange_values(desk: Run, monkeypatch
         for value in ("ada2", "users/4", None, 2**70, "É"):
             index = await put_value(desk, "ada1", value, index)
             for text in texts:
-                general = await desk.ask(text, flags=GENERAL)
+                in_python = await desk.ask(text, flags=IN_PYTHON)
                 with monkeypatch.context() as patches:
                     if value != 2**70:  # the engine declines such an id
                         patches.setattr(PLAN_REQUEST, None)
-                    assert await desk.ask(text) | TIMES == general | TIMES, (text, value)
-                etags.add(general["ResultEtag"])
+                    assert await desk.ask(text) | TIMES == in_python | TIMES, (text, value)
+                etags.add(in_python["ResultEtag"])
         assert len(etags) == 15
 
     desk(body)
 
 
 @pytest.mark.parametrize("path", ["queries?", "queries?metadataOnly=true&", "streams/queries?"])
-def test_a_query_in_a_url_is_prepared(desk: Run, monkeypatch: pytest.MonkeyPatch, path: str) -> None:
+def test_a_query_in_a_url_finds_its_shape(desk: Run, monkeypatch: pytest.MonkeyPatch, path: str) -> None:
     async def get(desk: Desk, parameters: str, status: int = 200, **options: int) -> Any:
         query = urlencode({"query": "from Users where Age = $age select Name", "parameters": parameters, **options})
         return await desk.api.json("GET", f"/databases/db/{path}{query}", None, status) | TIMES
 
     async def body(desk: Desk) -> None:
         await fill(desk)
-        general = await get(desk, '{"age": 1}', start=1, pageSize=2)
-        assert len(general["Results"]) == 2
+        in_python = await get(desk, '{"age": 1}', start=1, pageSize=2)
+        assert len(in_python["Results"]) == 2
         with monkeypatch.context() as patches:
             patches.setattr(PLAN_REQUEST, None)
-            assert await get(desk, "{'age': 1}", start=1, pageSize=2) == general
-        assert await get(desk, '{"$age": 1}', start=1, pageSize=2) == general
+            assert await get(desk, "{'age': 1}", start=1, pageSize=2) == in_python
+        assert await get(desk, '{"$age": 1}', start=1, pageSize=2) == in_python
         await get(desk, "{}", 400)
         await get(desk, "[]", 400)
 
@@ -256,24 +263,28 @@ def test_python_matches_neither_for_workers_nor_many_entries_on_the_loop(
 ) -> None:
     text = "from Users where search(Name, $word) select Name"
 
-    def request(word: str) -> bytes:
-        return json.dumps({"Query": text, "QueryParameters": {"word": word}}).encode()
+    on_loop = []
+    page = Orderer.page
+
+    def note_thread(*arguments: Any) -> Any:
+        on_loop.append(threading.current_thread() is threading.main_thread())
+        return page(*arguments)
 
     async def body(desk: Desk) -> None:
         await fill(desk)
-        general = await desk.ask(text, p={"word": "*a1?"})
-        assert run_prepared(desk, text, word="ada1")
-        queries, workers = share_all(desk)
-        queries.slow_ms = 60_000
-        queries.brief_ms = -1
-        outcomes = [queries.try_run(request(word), False, workers) for word in ["ada1"] * 20 + ["*a1?"] * 3]
-        await asyncio.gather(*filter(asyncio.isfuture, outcomes))
-        assert json.loads(outcomes[-1].body) | TIMES == general | TIMES
+        in_python = await desk.ask(text, flags=IN_PYTHON, p={"word": "*a1?"})
+        await settled(desk)
+        assert run_natively(desk, text, word="ada1")
+        desk.compares_stages = False
+        with busy_loop(desk):
+            make_slow(desk, body_of(text, word="ada1"))
+            assert await desk.ask(text, p={"word": "*a1?"}) | TIMES == in_python | TIMES
 
-        monkeypatch.setattr("pynori.queries.prepared.matching.LOOP_MATCHES_MAX", 9)
-        monkeypatch.setattr(PLAN_REQUEST, None)
-        assert queries.try_run(request("*a1?")) is Fallback.THREAD
-        assert await desk.ask(text, p={"word": "*a1?"}) | TIMES == general | TIMES
+        monkeypatch.setattr(Orderer, "page", note_thread)
+        for matches_max in (10, 9):
+            monkeypatch.setattr("pynori.queries.match.indexed.LOOP_MATCHES_MAX", matches_max)
+            assert await desk.ask(text, p={"word": "*a1?"}) | TIMES == in_python | TIMES
+        assert on_loop == [True, False]
 
     desk(body)
 
@@ -289,13 +300,15 @@ def test_a_kept_projector_shows_no_parameter_of_an_earlier_request(desk: Run) ->
         for text in texts:
             for number in (1, 2):
                 parameters = {"take": number, "given": f"users/{number}"}
-                general = await desk.ask(text, flags=GENERAL, p=parameters)
-                assert run_prepared(desk, text, **parameters) | TIMES == general | TIMES
+                results = await desk.results(text, p=parameters)
+                assert [result.get("Given") or result["Friend"] for result in results] == [
+                    f"ada{number}" if "load" in text else f"users/{number}"
+                ] * number
 
     desk(body)
 
 
-def test_a_path_through_an_array_selects_what_the_general_path_does(desk: Run) -> None:
+def test_a_path_through_an_array_selects_what_python_does(desk: Run) -> None:
     dice = random.Random(7)
     values = [None, 1, 'a],"', [], [1, [2]], {}, {"B": 2}, {"B": [3, 4]}, {"C": 1}, "É"]
     odd_items: list[Any] = [None, 7, [{"A": 1}], {"A": [{"B": 1}]}, {"A.B": 5}]
@@ -313,15 +326,13 @@ def test_a_path_through_an_array_selects_what_the_general_path_does(desk: Run) -
                 fields = {"Lines": items} | odd_fields.pop()
             await desk.put(f"orders/{number}", "Orders", **fields)
             for text in texts:
-                # An odd document hands its shape to Python for good, so each document gets a shape of its own.
-                own_text = text + " " * number
-                general = await desk.ask(own_text, flags=GENERAL, p={"id": f"orders/{number}"})
-                assert run_prepared(desk, own_text, id=f"orders/{number}") | TIMES == general | TIMES, fields
+                await run_in_both_forms(desk, text, python_stages=1, id=f"orders/{number}")
 
     desk(body)
 
 
 def test_the_engine_cuts_the_fields_of_long_pages_as_python_does(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pynori.queries.pipeline.native.QUERY_NATIVE_SIZE_BYTES_MAX", 100)  # so that every page is long
     dice = random.Random(9)
     values = [None, 2**70, 1.5, 'é"}', [], [{"Town": 1}, {}], {"Town": "Ulm"}, {"Town": None}, [7]]
     texts = [
@@ -341,11 +352,9 @@ def test_the_engine_cuts_the_fields_of_long_pages_as_python_does(desk: Run, monk
         await settled(desk)
         for behavior in ("Default", "FromDocument"):
             for text in texts:
-                responses = []
-                for count_min in (0, 1_000):
-                    monkeypatch.setattr("pynori.queries.service.CUT_RESULTS_MIN", count_min)
-                    responses.append(await desk.ask(text, flags=GENERAL, ProjectionBehavior=behavior) | TIMES)
-                assert responses[0]["Results"] and responses[0] == responses[1], text
+                in_python = await desk.ask(text, flags=IN_PYTHON, ProjectionBehavior=behavior)
+                response = await desk.ask(text, ProjectionBehavior=behavior)
+                assert response["Results"] and response | TIMES == in_python | TIMES, text
 
     desk(body)
 
@@ -431,10 +440,11 @@ def test_a_native_plan_finds_what_is_more_like_this_as_python_does(desk: Run, mo
             }
             parameters = {"id": f"NOTES/{dice.randrange(120)}", "json": json.dumps(write_note()), "options": options}
             text = f"from index 'Notes' where {condition}"
-            general = await desk.ask(text, flags=GENERAL, p=parameters)
+            in_python = await desk.ask(text, flags=IN_PYTHON, p=parameters)
             with monkeypatch.context() as patches:
                 patches.setattr(IndexedQuery, "_like", None)
-                assert run_prepared(desk, text, **parameters) | TIMES == general | TIMES, (text, parameters)
+                response, _ = await run_counted(desk, text, **parameters)
+                assert response | TIMES == in_python | TIMES, (text, parameters)
 
     desk(body)
 

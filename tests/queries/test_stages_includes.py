@@ -1,15 +1,17 @@
-"""A prepared query includes extensions and compare-exchange values after results that the engine has written."""
+"""Python includes extensions and compare-exchange values after results that native stages have written."""
 
 from __future__ import annotations
 
-import json
 import random
 from urllib.parse import quote
 
-from pynori_core.plans import PreparedResult
-
 from pynori.limits import QUERY_NATIVE_SIZE_BYTES_MAX, QUERY_ROWS_BATCH
-from tests.queries.test_prepared import TIMES, ample_time, run_prepared, settled  # noqa: F401
+from tests.queries.conftest import IN_PYTHON
+from tests.queries.stages import ample_time as ample_time
+from tests.queries.stages import (
+    run_in_both_forms,
+    settled,
+)
 
 DB = "/databases/db"
 IDS = [f"Users/{number}" for number in range(12)] + ['Users/"é😀"\\']
@@ -51,11 +53,11 @@ async def fill(desk) -> dict[str, dict[str, int]]:
             await desk.api.json("POST", f"{DB}/counters", {"Documents": [{"DocumentId": id, "Operations": operations}]})
         appends = [{"Timestamp": f"2024-01-01T0{hour}:00:00", "Values": [hour]} for hour in range(1 + number % 4)]
         await desk.api.json("POST", f"{DB}/timeseries?docId={quote(id)}", {"Name": "Heat", "Appends": appends}, 204)
-    await desk.ask("from Users")  # which gives the prepared queries the cluster's values
+    await desk.ask("from Users")  # which gives the pipelines the cluster's values
     return counters
 
 
-def test_includes_are_those_of_the_general_path(desk):
+def test_includes_after_native_stages_are_those_of_python_stages(desk):
     async def test(desk):
         counters = await fill(desk)
         for source in SOURCES:
@@ -63,30 +65,27 @@ def test_includes_are_those_of_the_general_path(desk):
             for includes in INCLUDES:
                 text = f"{query} include {includes}" + (f" limit {limit}" if limit else "")
                 for age in (0, 2, 7):
-                    expected = await desk.ask(text, flags="nativeStages=false", p={"age": age})
+                    await desk.ask(text, flags=IN_PYTHON, p={"age": age})
                     await settled(desk)
-                    response = run_prepared(desk, text, age=age)
-                    assert response is not None, text
-                    ignored = TIMES | {"ResultEtag": 0}  # the general path may have created the index
-                    assert response | ignored == expected | ignored, text
-        included = run_prepared(desk, "from Users include counters()")["CounterIncludes"]
+                    await run_in_both_forms(desk, text, python_stages=2 if "fuzzy" in text else 1, age=age)
+        included = (await desk.ask("from Users include counters()"))["CounterIncludes"]
         totals = {id: {shown["CounterName"]: shown["TotalValue"] for shown in included[id]} for id in included}
         assert totals == counters
 
     desk(test)
 
 
-def test_too_many_results_or_too_large_includes_take_the_general_path(desk):
+def test_many_results_and_large_includes_are_complete(desk):
     async def test(desk):
         document = {"@metadata": {"@collection": "Users"}}
         puts = [{"Type": "PUT", "Id": f"users/{n}", "Document": document} for n in range(QUERY_ROWS_BATCH + 1)]
         await desk.api.json("POST", f"{DB}/bulk_docs", {"Commands": puts}, 201)
-        assert run_prepared(desk, "from Users include counters() limit $take", take=QUERY_ROWS_BATCH)
-        assert run_prepared(desk, "from Users include counters() limit $take", take=QUERY_ROWS_BATCH + 1) is None
+        for take in (QUERY_ROWS_BATCH, QUERY_ROWS_BATCH + 1):
+            response = await desk.ask("from Users include counters() limit $take", p={"take": take})
+            assert len(response["CounterIncludes"]) == take
         await desk.api.json("POST", f"{DB}/admin/revisions/config", {"Default": {}})
         await desk.put("large", "Texts", Text="x" * (QUERY_NATIVE_SIZE_BYTES_MAX * 2 // 3))
-        assert run_prepared(desk, "from Texts include counters()")
-        assert run_prepared(desk, "from Texts include revisions('2999-01-01')") is None
+        await run_in_both_forms(desk, "from Texts include counters()", python_stages=1)
         assert len((await desk.ask("from Texts include revisions('2999-01-01')"))["RevisionIncludes"]) == 1
 
     desk(test)
@@ -96,24 +95,20 @@ def test_the_etag_follows_what_changes_without_a_commit(desk):
     """The entry of a shape is kept between requests, until a compare-exchange value or the names of values change."""
 
     async def test(desk):
-        queries = desk.api.server.databases.find("db").prepared_queries
-
-        def etag_of(text: str) -> int:
-            outcome = [queries.try_run(json.dumps({"Query": text}).encode()) for _ in range(3)][-1]
-            assert isinstance(outcome, PreparedResult)
-            return outcome.etag
+        async def etag_of(text: str) -> int:
+            return (await desk.ask(text))["ResultEtag"]
 
         await desk.put("users/1", "Users", Key="key")
-        await desk.ask("from Users")  # which gives the prepared queries the cluster's values
+        await desk.ask("from Users")  # which gives the pipelines the cluster's values
         names = {"Collection": "Users", "TimeSeries": "Heat", "ValueNames": ["Air"]}
         for text, change in (
             ("from Users include cmpxchg(Key)", ("PUT", f"{DB}/cmpxchg?key=key&index=0", {"Object": 1})),
             ("from Users select timeseries(from Heat)", ("POST", f"{DB}/timeseries/names/config", names)),
         ):
-            before = etag_of(text)
-            assert etag_of(text) == before
+            before = await etag_of(text)
+            assert await etag_of(text) == before
             await desk.api.json(*change)
-            assert etag_of(text) != before
+            assert await etag_of(text) != before
 
     desk(test)
 
@@ -124,7 +119,7 @@ def test_each_request_includes_by_its_own_parameters(desk):
         for name, time in [("a", "2999-01-01"), ("b", "2001-01-01"), ("a", "2998-01-01")]:
             text = "from Users where id() = 'users/1' include counters($name), revisions($time), cmpxchg($path)"
             path = "Key" if name == "a" else "Missing"
-            response = run_prepared(desk, text, name=name, time=time, path=path)
+            response = await run_in_both_forms(desk, text, 1, name=name, time=time, path=path)
             assert response["IncludedCounterNames"] == {"Users/1": [name]}
             revision_days = [revision["Before"][:10] for revision in response["RevisionIncludes"]]
             assert revision_days == ([time] if name == "a" else [])
@@ -142,7 +137,7 @@ def test_requests_that_share_constant_includes_collect_their_own(desk):
             ("counters('a', '@all_counters'), counters('b')", []),
         ]:
             for id in IDS[:3]:
-                response = run_prepared(desk, f"from Users where id() = $id include {includes}", id=id)
+                response = await run_in_both_forms(desk, f"from Users where id() = $id include {includes}", 1, id=id)
                 assert response["IncludedCounterNames"] == {id: names}
 
     desk(test)
@@ -155,7 +150,7 @@ def test_fields_beside_a_time_series_follow_the_request(desk):
         for number in range(1, 4):
             for field, expected in [("$least", number), ("id()", IDS[number]), ("Age", number % 3)]:
                 text = f"from Users where id() = $id select {field} as Shown, {series}"
-                (result,) = run_prepared(desk, text, id=IDS[number], least=number)["Results"]
+                (result,) = (await desk.ask(text, p={"id": IDS[number], "least": number}))["Results"]
                 assert result["Shown"] == expected
                 assert [entry["Values"] for entry in result["Heat"]["Results"]] == [[number]]
 

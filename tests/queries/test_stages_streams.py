@@ -1,4 +1,4 @@
-"""Short streams and time series as prepared queries: their responses equal those of the general path."""
+"""Short streams and time series: native stages give the same responses as Python stages."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.queries.conftest import Desk
+from tests.queries.conftest import IN_PYTHON, TIMES, Desk
 from tests.queries.helpers import Run
-from tests.queries.test_prepared import ample_time as ample_time
+from tests.queries.stages import ample_time as ample_time
 
 STREAMED = [
     "from Users where Age = $age",
@@ -33,7 +33,6 @@ SERIES = [
     "from Users as u load u.Friend as f select timeseries(from f.Heat last 1 hour), u.Age",
     "from Users where Age = $age include timeseries('Heat', '2024-01-01T01:00:00', null)",
 ]
-TIMES = ("IndexTimestamp", "LastQueryTime", "DurationInMs")
 
 
 async def fill(desk: Desk) -> None:
@@ -71,13 +70,13 @@ async def fetch(desk: Desk, path: str, text: str, **parameters: Any) -> tuple[st
         ("queries?addTimeSeriesNames=true", SERIES),
     ],
 )
-def test_a_prepared_response_equals_the_general_one(
+def test_a_response_equals_that_of_python_stages(
     desk: Run, monkeypatch: pytest.MonkeyPatch, path: str, texts: list[str]
 ) -> None:
     async def body(desk: Desk) -> None:
         await fill(desk)
         for text in texts:
-            expected = await fetch(desk, path, text, age=1, least=0.5)
+            expected = await fetch(desk, f"{path}{'&' if '?' in path else '?'}{IN_PYTHON}", text, age=1, least=0.5)
             with monkeypatch.context() as patches:
                 patches.setattr("pynori.http.handlers.queries.plan_request", None)
                 await fetch(desk, path, text, age=2, least=0.25)
@@ -114,13 +113,15 @@ def test_large_results_are_still_streamed_or_complete(desk: Run) -> None:
     desk(body)
 
 
-@pytest.mark.parametrize("path", ["streams/queries", "streams/queries?format=jsonl"])
-def test_a_stream_of_almost_a_megabyte_is_prepared(desk: Run, monkeypatch: pytest.MonkeyPatch, path: str) -> None:
+@pytest.mark.parametrize("path", ["streams/queries?format=json", "streams/queries?format=jsonl"])
+def test_a_stream_of_almost_a_megabyte_is_written_by_the_engine(
+    desk: Run, monkeypatch: pytest.MonkeyPatch, path: str
+) -> None:
     async def body(desk: Desk) -> None:
         for id in ("a", "b", "c"):
             await desk.put(id, "Users", Text="é" * 150_000)
-        expected = await fetch(desk, path, "from Users")
-        monkeypatch.setattr("pynori.http.handlers.queries.plan_request", None)
+        expected = await fetch(desk, f"{path}&{IN_PYTHON}", "from Users")
+        monkeypatch.setattr("pynori.queries.pipeline.stages.Pipeline.execute", None)
         assert await fetch(desk, path, "from Users") == expected
 
     desk(body)
@@ -172,9 +173,7 @@ def test_a_stream_of_documents_passes_over_many_tombstones_in_a_thread(desk: Run
     desk(body)
 
 
-def test_a_stream_that_fails_on_the_loop_ends_with_its_error(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pynori.runtime.scheduling.query_threads.Pace.is_short", lambda pace, text: True)
-
+def test_a_stream_that_fails_on_the_loop_ends_with_its_error(desk: Run) -> None:
     async def body(desk: Desk) -> None:
         await fill(desk)
         for _ in range(3):

@@ -1,8 +1,7 @@
-"""A query that comes again runs as a prepared query, and gives the same response as the general path.
+"""Native stages give the same response as Python stages, wherever they run: on the event loop, or in a worker.
 
-A prepared query is a cached plan for all queries of one shape, that is, with the same text apart from its values. It
-runs on the event loop or in a native worker thread. The fixture `desk` runs a test against an in-process server, and
-`flags="nativeStages=false"` makes a request take the general path.
+All queries of one shape, that is, with the same text apart from its values, share a pipeline. The fixture `desk` runs a
+test against an in-process server, and `flags=IN_PYTHON` makes a request run every stage in its Python form.
 """
 
 from __future__ import annotations
@@ -11,16 +10,32 @@ import asyncio
 import gzip
 import json
 import random
-from functools import partial
+import time
 
 import pytest
-
+from pynori_core.plans import CacheEntry, Call
 
 from pynori.documents.time_rules import ARCHIVAL, Sweeper
 from pynori.errors import InvalidQuery
-from pynori.js.scripts import Scripts
-from pynori.limits import QUERY_NATIVE_SIZE_BYTES_MAX
+from pynori.limits import QUERY_NATIVE_SIZE_BYTES_MAX, QUERY_SHORT_TEXT_SIZE_MAX
+from pynori.queries.match.matcher import Matcher
+from pynori.queries.pipeline.cache import NO_FLAGS
+from pynori.queries.threads import QueryThreads
 from tests.http.test_time_rules import NOON
+from tests.queries.conftest import IN_PYTHON, TIMES
+from tests.queries.stages import (
+    AMPLE_MS,
+    body_of,
+    busy_loop,
+    in_a_worker,
+    make_slow,
+    pipelines_of,
+    run_counted,
+    run_in_both_forms,
+    run_natively,
+    settled,
+)
+from tests.queries.stages import ample_time as ample_time
 
 VALUES = [None, True, False, 0, 7, 7.5, -3, 2**70, "7", "true", "ada", "Ada", "É", 'a"},', "", "2024-05-01", "00:00:07"]
 ODD = ["*", "NULL", [7], [1, 2], {"a": 1}, "users/3", "USERS/4", "orders/1", "red", "red blue", "gr*", '"red blue"']
@@ -144,61 +159,7 @@ TEXTS = [
     "from index 'Befriended' as g where g.Age != $a select { Metadata: getMetadata(g), Keys: Object.keys(g) } limit 4",
     "from Users as u group by u.Age where u.Age != $a select { Age: key(), Twice: count() * 2 } limit $take",
 ]
-# Merging this into two responses hides the fields that differ from run to run.
-TIMES = {"DurationInMs": 0, "IndexTimestamp": "", "LastQueryTime": ""}
 BY_AGE = "from Users where Age = $age"
-
-
-@pytest.fixture(autouse=True)
-def ample_time(monkeypatch):
-    """Lift the time limits, so that a slow machine does not change the path that a query takes."""
-    for name in ("QUERY_LOOP_MS_MAX", "SLOW_MS", "QUERY_SHORT_MS", "ENTRY_VALID_MS"):
-        monkeypatch.setattr(f"pynori.queries.prepared.cache.{name}", 60_000)
-    monkeypatch.setattr("pynori.queries.prepared.deadline.QUERY_LOOP_MS_MAX", 60_000)
-    monkeypatch.setattr("pynori.server.server.Scripts", partial(Scripts, server_time_ms=1_000))
-    monkeypatch.setattr("pynori.js.engine.GUARDED_DEFINE_TIME_MS", 1_000)
-    monkeypatch.setattr("pynori.queries.prepared.cache.BACKOFF_MAX", 0)
-    monkeypatch.setattr("pynori.queries.prepared.cache.QUERY_BRIEF_MS_MAX", 0)
-    monkeypatch.setattr("pynori.queries.threads.processors", lambda: 2)
-
-
-def run_prepared(desk, text, **parameters):
-    """Return the response of the prepared query, or None if it does not run on the event loop."""
-    body = json.dumps({"Query": text, "QueryParameters": parameters}).encode()
-    queries = desk.api.server.databases.find("db").prepared_queries
-    outcome = [queries.try_run(body) for _ in range(3)][-1]  # the shape is noted, then planned, then reused
-    return json.loads(outcome.body) if isinstance(outcome, PreparedResult) else None
-
-
-def share_all(desk):
-    """Send every eligible run to the workers, as if the event loop were busy.
-
-    Return the query cache and the workers.
-    """
-    queries, threads = desk.api.server.databases.find("db").prepared_queries, desk.api.server.query_threads
-    queries.brief_ms, queries.slow_ms, queries.brief_ms_max, queries.worker_ms_max = 0, 0, 60_000, 60_000
-    return queries, threads.workers
-
-
-async def in_a_worker(desk, text, **parameters):
-    """Run a query in a worker thread and return its response, or an empty list if no worker has taken it."""
-    body = json.dumps({"Query": text, "QueryParameters": parameters}).encode()
-    queries, workers = share_all(desk)
-    try:
-        outcomes = [queries.try_run(body, False, workers) for _ in range(9)]  # one of them is measured, and then slow
-        results = await asyncio.gather(*filter(asyncio.isfuture, outcomes))
-    finally:
-        queries.slow_ms = 60_000
-        queries.try_run(body)
-    return results and json.loads(results[-1].body)
-
-
-async def settled(desk):
-    """Wait until all indexes are up to date and their background tasks have ended."""
-    indexes = desk.api.server.databases.find("db").indexes
-    for index in indexes.all():
-        await index.wait_non_stale()
-    await indexes._tasks.finish()
 
 
 def with_literals(text, parameters):
@@ -210,10 +171,9 @@ def with_literals(text, parameters):
 
 
 @pytest.mark.parametrize("part", range(3))
-def test_both_ways_answer_alike(desk, monkeypatch, part):
-    """Each query of TEXTS gives the same response on the event loop, in a worker and on the general path."""
+def test_native_and_python_stages_agree(desk, monkeypatch, part):
+    """Each query of TEXTS gives the same response on the event loop, in a worker and with Python stages."""
     dice = random.Random(3)
-    monkeypatch.setattr("pynori.queries.match.indexed.IndexedQuery._found_natively", lambda self, page: None)
 
     async def test(desk):
         for id in ("orders/1", "ulm", "2", "7"):
@@ -256,22 +216,25 @@ def test_both_ways_answer_alike(desk, monkeypatch, part):
                 skip, take = dice.choices([0, 1, 3, 3, 100, 2**31 - 1, None, -1, True], k=2)
                 parameters = {"a": a, "b": dice.choice([a, 8, "b"]), "skip": skip, "take": take}
                 asked = dice.choice([text, with_literals(text, parameters)])
-                if prepared := run_prepared(desk, asked, **parameters):
-                    with monkeypatch.context() as patched:
-                        patched.setattr("pynori.js.simple.steps_of", lambda program: None)
-                        general = await desk.ask(asked, flags="nativeStages=false", p=parameters)
-                    assert prepared | TIMES == general | TIMES, (asked, parameters)
-                    answered += 1
-                    if dice.random() < 0.3 and (shared := await in_a_worker(desk, asked, **parameters)):
-                        assert shared | TIMES == general | TIMES, (asked, parameters)
-                        in_workers += 1
+                body = body_of(asked, **parameters)
+                with monkeypatch.context() as patched:
+                    patched.setattr("pynori.js.simple.steps_of", lambda program: None)
+                    in_python = await desk.api.call("POST", f"/databases/db/queries?{IN_PYTHON}", body)
+                native = await desk.api.call("POST", "/databases/db/queries", body)
+                expected = json.loads(in_python.body) | TIMES | {"Url": ""}
+                assert json.loads(native.body) | TIMES | {"Url": ""} == expected, (asked, parameters)
+                answered += native.status == 200
+                is_shared = dice.random() < 0.3 and run_natively(desk, asked, **parameters)
+                if is_shared and (shared := await in_a_worker(desk, asked, **parameters)):
+                    assert shared | TIMES | {"Url": ""} == expected, (asked, parameters)
+                    in_workers += 1
             assert answered >= 4, text
         assert in_workers > 20
 
     desk(test)
 
 
-def test_ranges_and_groups_need_no_rows_and_give_the_same_bytes(desk, monkeypatch):
+def test_native_ranges_and_groups_give_the_same_bytes(desk):
     texts = [
         "from index Sums select facet(Sum < $end, Sum >= $end, sum(Sum), avg(Sum), min(Sum)), facet(max(Sum))",
         "from index Sums where Sum < $end include Owner",
@@ -281,11 +244,10 @@ def test_ranges_and_groups_need_no_rows_and_give_the_same_bytes(desk, monkeypatc
 
     async def check(desk, text, end):
         body = json.dumps({"Query": text, "QueryParameters": {"end": end} if "$end" in text else {}}).encode()
-        general = await desk.api.call("POST", "/databases/db/queries?nativeStages=false", body)
-        queries = desk.api.server.databases.find("db").prepared_queries
-        prepared = [queries.try_run(body) for _ in range(3)][-1]
-        results, _, _ = prepared.body.partition(b',"TotalResults":')
-        assert general.body.startswith(results), text
+        in_python = await desk.api.call("POST", "/databases/db/queries?nativeStages=false", body)
+        native = await desk.api.call("POST", "/databases/db/queries", body)
+        results, _, _ = native.body.partition(b',"TotalResults":')
+        assert in_python.body.startswith(results), text
 
     async def test(desk):
         for number, amount in enumerate([0, 2.5, -7, 1e-7, 1e15, -1e16, 2.0**56, 3.3e16 + 4, 1e17]):
@@ -296,12 +258,11 @@ def test_ranges_and_groups_need_no_rows_and_give_the_same_bytes(desk, monkeypatc
             Reduce="from r in results group r by r.Owner into g select new { Owner = g.Key, Sum = g.Sum(x => x.Sum) }",
         )  # fmt: skip
         await settled(desk)
-        with monkeypatch.context() as patched:
-            patched.setattr("pynori.queries.prepared.rows.RowResults.__call__", None)
-            patched.setattr("pynori.queries.prepared.results.FacetResults.__call__", None)
-            for text in texts:
-                for end in (-1e20, -100, 2.5, 3, 2e16, 5e16, 9e16, 'É"'):
-                    await check(desk, text, end)
+        for text in texts:
+            for end in (-1e20, -100, 2.5, 3, 2e16, 5e16, 9e16, 'É"'):
+                await check(desk, text, end)
+        for text in texts[:3]:
+            assert run_natively(desk, text, end=3), text
 
     desk(test)
 
@@ -333,9 +294,7 @@ def test_plans_follow_what_documents_carry(desk):
             assert await Sweeper(database, ARCHIVAL).sweep(NOON, 1) == (method == "PATCH")
             await settled(desk)
             for text in texts if number else ():  # an index without entries has no plan
-                assert run_prepared(desk, text) | TIMES == await desk.ask(text, flags="nativeStages=false") | TIMES, (
-                    text
-                )
+                await run_in_both_forms(desk, text)
 
     desk(test)
 
@@ -344,17 +303,17 @@ def test_a_plan_follows_writes_and_its_index(desk):
     async def test(desk):
         indexes = desk.api.server.databases.find("db").indexes
         await desk.put("users/1", "Users", Age=1, Name="ada")
-        assert run_prepared(desk, BY_AGE, age=1) is None
+        assert run_natively(desk, BY_AGE, age=1) is None
         await desk.ask(BY_AGE, p={"age": 1})
-        first = run_prepared(desk, BY_AGE, age=1)
+        first = run_natively(desk, BY_AGE, age=1)
         assert (first["TotalResults"], first["IsStale"]) == (1, False)
-        assert run_prepared(desk, BY_AGE, age=2)["ResultEtag"] != first["ResultEtag"]
+        assert run_natively(desk, BY_AGE, age=2)["ResultEtag"] != first["ResultEtag"]
 
         indexes.pause(indexes.find(first["IndexName"]))
-        assert run_prepared(desk, BY_AGE, age=1)["ResultEtag"] == first["ResultEtag"]
+        assert run_natively(desk, BY_AGE, age=1)["ResultEtag"] == first["ResultEtag"]
         await desk.delete("users/1")
         await desk.put("users/2", "Users", Age=1, Name="bob")
-        stale = run_prepared(desk, BY_AGE, age=1)
+        stale = run_natively(desk, BY_AGE, age=1)
         assert (stale["Results"], stale["SkippedResults"], stale["IsStale"]) == ([], 1, True)
         assert stale["ResultEtag"] != first["ResultEtag"]
         waiting = asyncio.gather(*(desk.ids(BY_AGE, p={"age": 1}, WaitForNonStaleResults=True) for _ in range(3)))
@@ -365,11 +324,11 @@ def test_a_plan_follows_writes_and_its_index(desk):
 
         wider = (await desk.ask("from Users where Age = 1 and Name = 'bob'"))["IndexName"]
         await settled(desk)
-        assert run_prepared(desk, BY_AGE, age=1)["IndexName"] == wider
+        assert run_natively(desk, BY_AGE, age=1)["IndexName"] == wider
         await indexes.delete(wider)
-        assert run_prepared(desk, BY_AGE, age=1)["IndexName"] == first["IndexName"]
+        assert run_natively(desk, BY_AGE, age=1)["IndexName"] == first["IndexName"]
         await indexes.delete(first["IndexName"])
-        assert run_prepared(desk, BY_AGE, age=1) is None
+        assert run_natively(desk, BY_AGE, age=1) is None
 
     desk(test)
 
@@ -378,92 +337,218 @@ def test_queries_that_differ_in_literals_and_pages_share_a_plan(desk):
     async def test(desk):
         for number in range(6):
             await desk.put(f"users/{number}", "Users", Age=number // 3, Took=f"00:00:0{number}")
-        await desk.ask("from Users where Age = 1 and Took = 1", flags="nativeStages=false")
-        queries = desk.api.server.databases.find("db").prepared_queries
+        await desk.ask("from Users where Age = 1 and Took = 1", flags=IN_PYTHON)
+        await settled(desk)
+        pipelines = pipelines_of(desk)
+        pipelines.cache.clear()
         for number in range(6):
             text = f"from Users where Age = {number % 2} or Took = {number * 10**7} limit {number + 1}"
             body = json.dumps({"Query": text, "Start": number % 3, "PageSize": 3 - number % 2}).encode()
-            prepared = queries.try_run(body)
-            general = await desk.api.json("POST", "/databases/db/queries?nativeStages=false", body)
-            if number == 0:
-                assert prepared is Fallback.GENERAL_PATH
-            else:
-                assert json.loads(prepared.body) | TIMES == general | TIMES
-        assert len(queries.cache) == 1
+            native = pipelines.try_run(body, NO_FLAGS)
+            in_python = await desk.api.json("POST", "/databases/db/queries?nativeStages=false", body)
+            assert json.loads(native.body) | TIMES == in_python | TIMES
+        assert len(pipelines.cache) == 2  # one shape for each form of the stages
 
     desk(test)
 
 
-@pytest.mark.parametrize("limit", ["slow_ms", "loop_ms_max"])
-def test_slow_shapes_and_late_runs_go_to_threads(desk, limit, monkeypatch):
-    texts = [BY_AGE, f"{BY_AGE} select facet(Age)", "from Users as u where u.Age != $age select { Next: u.Age + 1 }"]
+@pytest.mark.parametrize(
+    "text",
+    [
+        BY_AGE,
+        "from Users",
+        "from Users where id() = 'users/1' select Age",
+        "from Users where Age > 0 order by Age desc limit 1",
+        "from Users where Age = 1 select facet(Age)",
+        "from Users as u where u.Age = 1 filter u.Age < 2 select { Next: u.Age + 1 }",
+    ],
+)
+def test_the_first_call_of_a_shape_runs_native_stages(desk, text):
+    async def test(desk):
+        await desk.put("users/1", "Users", Age=1)
+        await desk.ask("from Users where Age = 0 order by Age")  # which creates the index
+        await settled(desk)
+        first = run_natively(desk, text, age=1)
+        assert first["Results"] and first | TIMES == await desk.ask(text, flags=IN_PYTHON, p={"age": 1}) | TIMES
 
+    desk(test)
+
+
+def test_a_query_that_creates_its_index_runs_native_stages(desk):
+    async def test(desk):
+        await desk.put("users/1", "Users", Age=1)
+        response, python_stages = await run_counted(desk, f"{BY_AGE} select Age", age=1)
+        assert (len(response["Results"]), python_stages) == (1, 0)
+
+    desk(test)
+
+
+@pytest.mark.parametrize(
+    ("text", "matches_natively"),
+    [
+        ("from Users where search(Name, '*d?') select Name include Friend", False),
+        ("from Users where search(Name, 'ada') select Name include Friend, counters()", True),
+        ("from Users as u where search(u.Name, 'ada') select { Keys: Object.keys(u) }", True),
+    ],
+    ids=["match", "include", "project"],
+)
+def test_one_unusual_clause_leaves_the_other_stages_native(desk, monkeypatch, text, matches_natively):
+    async def test(desk):
+        await desk.put("users/1", "Users", Name="ada", Friend="users/2")
+        await desk.put("users/2", "Users", Name="bob")
+        await desk.ask(text)
+        await settled(desk)
+        in_python = await desk.ask(text, flags=IN_PYTHON)
+        if matches_natively:
+            monkeypatch.setattr(Matcher, "where", None)
+        response, python_stages = await run_counted(desk, text)
+        assert response["Results"] and response | TIMES == in_python | TIMES
+        assert python_stages == 1
+
+    desk(test)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [BY_AGE, f"{BY_AGE} select facet(Age)", "from Users as u where u.Age != $age select { Keys: Object.keys(u) }"],
+)
+def test_a_slow_shape_moves_to_threads_and_back(desk, monkeypatch, text):
+    thread_runs = []
+    in_thread = QueryThreads._in_thread
+
+    def note_run(*arguments):
+        thread_runs.append(True)
+        return in_thread(*arguments)
+
+    async def test(desk):
+        desk.compares_stages = False
+        for number in range(6):
+            await desk.put(f"users/{number}", "Users", Age=number // 2)
+        await desk.ask(text, p={"age": 1})
+        await settled(desk)
+        expected = await desk.ask(text, p={"age": 1}) | TIMES
+        shape = pipelines_of(desk).read_call(body_of(text, age=1), NO_FLAGS).entry
+        while not shape.is_slow:
+            shape.note_timeout(AMPLE_MS)
+        monkeypatch.setattr(QueryThreads, "_in_thread", note_run)
+        slow_runs = 0
+        while shape.is_slow:  # quick runs lower its mean to half of the bound
+            assert await desk.ask(text, p={"age": 1}) | TIMES == expected
+            slow_runs += 1
+            assert len(thread_runs) == slow_runs < 100
+        assert slow_runs > 10
+        assert await desk.ask(text, p={"age": 1}) | TIMES == expected
+        assert len(thread_runs) == slow_runs
+
+    desk(test)
+
+
+def test_a_shape_is_slow_by_its_mean_time_or_after_several_timeouts_in_a_row():
+    shape = CacheEntry(1)
+    shape.end_timing(0, time.thread_time() * 1_000 / 10)  # as if one run had taken 10 ms
+    assert not shape.is_slow
+    for _ in range(10):
+        shape.end_timing(0, time.thread_time() * 1_000 / 10)
+    assert shape.is_slow
+
+    shape = CacheEntry(AMPLE_MS)
+    for _ in range(3):
+        shape.note_timeout(5)
+        shape.note_timeout(5)
+        assert not shape.is_slow
+        shape.end_timing(shape.start_timing(), 1)
+    for _ in range(3):
+        shape.note_timeout(5)
+    assert shape.is_slow
+
+
+def test_a_run_that_is_late_on_the_loop_begins_again_in_a_thread(desk):
     async def test(desk):
         for number in range(6):
             await desk.put(f"users/{number}", "Users", Age=number // 2)
-        queries = desk.api.server.databases.find("db").prepared_queries
-        general = [await desk.ask(text, p={"age": 1}) for text in texts]
-        setattr(queries, limit, 0)
-        monkeypatch.setattr("pynori.http.handlers.queries.run_on_general_path", None)
-        for text, expected in zip(texts, general, strict=True):
-            for _ in range(5):
-                assert await desk.ask(text, p={"age": 1}) | TIMES == expected | TIMES
-        body = json.dumps({"Query": BY_AGE, "QueryParameters": {"age": 1}}).encode()
-        assert queries.try_run(body) is Fallback.THREAD
-        queries.slow_ms = queries.loop_ms_max = 60_000
         await desk.ask(BY_AGE, p={"age": 1})
-        assert run_prepared(desk, BY_AGE, age=1)
+        await settled(desk)
+        expected = run_natively(desk, BY_AGE, age=1)
+        pipelines = pipelines_of(desk)
+        pipelines.loop_ms_max = 0
+        assert pipelines.try_run(body_of(BY_AGE, age=1), NO_FLAGS).needs_thread
+        for _ in range(5):
+            response, python_stages = await run_counted(desk, BY_AGE, age=1)
+            assert (response | TIMES, python_stages) == (expected | TIMES, 0)
+        pipelines.loop_ms_max = AMPLE_MS
+        await desk.ask(BY_AGE, p={"age": 1})
+        assert run_natively(desk, BY_AGE, age=1)
+
+    desk(test)
+
+
+def test_the_cache_of_shapes_is_bounded(desk, monkeypatch):
+    monkeypatch.setattr("pynori.queries.pipeline.cache.QUERY_SHORT_TEXTS", 3)
+
+    async def test(desk):
+        desk.compares_stages = False
+        for name in ("A", "B", "C", "D", "E" + " " * QUERY_SHORT_TEXT_SIZE_MAX):
+            await desk.ask(f"from {name}")
+        assert [text for text, _ in pipelines_of(desk).cache] == ["from B", "from C", "from D"]
 
     desk(test)
 
 
 def test_a_known_request_gives_way_to_odd_values_and_a_closed_database_but_hides_no_defect(desk, monkeypatch):
     async def test(desk):
+        desk.compares_stages = False
         await desk.put("users/1", "Users", Age=1)
         await desk.ask(BY_AGE, p={"age": 1})
         opened = desk.api.server.databases.find("db")
-        queries = opened.prepared_queries
-        body = json.dumps({"Query": BY_AGE, "QueryParameters": {"age": 1}}).encode()
-        assert run_prepared(desk, BY_AGE, age=1)
-        assert queries.try_run(body.replace(b"1}", b"1,}")) is Fallback.GENERAL_PATH
+        pipelines = opened.pipelines
+        body = body_of(BY_AGE, age=1)
+        assert run_natively(desk, BY_AGE, age=1)
+        assert pipelines.try_run(body.replace(b"1}", b"1,}"), NO_FLAGS) is None
         with monkeypatch.context() as patched, pytest.raises(InvalidQuery, match="compared with an array"):
-            patched.setattr(type(queries), "declining_errors", ())
-            queries.try_run(body.replace(b"1}", b"[1, 2]}"))
-        assert queries.fallback_count == 0
-        assert queries.try_run(body.replace(b"1}", b"[1, 2]}")) is Fallback.GENERAL_PATH
+            patched.setattr(type(pipelines), "declining_errors", ())
+            pipelines.try_run(body_of(BY_AGE, age=[1, 2]), NO_FLAGS)
+        assert pipelines.try_run(body_of(BY_AGE, age=[1, 2]), NO_FLAGS).is_unmatched
+        assert pipelines.python_stage_count == 0
+        await desk.ask("from Users include counters()")
         metrics = await desk.api.call("GET", "/metrics")
         assert b'pynori_prepared_query_fallbacks_total{database="db"} 1.0' in metrics.body
-        assert run_prepared(desk, BY_AGE, age=1)
+        assert run_natively(desk, BY_AGE, age=1)
         changes = opened.indexes.changes
         await desk.api.json("DELETE", "/admin/databases", {"DatabaseNames": ["db"], "HardDelete": True})
         opened.indexes.changes = changes
-        assert queries.try_run(body) is Fallback.GENERAL_PATH
+        assert isinstance(pipelines.try_run(body, NO_FLAGS), Call)
 
     desk(test)
 
 
-def test_long_answers_take_the_general_way(desk):
+def test_python_writes_long_responses(desk):
     async def test(desk):
         await desk.put("users/1", "Users", Age=1, Text="x" * QUERY_NATIVE_SIZE_BYTES_MAX)
         await desk.put("users/2", "Users", Age=2)
         await desk.put("users/3", "Users", Age=3, Friend="users/1")
         await desk.ask(BY_AGE, p={"age": 1})
-        for text in (BY_AGE, f"{BY_AGE} include Friend, counters()"):
-            assert run_prepared(desk, text, age=1) is None and run_prepared(desk, text, age=2)
-        assert run_prepared(desk, text, age=3) is None
-        share_all(desk)
-        for age in [2] * 10 + [1]:
-            assert [user["Age"] for user in (await desk.ask(BY_AGE, p={"age": age}))["Results"]] == [age]
+        for text in (BY_AGE, f"{BY_AGE} include Friend"):
+            assert pipelines_of(desk).try_run(body_of(text, age=1), NO_FLAGS).is_unwritten
+            assert run_natively(desk, text, age=2)
+        assert run_natively(desk, text, age=3) is None
+        assert list((await desk.ask(f"{text}, counters()", p={"age": 3}))["Includes"]) == ["users/1"]
+        with busy_loop(desk):
+            for age in (2, 1):
+                make_slow(desk, body_of(BY_AGE, age=age))
+                assert [user["Age"] for user in (await desk.ask(BY_AGE, p={"age": age}))["Results"]] == [age]
 
     desk(test)
 
 
-def test_options_of_clients_are_prepared_too(desk, monkeypatch):
+def test_options_of_clients_keep_the_stages_native(desk):
     asked = [
         (BY_AGE, "addTimeSeriesNames=true&queryHash=1&tag=a", {}),
+        (BY_AGE, "metadataOnly=true", {}),
+        ("from index Ages where Age = $age select Age, Name", "", {"ProjectionBehavior": "FromDocument"}),
+    ]
+    with_python_stages = [
         (f"{BY_AGE} include Friend", "metadataOnly=true", {}),
         ("from index Ages where Age = $age select Age, Name", "", {"ProjectionBehavior": "FromIndex"}),
-        ("from index Ages where Age = $age select Age, Name", "", {"ProjectionBehavior": "FromDocument"}),
     ]
 
     async def test(desk):
@@ -471,13 +556,15 @@ def test_options_of_clients_are_prepared_too(desk, monkeypatch):
         await desk.put("users/2", "Users", Age=2)
         await desk.define("Ages", "from u in docs.Users select new { u.Age }", Fields={"Age": {"Storage": "Yes"}})
         await settled(desk)
-        general = [await desk.ask(text, flags=flags, p={"age": 1}, **more) for text, flags, more in asked]
-        await desk.ask(f"{BY_AGE} include timings()", p={"age": 1})
-        monkeypatch.setattr("pynori.http.handlers.queries.run_on_general_path", None)
-        for (text, flags, more), expected in zip(asked, general, strict=True):
-            assert await desk.ask(text, flags=flags, p={"age": 1}, **more) | TIMES == expected | TIMES
+        for text, flags, more in asked + with_python_stages:
+            assert (await desk.ask(text, flags=flags, p={"age": 1}, **more))["Results"]
+        desk.compares_stages = False
+        count_before = pipelines_of(desk).python_stage_count
+        for text, flags, more in asked:
+            await desk.ask(text, flags=flags, p={"age": 1}, **more)
         timings = (await desk.ask(f"{BY_AGE} include timings()", p={"age": 1}))["Timings"]
-        assert list(timings["Timings"]) == ["Match", "Retrieve", "Project"]
+        assert pipelines_of(desk).python_stage_count == count_before
+        assert list(timings["Timings"]) == ["Plan", "Wait", "Match", "Retrieve", "Project"]
         assert timings["DurationInMs"] >= timings["Timings"]["Match"]["DurationInMs"] > 0
 
     desk(test)
@@ -497,22 +584,29 @@ def test_workers_serve_while_documents_change_and_the_database_goes(desk):
         ]
         await desk.api.json("POST", "/databases/db/bulk_docs", {"Commands": commands}, status=201)
         await desk.ask(text, p={"age": 0})
-        queries, workers = share_all(desk)
+        queries = pipelines_of(desk)
+        workers = desk.api.server.query_threads.workers
+        queries.brief_ms = -1
+        queries.brief_ms_max = queries.worker_ms_max = AMPLE_MS
         bodies = [json.dumps({"Query": text, "QueryParameters": {"age": age}}).encode() for age in range(40)]
         for round in range(20):
             writing = asyncio.ensure_future(desk.put(f"users/{100 + round}", "Users", Team=1, Age=500))
-            futures = [queries.try_run(body, False, workers) for body in bodies]
+            make_slow(desk, bodies[0])
+            futures = [queries.try_run(body, NO_FLAGS, workers) for body in bodies]
             assert all(map(asyncio.isfuture, futures[1:]))
             for age, future in enumerate(futures[1:], 1):
                 assert [user["Age"] for user in json.loads((await future).body)["Results"]] == [age, age + 1, age + 2]
             await writing
         queries.worker_ms_max = 0
+        make_slow(desk, bodies[0])
         assert await desk.ids(text, p={"age": 7}) == ["users/7", "users/8", "users/9"]
         lazy = {"Url": "/databases/db/queries", "Method": "POST", "Content": json.loads(bodies[7])}
+        make_slow(desk, bodies[0])
         (result,) = (await desk.api.json("POST", "/databases/db/multi_get", {"Requests": [lazy]}))["Results"]
         assert [user["Age"] for user in result["Result"]["Results"]] == [7, 8, 9]
-        queries.worker_ms_max = 60_000
-        futures = [queries.try_run(body, False, workers) for body in bodies]
+        queries.worker_ms_max = AMPLE_MS
+        make_slow(desk, bodies[0])
+        futures = [queries.try_run(body, NO_FLAGS, workers) for body in bodies]
         futures[0].cancel()
         await desk.api.json("DELETE", "/admin/databases", {"DatabaseNames": ["db"], "HardDelete": True})
         assert len(await asyncio.gather(*futures[1:])) == 39 and not workers.pending
@@ -545,11 +639,8 @@ def test_a_connection_answers_bodies_of_any_length_by_itself(desk):
         assert b'"Age"' not in (await ask(1, "&metadataOnly=true")).body
         for _ in range(4):
             assert (await ask(ages[-1], "", f"If-None-Match: {answer.fields['etag']}\r\n")).status == 304
-        queries, body = (
-            desk.api.server.databases.find("db").prepared_queries,
-            {"Query": BY_AGE, "QueryParameters": {"age": age}},
-        )
-        assert queries.try_run(json.dumps(body).encode(), False, None, answer.fields["etag"].encode()).body == b""
+        cached_etag = answer.fields["etag"].encode()
+        assert pipelines_of(desk).try_run(body_of(BY_AGE, age=age), NO_FLAGS, None, cached_etag).body == b""
         await desk.put("users/new", "Users", Age=ages[-1])
         assert (await ask(ages[-1], "", f"If-None-Match: {answer.fields['etag']}\r\n")).status == 200
         writer.close()
@@ -558,7 +649,7 @@ def test_a_connection_answers_bodies_of_any_length_by_itself(desk):
 
 
 @pytest.mark.parametrize("select", ["f(u, $given)", "f(u, $given) as Result, u.Age"])
-def test_a_query_with_a_function_is_prepared_whatever_its_conditions_get(desk, select):
+def test_only_parameters_that_a_function_can_get_keep_their_digits(desk, select):
     """Only a value that can reach a result may have lost digits when it was decoded."""
     text = (
         "declare function f(u, given) { return { Given: given, Own: $own }; } "
@@ -568,15 +659,14 @@ def test_a_query_with_a_function_is_prepared_whatever_its_conditions_get(desk, s
 
     async def test(desk):
         await desk.put("users/1", "Users", Age=1)
-        general = await desk.ask(text, p=parameters)
-        await settled(desk)
-        assert run_prepared(desk, text, **parameters)["Results"] == general["Results"]
         decimals = parameters | {"given": 1.5, "own": [2.5]}
-        general = await desk.ask(text, flags="nativeStages=false", p=decimals)
-        assert run_prepared(desk, text, **decimals)["Results"] == general["Results"]
-        queries = desk.api.server.databases.find("db").prepared_queries
-        body = json.dumps({"Query": text, "QueryParameters": decimals}).encode()
+        for given in (parameters, decimals):
+            assert (await desk.ask(text, p=given))["Results"]
+        await settled(desk)
+        pipelines = pipelines_of(desk)
+        body = body_of(text, **decimals)
+        assert not pipelines.read_call(body.replace(b'"most": 2.5', b'"most": 2.50'), NO_FLAGS).written
         for short, long in [(b"1.5", b"1.50000000000000000001"), (b"[2.5]", b"[2.50]")]:
-            assert not isinstance(queries.try_run(body.replace(short, long)), PreparedResult)
+            assert pipelines.try_run(body.replace(short, long), NO_FLAGS).written
 
     desk(test)

@@ -1,0 +1,38 @@
+"""Rewrites the response of a prepared query as the response of a stream, which has the same results.
+
+A prepared query declines large responses, so only short streams come here. `results/execution.py` writes the same
+formats for the general path.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from pynori.queries.json_text import encode
+
+
+class StreamedPart(msgspec.Struct, rename="pascal", gc=False):
+    """The members of a query's response that a stream has too, in the order of the stream."""
+
+    result_etag: int
+    is_stale: bool
+    index_name: str
+    total_results: int
+    index_timestamp: str
+    results: list[msgspec.Raw] | msgspec.UnsetType
+
+
+_decode = msgspec.json.Decoder(StreamedPart).decode
+
+
+def as_object(response: bytes) -> bytes:
+    """Return the stream as one JSON object."""
+    return encode(_decode(response))
+
+
+def as_lines(response: bytes) -> bytes:
+    """Return the stream as JSON Lines."""
+    stream = _decode(response)
+    lines = [b'{"Item":%b}\n' % result for result in stream.results or ()]
+    stream.results = msgspec.UNSET  # leaves them out of the first line, which has only the statistics
+    return b"".join([b'{"Stats":%b}\n' % encode(stream), *lines])
