@@ -18,6 +18,7 @@ from tests.queries.stages import (
     make_slow,
     pipelines_of,
     run_counted,
+    run_in_both_forms,
     run_natively,
     settled,
 )
@@ -73,6 +74,9 @@ def test_batches_give_the_response_of_python_stages(desk: Run, text: str) -> Non
         for first, least in [(0, 100), (12, 250.5), (39, 0), (40, 0)]:
             parameters = {"first": first, "least": least}
             in_python = await desk.ask(text, flags=IN_PYTHON, p=parameters)
+            if "filter hasBoss" in text:  # a batch cannot load documents
+                await run_in_both_forms(desk, text, python_stages=2, **parameters)
+                continue
             in_thread = await run_in_thread(desk, text, **parameters)
             assert in_thread | TIMES == in_python | TIMES
             assert run_natively(desk, text, **parameters) | TIMES == in_python | TIMES
@@ -153,9 +157,9 @@ def test_an_error_after_the_end_of_the_page_fails_in_neither_form(
 
     async def body(desk: Desk) -> None:
         await put_numbers(desk, 9)
-        in_python = await desk.ask(text, flags=IN_PYTHON, p={"take": 2})
-        assert len(in_python["Results"]) == 2
-        assert run_natively(desk, text, take=2) | TIMES == in_python | TIMES
+        is_projected_by_javascript = "select" in clauses and "JSON" in value
+        response = await run_in_both_forms(desk, text, python_stages=2 * is_projected_by_javascript, take=2)
+        assert len(response["Results"]) == 2
         assert run_natively(desk, text, take=3) is None
         for flags in ("", IN_PYTHON):
             response = await desk.api.call("POST", f"/databases/db/queries?{flags}", body_of(text, take=3))

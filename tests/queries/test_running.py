@@ -20,8 +20,9 @@ def test_a_query_is_listed_and_ended(desk: Run) -> None:
     """A query whose results are half read is listed; once it is killed its next batch fails."""
 
     async def test(desk: Desk) -> None:
-        for number in range(60):
-            await desk.put(f"users/{number}", "Users", n=number)
+        document = {"@metadata": {"@collection": "Users"}}
+        puts = [{"Type": "PUT", "Id": f"users/{number}", "Document": document} for number in range(600)]
+        await desk.api.json("POST", "/databases/db/bulk_docs", {"Commands": puts}, 201)
         opened = desk.api.server.databases.find("db")
         planned = await plan_query(opened.pipelines, QueryRequest("from Users", streams=True))
         execution = planned.begin()
@@ -37,6 +38,6 @@ def test_a_query_is_listed_and_ended(desk: Run) -> None:
         execution.close()
         await asyncio.sleep(0)
         assert await desk.api.json("GET", f"{PLACE}/running") == {}
-        assert len(await desk.ids("from Users")) == 60 and await desk.api.json("GET", f"{PLACE}/running") == {}
+        assert len(await desk.ids("from Users")) == 600 and await desk.api.json("GET", f"{PLACE}/running") == {}
 
     desk(test)

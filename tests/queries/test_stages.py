@@ -13,10 +13,9 @@ import random
 import time
 
 import pytest
-from pynori_core.plans import CacheEntry, Call
+from pynori_core.plans import CacheEntry, Call, NotNative
 
 from pynori.documents.time_rules import ARCHIVAL, Sweeper
-from pynori.errors import InvalidQuery
 from pynori.limits import QUERY_NATIVE_SIZE_BYTES_MAX, QUERY_SHORT_TEXT_SIZE_MAX
 from pynori.queries.match.matcher import Matcher
 from pynori.queries.pipeline.cache import NO_FLAGS
@@ -261,7 +260,7 @@ def test_native_ranges_and_groups_give_the_same_bytes(desk):
         for text in texts:
             for end in (-1e20, -100, 2.5, 3, 2e16, 5e16, 9e16, 'É"'):
                 await check(desk, text, end)
-        for text in texts[:3]:
+        for text in texts[:2]:
             assert run_natively(desk, text, end=3), text
 
     desk(test)
@@ -504,10 +503,11 @@ def test_a_known_request_gives_way_to_odd_values_and_a_closed_database_but_hides
         body = body_of(BY_AGE, age=1)
         assert run_natively(desk, BY_AGE, age=1)
         assert pipelines.try_run(body.replace(b"1}", b"1,}"), NO_FLAGS) is None
-        with monkeypatch.context() as patched, pytest.raises(InvalidQuery, match="compared with an array"):
+        with monkeypatch.context() as patched, pytest.raises(NotNative, match="no single value"):
             patched.setattr(type(pipelines), "declining_errors", ())
             pipelines.try_run(body_of(BY_AGE, age=[1, 2]), NO_FLAGS)
         assert pipelines.try_run(body_of(BY_AGE, age=[1, 2]), NO_FLAGS).is_unmatched
+        assert "compared with an array" in (await desk.ask(BY_AGE, 400, p={"age": [1, 2]}))["Message"]
         assert pipelines.python_stage_count == 0
         await desk.ask("from Users include counters()")
         metrics = await desk.api.call("GET", "/metrics")

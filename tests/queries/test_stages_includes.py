@@ -67,7 +67,9 @@ def test_includes_after_native_stages_are_those_of_python_stages(desk):
                 for age in (0, 2, 7):
                     await desk.ask(text, flags=IN_PYTHON, p={"age": age})
                     await settled(desk)
-                    await run_in_both_forms(desk, text, python_stages=2 if "fuzzy" in text else 1, age=age)
+                    await run_in_both_forms(
+                        desk, text, python_stages=2 if "fuzzy" in text or "select" in text else 1, age=age
+                    )
         included = (await desk.ask("from Users include counters()"))["CounterIncludes"]
         totals = {id: {shown["CounterName"]: shown["TotalValue"] for shown in included[id]} for id in included}
         assert totals == counters

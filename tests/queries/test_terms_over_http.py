@@ -102,7 +102,7 @@ def test_timings_of_an_index(desk: Run) -> None:
     async def test(desk: Any) -> None:
         await fill(desk)
         timed = (await desk.ask("from Goods where Price > 5 include timings()"))["Timings"]
-        assert list(timed["Timings"]) == ["Plan", "Wait", "Match", "Retrieve"]
+        assert list(timed["Timings"]) == ["Plan", "Wait", "Match", "Retrieve", "Project"]
         assert timed["DurationInMs"] >= max(span["DurationInMs"] for span in timed["Timings"].values())
         explained = await desk.ask("from Goods where Price > 5", flags="debug=explain")
         assert "Price" in explained["Results"][0]["Reason"]

@@ -60,7 +60,6 @@ def test_a_query_waits_again_for_an_index_that_is_reset_before_it_runs(desk: Run
             await desk.api.json("POST", "/databases/db/admin/indexes/stop", None, 204)
         await opened.indexes.reset("ByName")
         await desk.ask("from index ByName", WaitForNonStaleResults=is_rebuilt)
-        await desk.api.json("POST", "/databases/db/admin/indexes/stop", None, 204)
         await desk.put("users/2", "Users", name="Bob")  # the query need not see it
 
         def answer() -> tuple[bool, bytes]:
@@ -162,16 +161,7 @@ def test_a_query_is_checked_against_the_index_that_has_replaced_its_own(desk: Ru
         await desk.put("users/1", "Users", name="Ada")
         await desk.define("ByName", "from u in docs.Users select new { u.name }")
         request = QueryRequest("from index ByName where true and not name = 'Ada'", wait_ms=30_000)
-        planned = await plan_query(
-            opened.database,
-            opened.indexes,
-            request,
-            server.scripts,
-            server.clock,
-            lambda key: None,
-            0,
-            opened.running_queries,
-        )
+        planned = await plan_query(opened.pipelines, request)
         replaced = opened.indexes.find("ByName")
         await desk.define("ByName", "from u in docs.Users select new { title = u.name }")
         await until(lambda: replaced.successor is not None)

@@ -23,8 +23,6 @@ from pynori_core.http import Response as Response
 from pynori_core.http import etag_field as etag_field
 from pynori_core.http import tagged_response as tagged_response
 
-from pynori.errors import PynoriError
-
 SERVER_VERSION = "7.2.0"
 TEXT = b"text/plain; charset=utf-8"
 PACKED = b"application/octet-stream"  # a stream of this type is not compressed again
@@ -81,7 +79,7 @@ async def rendered(deferred: Deferred) -> Answer:
     """Await a deferred response. If its future fails, its `recover` function, if any, supplies the response."""
     try:
         result = await deferred.future
-    except PynoriError as error:
+    except Exception as error:
         if deferred.recover is None:
             raise
         recovered: Answer = await deferred.recover(error)
