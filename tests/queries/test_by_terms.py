@@ -14,18 +14,22 @@ from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore
 from pynori_core.index import FieldPaths, IndexStore
 from pynori_core.writer import DocumentWriter
 
+from pynori.queries.context import QueryContext
+from pynori.queries.facts import Facts
 from pynori.queries.match.indexed import IndexedQuery
 from pynori.queries.match.rows import Row
 from pynori.queries.match.view import IndexView
 from pynori.queries.plan.planner import plan, selects_by_terms
 from pynori.queries.request import QueryRequest
 from pynori.queries.results.by_terms import through_terms
-from pynori.queries.results.execution import Execution, Facts
+from pynori.queries.results.execution import Execution, ResultStages
 from pynori.queries.results.highlights import highlightings_of
+from pynori.queries.results.includes import IncludeClause
 from pynori.queries.results.projection import WholeDocuments
 from pynori.queries.values import Values
 from pynori.rql.parser import parse
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.time.clock import ManualClock
 from pynori.text.analyzers import find_analyzer
 
@@ -48,7 +52,8 @@ class Scenario:
     def ask(self, text: str, **parameters: Any) -> Any:
         """The whole answer to a query of the index."""
         values = Values(parameters, datetime(2026, 1, 1, tzinfo=UTC))
-        planned = plan(parse(text), QueryRequest(text, parameters), values)
+        request = QueryRequest(text, parameters)
+        planned = plan(parse(text), request, values)
         snapshot = self.index.read()
         view = IndexView("I", snapshot, True, False, None, lambda name: find_analyzer("StandardAnalyzer", name))
         documents = DocumentSnapshot(self.documents)
@@ -58,10 +63,10 @@ class Scenario:
         else:
             matches, projector = reading.found(planned.page), WholeDocuments()
         highlights = highlightings_of(planned.query, values, view.analyzer, reading.words.searched)
-        execution = Execution(
-            planned, matches, projector, Facts("I", "A", 1), documents, values, ManualClock(),
-            close=snapshot.close, highlights=highlights if highlights.found else None,
-        )  # fmt: skip
+        facts = Facts("I", "A", 1)
+        context = QueryContext(planned, request, values, documents, view, facts, None, ManualClock(), Job(), 0)
+        stages = ResultStages(projector, IncludeClause(planned.query), None, highlights if highlights.found else None)
+        execution = Execution(context, matches, stages)
         answer = json.loads(b"".join(execution.pieces()))
         execution.close()
         return answer

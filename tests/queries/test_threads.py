@@ -6,13 +6,15 @@ import asyncio
 import json
 import threading
 import time
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from pynori_core.base import EngineError
+from pynori_core.plans import CacheEntry
 
 from pynori.errors import OperationCanceled
-from pynori.limits import QUERY_SHORT_RUNS, QUERY_THREADS
+from pynori.limits import QUERY_THREADS
 from pynori.queries.threads import QueryThreads
 from pynori.runtime.scheduling import jobs, query_threads, turns
 from pynori.runtime.scheduling.jobs import Job
@@ -26,6 +28,10 @@ def endless() -> None:
     while True:
         jobs.check()
         time.sleep(0.001)
+
+
+def query_of(shape: CacheEntry) -> Any:
+    return SimpleNamespace(shape=shape, job=Job(), time_divisor=1, needs_thread=False)
 
 
 def test_a_busy_database_leaves_threads_for_others(desk: Run) -> None:
@@ -103,29 +109,28 @@ def test_a_short_query_that_turns_out_long_leaves_the_loop(desk: Run) -> None:
     """It begins again in a thread."""
 
     async def test(desk: Desk) -> None:
-        server = desk.api.server
-        for _ in range(QUERY_SHORT_RUNS):
-            server.query_threads.pace.note("text", 0)
-
         def call() -> Any:
             return endless() if threading.current_thread() is threading.main_thread() else "in a thread"
 
-        assert await server.query_threads.answer("text", server.clock, call) == "in a thread"
+        assert await desk.api.server.query_threads.answer(query_of(CacheEntry(1)), call) == "in a thread"
 
     desk(test)
 
 
-def test_short_queries_do_not_pass_those_of_their_text_that_wait_for_a_thread(desk: Run) -> None:
-    """Otherwise the waiting ones would starve when their text returns to a busy loop."""
+def test_short_queries_do_not_pass_those_of_their_shape_that_wait_for_a_thread(desk: Run) -> None:
+    """Otherwise the waiting ones would starve when their shape returns to a busy loop."""
 
     async def test(desk: Desk) -> None:
-        threads, clock, order = desk.api.server.query_threads, desk.api.server.clock, []
+        threads, order = desk.api.server.query_threads, []
+        shape = CacheEntry(60_000)
+        while not shape.is_slow:
+            shape.note_timeout(0)
         busy = [asyncio.create_task(threads.run(endless)) for _ in range(threads.shares.size)]
-        asked = [asyncio.create_task(threads.answer("text", clock, lambda: order.append("first")))]
+        asked = [asyncio.create_task(threads.answer(query_of(shape), lambda: order.append("first")))]
         await asyncio.sleep(0)
-        for _ in range(QUERY_SHORT_RUNS):
-            threads.pace.note("text", 0)
-        asked.append(asyncio.create_task(threads.answer("text", clock, lambda: order.append("second"))))
+        shape.end_timing(shape.start_timing(), 1)
+        assert not shape.is_slow
+        asked.append(asyncio.create_task(threads.answer(query_of(shape), lambda: order.append("second"))))
         await asyncio.sleep(0)
         busy.pop().cancel()
         await asyncio.gather(*asked)
