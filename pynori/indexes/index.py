@@ -558,7 +558,7 @@ class Index:
         self.merge_errors = with_errors(self.merge_errors, new)
 
     def report_batch(self, document_count: int, duration_ms: float, was_full: bool) -> None:
-        """Add a batch to the statistics. The batches of queries between two announcements count as one."""
+        """Add a batch to the statistics."""
         number = self.batches[-1].number + 1 if self.batches else 1
         began = self.progress.last_indexing or ""
         self.batches.append(BatchReport(number, began, document_count, duration_ms, was_full))

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import math
 import threading
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
@@ -47,12 +48,12 @@ NEAR_ETAGS_MAX: Final = 1_024  # a query leaves a longer way to the worker, and 
 TIME_VALID_MS: Final = 10  # for so long, brief batches state the same time
 
 
-class WorkDone(msgspec.Struct, frozen=True, gc=False):
-    """The sums over all batches of an indexer."""
+class BatchDone(msgspec.Struct, frozen=True, gc=False):
+    """What the statistics of an index show of a batch."""
 
-    document_count: int = 0
-    duration_ms: float = 0.0
-    was_full: bool = False  # the last batch has left more to read
+    document_count: int
+    duration_ms: float
+    was_full: bool  # it has left more to read
 
 
 class Indexer:
@@ -68,7 +69,8 @@ class Indexer:
         self._notify = notify
         self.job = jobs.Job(f"indexes/{database.id}")  # Makes batches with scripts cancellable. Others are short.
         self._lock = threading.Lock()  # held for a batch; guards all that follows
-        self.done = WorkDone()
+        self.batch_count = 0
+        self.unreported: deque[BatchDone] = deque(maxlen=limits.INDEX_BATCHES_SHOWN)  # the worker takes these
         self._is_stopped = False
         self._changed_bytes_max: int = limits.INDEX_BATCH_CHANGED_BYTES_MAX
         # The outcome of the last batch while readers do not see its commit yet. The index has not been told of it.
@@ -78,9 +80,9 @@ class Indexer:
         self._brief = brief_batches_of(index)
         self._now = ""  # the time that brief batches state
         self._now_valid_until_ms = -math.inf
-        self._notified_at: WorkDone | None = None  # what the worker had announced at the last notification
+        self._notified_at: int | None = None  # the value of `announced_count` at the last notification
         # Only the worker sets these.
-        self.announced = self.done
+        self.announced_count = 0
         self.is_syncing = False
         # A query holds this while it waits for the lock, which the worker then leaves alone.
         self._queue = threading.Lock()
@@ -185,8 +187,9 @@ class Indexer:
         except BATCH_ERRORS:  # the worker meets the error in its turn, and reports it
             jobs.check()
         finally:
-            if self.done is not self.announced and (self._notified_at is not self.announced or index.hurry):
-                self._notified_at = self.announced
+            announced_count = self.announced_count
+            if self.batch_count != announced_count and (self._notified_at != announced_count or index.hurry):
+                self._notified_at = announced_count
                 self._notify()
         return None
 
@@ -348,8 +351,9 @@ class Indexer:
         self._count(outcome.documents, outcome.duration_ms, outcome.more)
 
     def _count(self, document_count: int, duration_ms: float, was_full: bool) -> None:
-        done = self.done
-        self.done = WorkDone(done.document_count + document_count, done.duration_ms + duration_ms, was_full)
+        if document_count:
+            self.unreported.append(BatchDone(document_count, duration_ms, was_full))
+        self.batch_count += 1
 
     def _fails_too_often(self, outcome: BatchOutcome) -> bool:
         """Return whether the index must stop. In a shard, the documents of all shards decide that: see `give_up`."""

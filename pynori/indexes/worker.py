@@ -198,7 +198,7 @@ class IndexWorker:
     @property
     def _has_news(self) -> bool:
         """Whether batches have not been announced yet."""
-        return self._indexer.done is not self._indexer.announced
+        return self._indexer.batch_count != self._indexer.announced_count
 
     def _has_work(self) -> bool:
         try:
@@ -344,13 +344,12 @@ class IndexWorker:
         """Tell the rest of the server of the batches since the last announcement, whoever has run them."""
         index = self._index
         indexer = self._indexer
-        before = indexer.announced
-        done = indexer.done
-        if done is before:
+        if not self._has_news:
             return
-        indexer.announced = done
-        if document_count := done.document_count - before.document_count:
-            index.report_batch(document_count, done.duration_ms - before.duration_ms, done.was_full)
+        indexer.announced_count = indexer.batch_count
+        while indexer.unreported:
+            batch = indexer.unreported.popleft()
+            index.report_batch(batch.document_count, batch.duration_ms, batch.was_full)
         index.batch_failure = None
         self._schedule_sync()
         index.move()
