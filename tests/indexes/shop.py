@@ -10,6 +10,7 @@ from pynori.indexes.auto import AutoField, AutoIndexDefinition
 from pynori.indexes.index import Index
 from pynori.indexes.indexes import Indexes
 from pynori.server.server import Server
+from tests.waiting import until
 
 NAME = "shop"
 WAIT_S = 20.0
@@ -67,6 +68,17 @@ class Shop:
         with index.read() as snapshot:
             found = [json.loads(each) for each in snapshot.stored(snapshot.all()) if each]
         return sorted(found, key=json.dumps)
+
+    async def purged(self) -> int:
+        """Purge until some tombstones go, and return their number. An index needs them until its batch is durable."""
+        counts = [0]
+
+        async def purge() -> int:
+            counts.append(await self.database.tombstones.purge())
+            return counts[-1]
+
+        await until(purge)
+        return counts[-1]
 
     async def settle(self, index: Index) -> None:
         assert await index.wait_non_stale(timeout_s=WAIT_S), index.staleness_reasons()

@@ -14,7 +14,7 @@ from pynori_core.documents import DocumentSnapshot
 from pynori_core.index import IndexStore
 
 from pynori import limits
-from pynori.indexes import static_feeder, worker
+from pynori.indexes import indexer, static_feeder
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.maps import LinqMaps
 from tests.indexes.shop import Shop
@@ -39,7 +39,7 @@ def test_scattered_changes(
         await shop.put_all("Orders", orders)
         index = await shop.define("Names", MAP, Reduce=reduce, Fields=STORED)
         await shop.settle(index)
-        monkeypatch.setattr(worker, "page_budget", lambda: count * limits.INDEX_DOCUMENT_BUDGET_BYTES)
+        monkeypatch.setattr(indexer, "page_budget", lambda: count * limits.INDEX_DOCUMENT_BUDGET_BYTES)
         appended = {f"orders/z{number}": {"Name": f"z{number}"} for number in range(count)}
         await shop.put_all("Orders", appended)
         await shop.settle(index)
@@ -82,7 +82,7 @@ def test_scattered_changes_share_a_commit(run: Callable[..., None], monkeypatch:
 
 def test_a_batch_that_is_too_large_is_made_smaller(run: Callable[..., None], monkeypatch: pytest.MonkeyPatch) -> None:
     """The engine's refusal is imitated, since a real one takes a gigabyte."""
-    run_batch = worker.run_batch
+    run_batch = indexer.run_batch
 
     def refusing(*given: Any) -> Any:
         if given[7].changed_bytes_max > 20 * limits.MIB:
@@ -94,7 +94,7 @@ def test_a_batch_that_is_too_large_is_made_smaller(run: Callable[..., None], mon
         index = await shop.define("Names", MAP)
         assert await shop.ids(index, "Name", "a") == ["orders/1"] and not index.errors
 
-    monkeypatch.setattr(worker, "run_batch", refusing)
+    monkeypatch.setattr(indexer, "run_batch", refusing)
     run(steps)
 
 
@@ -115,17 +115,16 @@ def test_one_change_that_many_documents_load(
         text = f"from o in docs.Orders select new {{ o.Text, Rank = {load}.Rank }}"
         index = await shop.define("Ranks", text, Fields=STORED)
         await shop.settle(index)
-        monkeypatch.setattr(worker, "page_budget", lambda: 500 * limits.INDEX_DOCUMENT_BUDGET_BYTES)
-        take, taken = type(index).take, asyncio.Queue[int]()
+        monkeypatch.setattr(indexer, "page_budget", lambda: 500 * limits.INDEX_DOCUMENT_BUDGET_BYTES)
+        report_batch, taken = type(index).report_batch, asyncio.Queue[int]()
 
-        def take_and_pause(self: Any, outcome: Any) -> None:
-            take(self, outcome)
-            if outcome.documents:
-                shop.indexes.pause(index)
-                taken.put_nowait(outcome.documents)
+        def report_and_pause(self: Any, document_count: int, *rest: Any) -> None:
+            report_batch(self, document_count, *rest)
+            shop.indexes.pause(index)
+            taken.put_nowait(document_count)
 
         with monkeypatch.context() as patch:
-            patch.setattr(type(index), "take", take_and_pause)
+            patch.setattr(type(index), "report_batch", report_and_pause)
             await rank(shop, 1)
             assert await taken.get() < 400
         if not restarts:

@@ -101,7 +101,7 @@ def test_tombstones_and_departures_wait_for_those_behind(run: Run) -> None:
         assert await shop.database.tombstones.purge() == 0
         shop.indexes.resume(index)
         assert await shop.ids(index, "Name", "n") == [f"x/{i}" for i in range(5, 10)]
-        assert await shop.database.tombstones.purge() == 5
+        assert await shop.purged() == 5
 
     run(steps)
 

@@ -131,8 +131,7 @@ def test_deletions_are_kept_for_an_index_that_is_behind(run: Run) -> None:
         assert await shop.database.tombstones.purge() == 0
         shop.indexes.resume(index)
         assert await shop.ids(index, "Name", "name 7") == []
-        await asyncio.sleep(0.01)
-        assert await shop.database.tombstones.purge() == 10
+        assert await shop.purged() == 10
 
     run(steps)
 
