@@ -291,17 +291,15 @@ GIL_STEP_SIZE_BYTES: Final = 1 * MIB  # bytes that one native call processes whi
 SERVING_SLICE_US: Final = 300
 SWITCH_INTERVAL_MS: Final = 0.2  # the event loop waits so long for a thread that runs Python, several times a request
 LEFT_CLIENT_WAIT_MS: Final = 25  # between two looks for the client of a query, once it has stopped sending
-QUERY_SHORT_MS: Final = 1.0  # a query with a shorter mean time is answered without a thread
-QUERY_SHORT_TEXTS: Final = 1_024  # queries whose mean time is remembered
-QUERY_SHORT_TEXT_SIZE_MAX: Final = 4 * KIB  # characters; the time of longer queries is not remembered
-QUERY_BRIEF_MS: Final = 0.05  # a prepared query with more CPU time on average goes from a busy event loop to a worker
+QUERY_SHORT_MS: Final = 1.0  # on one processor, a query with a shorter mean time runs without a thread
+QUERY_SHORT_TEXTS: Final = 1_024  # shapes whose plans and mean times one database keeps
+QUERY_SHORT_TEXT_SIZE_MAX: Final = 4 * KIB  # characters; the shape of a longer query is not kept
+QUERY_BRIEF_MS: Final = 0.05  # a native query with more CPU time on average goes from a busy event loop to a worker
 QUERY_BRIEF_MS_MAX: Final = 2  # the highest mean for a worker, since workers neither list nor cancel their queries
 QUERY_WORKER_MS_MAX: Final = 50  # after this time in a worker, a query begins again in a thread
 QUERY_ROWS_BATCH: Final = 256  # rows that become results together
 QUERY_PIECES_SIZE_BYTES: Final = 256 * KIB  # a thread hands an answer over in pieces of this size
-QUERY_NATIVE_SIZE_BYTES_MAX: Final = (
-    1 * MIB
-)  # of a response that the engine writes at once; a larger one goes in pieces
+QUERY_NATIVE_SIZE_BYTES_MAX: Final = 1 * MIB  # of a response that the engine writes at once, and not in pieces
 QUERY_SCAN_SIZE_BYTES: Final = 768 * KIB  # such a piece of a whole collection, which is made fastest
 QUERY_INCLUDED_DOCUMENTS_MAX: Final = 100_000
 QUERY_SORTED_STEP: Final = 4_096  # entries whose values are read together, for a sorter of the user's

@@ -99,7 +99,7 @@ def steps_for_writer(source: str) -> ScriptSteps | None:
 
 
 def steps_for_stored(program: Program, id_paths: Sequence[Sequence[str]]) -> ScriptSteps | None:
-    """The steps of a script that a prepared query runs over stored documents; None when it is not simple.
+    """The steps of a script that the engine runs over stored documents for a query; None when it is not simple.
 
     The names after the first are those of loaded documents. Each has the path of its id, which begins with an earlier
     name. One more name may follow, for the value that is given with each document.
@@ -777,7 +777,7 @@ class _ProjectionCompiler(_Compiler):
 
 
 class _StoredCompiler(_ProjectionCompiler):
-    """An expression of a prepared query, which reads stored documents and loads others itself."""
+    """An expression in a native stage of a query, which reads stored documents and loads others itself."""
 
     def __init__(self, program: Program, id_paths: Sequence[Sequence[str]]) -> None:
         super().__init__(program)

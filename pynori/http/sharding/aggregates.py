@@ -51,7 +51,7 @@ async def respond(orchestrator: Orchestrator, query: QueryRequest) -> Answer:
         return await settle(orchestrator.forward(orchestrator.any_shard()))
     return await orchestrator.send(
         orchestrator.any_shard(),
-        method="POST",  # the handlers of POST skip prepared queries when the URL has a key such as `merged`
+        method="POST",  # also for a GET, whose query becomes the body
         query="&".join(filter(None, (request.query_text, f"{MERGED}=true"))),
         body=body_for_url(request) if request.method == "GET" else None,
         fields=request.fields,

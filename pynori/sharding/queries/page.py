@@ -44,7 +44,7 @@ from pynori.sharding.shards import Shards, together
 
 INDEX_CALL: Final = "query index"
 
-OpenQuickly = Callable[[Sequence[Shard]], list[Opening] | None]  # tries the fast path on this node's instances
+OpenQuickly = Callable[[Sequence[Shard]], list[Opening] | None]  # tries the native stages on this node's shards
 
 encode_request = msgspec.json.Encoder().encode
 
@@ -124,12 +124,12 @@ class ShardedQuery:
                 return
             added_shares |= needed_shares
             totals = totals | add_up(cursor.opening.shares for cursor in self.cursors)
-            open_quickly = None  # the fast path knows no totals
+            open_quickly = None  # the native stages know no totals
 
     def _open_here(self, open_quickly: OpenQuickly | None) -> list[tuple[Cursor, bool]]:
-        """Try to open the parts of this node's shards by the fast path.
+        """Try to open the parts of this node's shards with native stages.
 
-        Return the cursors that still have to be opened by a call, each with whether that call may try the fast path.
+        Return the cursors that still have to be opened by a call, each with whether that call may try them.
         """
         if open_quickly is None:
             return [(cursor, False) for cursor in self.cursors]
