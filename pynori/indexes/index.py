@@ -31,7 +31,7 @@ from pynori.indexes.extension_feeder import ExtensionFeeder
 from pynori.indexes.feeders import has_output
 from pynori.indexes.feeding import HILO, Feeder, last_changes
 from pynori.indexes.fields import FieldOptions
-from pynori.indexes.moment import Moment
+from pynori.indexes.moment import CatchesUp, Moment
 from pynori.indexes.output import OutputPermit
 from pynori.indexes.progress import IndexingError, IndexProgress, read_errors, with_errors, write_errors
 from pynori.indexes.references import References
@@ -46,7 +46,6 @@ if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
 
     from pynori.documents.database import Database
-    from pynori.indexes.indexer import Indexer
     from pynori.runtime.time.clock import Clock
     from pynori.vectors.embedder import Embedder
 
@@ -152,7 +151,7 @@ class Index:
 
     def _read_progress(self) -> None:
         """Set what its batches change, from its last commit."""
-        self.indexer: Indexer | None = None  # None until it has a worker
+        self.indexer: CatchesUp | None = None  # None until it has a worker
         self.progress = IndexProgress()  # of the last commit that readers see
         self.durable_progress: IndexProgress | None = None  # what a crash would leave, if that may be less
         # Documents with this last etag are known to need nothing more than readers see. The engine reads it, too.

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
 if TYPE_CHECKING:
+    from contextlib import AbstractContextManager
+
     from pynori_core.documents import DocumentSnapshot
     from pynori_core.index import IndexSnapshot
 
@@ -26,3 +28,14 @@ class Moment(msgspec.Struct, gc=False):
     def close(self) -> None:
         self.documents.close()
         self.entries.close()
+
+
+class CatchesUp(Protocol):
+    """What queries need of an `Indexer`, which describes each member."""
+
+    @property
+    def is_near(self) -> bool: ...
+    def catch_up_briefly(self, wait_s: float = 0) -> Moment | None: ...
+    def catch_up(self, end_ms: float) -> Moment | None: ...
+    def catch_up_with(self, documents: DocumentSnapshot, end_ms: float) -> Moment | None: ...
+    def locked(self, end_ms: float) -> AbstractContextManager[bool]: ...
