@@ -11,11 +11,10 @@ Run = Callable[[Callable[[Desk], Awaitable[None]]], None]
 
 
 async def repeated(desk: Desk, text: str, **body: Any) -> list[Any]:
-    """The results of a query: ids, or projections. It comes often enough for the fast paths, which must agree."""
+    """The results of a query: ids, or projections. Its cached shape must give the same as its first call."""
     ask = desk.results if " select " in text else desk.ids
     first = await ask(text, WaitForNonStaleResults=True, **body)
-    for _ in range(3):
-        assert await ask(text, WaitForNonStaleResults=True, **body) == first, text
+    assert await ask(text, WaitForNonStaleResults=True, **body) == first, text
     return first
 
 

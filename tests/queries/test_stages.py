@@ -19,6 +19,7 @@ from pynori.documents.time_rules import ARCHIVAL, Sweeper
 from pynori.limits import QUERY_NATIVE_SIZE_BYTES_MAX, QUERY_SHORT_TEXT_SIZE_MAX
 from pynori.queries.match.matcher import Matcher
 from pynori.queries.pipeline.cache import NO_FLAGS
+from pynori.queries.results.projection import MetadataOnly
 from pynori.queries.threads import QueryThreads
 from tests.http.test_time_rules import NOON
 from tests.queries.conftest import IN_PYTHON, TIMES
@@ -229,6 +230,18 @@ def test_native_and_python_stages_agree(desk, monkeypatch, part):
                     in_workers += 1
             assert answered >= 4, text
         assert in_workers > 20
+
+    desk(test)
+
+
+@pytest.mark.parametrize("is_stream", [False, True])
+def test_the_desk_notices_stages_that_disagree(desk, monkeypatch, is_stream):
+    monkeypatch.setattr("pynori.queries.pipeline.projection.projector_of", lambda query, sources: MetadataOnly())
+
+    async def test(desk):
+        await desk.put("users/1", "Users", Age=1)
+        with pytest.raises(AssertionError, match="select Age"):
+            await (desk.lines if is_stream else desk.ask)("from Users select Age")
 
     desk(test)
 

@@ -38,7 +38,7 @@ def test_a_projection_keeps_the_digits_of_its_parameters(desk: Run, text: str) -
             assert answer.status == 200 and b"\n" not in answer.body.strip(), answer
             return json.loads(answer.body, parse_float=Decimal)
 
-        for _ in range(4):  # the later ones meet the fast paths
+        for _ in range(4):  # the later ones meet a cached shape
             first = await ask("POST", "queries", query)
             assert first_of(first["Results"]) == EXPECTED
         assert first_of((await ask("POST", "streams/queries", query))["Results"]) == EXPECTED
