@@ -21,7 +21,7 @@ import msgspec
 
 from pynori import limits
 from pynori.api import frameworks, queries
-from pynori.api.backend import Command, Connected, Load, Question, Transaction
+from pynori.api.backend import Command, Connected, Load, Query, Question, Transaction
 from pynori.api.collection import Collection, collection_of, several
 from pynori.api.document import Document
 from pynori.api.documents import Documents
@@ -279,12 +279,13 @@ class Session:
         get_response = None if sources else self._later(request)
 
         def results() -> Results[Any]:
-            # Record the versions of the source documents first, so that any later change to one of them fails the
-            # commit.
-            if sources:
+            if get_response is not None:
+                answer = fresh_answer(get_response(), options)
+            else:
+                assert sources is not None
                 guard = queries.request(sources, queries.used_in(sources, event.parameters), options)
-                self._guard(fresh_answer(self._later(guard)(), options))
-            answer = fresh_answer((get_response or self._later(request))(), options)
+                source_answer, answer = self._ask_at_one_moment([(sources, guard), (text, request)])
+                self._guard(source_answer)
             self._guard(answer)
             query_results = Results(answer, partial(self._found, collection), collection.model.kind)
             query_results.read_related = self._related
@@ -292,6 +293,22 @@ class Session:
             return query_results
 
         return results
+
+    def _ask_at_one_moment(self, requests: Sequence[tuple[str, Query]]) -> list[Answer]:
+        """Run queries, each given with its RQL, on the same documents.
+
+        If the database cannot ensure that, they run in order. So the documents that a result depends on come first, and
+        any later change to one of them fails the commit.
+        """
+        from pynori.api.querying.one_moment import OneMoment
+
+        self._count_request()
+        options = self._database.options
+        backend = self._database.backend
+        if options.allow_stale:
+            return [read_answer(backend.ask_for_session([query])[0]) for _, query in requests]
+        moment = OneMoment(backend, is_latest=True)
+        return moment.run(lambda: [fresh_answer(moment.ask(text, query), options) for text, query in requests])
 
     def _guard(self, answer: Answer) -> None:
         """Note the included documents. A transaction also notes the version of each result, even of a projection."""

@@ -241,6 +241,47 @@ def test_a_transaction_guards_only_the_versions_that_its_read_returned(db):
     assert attempts == [(limits.BY_QUERY_BATCH + 9) * BALANCE]
 
 
+def test_a_transaction_guards_a_document_that_arrives_while_it_counts(db, monkeypatch):
+    boxes, _ = open_boxes(db)
+    backend = db.connected.backend
+    ask_stamped = backend.ask_stamped
+    arrivals = [lambda: boxes.put({"lead": True}, id="boxes/new")]
+    counts = []
+
+    def ask_then_write(*arguments):
+        response = ask_stamped(*arguments)
+        if arrivals:
+            pool.submit(arrivals.pop()).result()
+        return response
+
+    def count_leads(session):
+        counts.append(session.lazy_count("Boxes", "lead = true").value)
+        if len(counts) == 1:
+            pool.submit(boxes.delete, "boxes/new").result()
+
+    monkeypatch.setattr(backend, "ask_stamped", ask_then_write)
+    with ThreadPoolExecutor(1) as pool:
+        db.transaction(count_leads)
+    assert counts == [2, 1]
+
+
+def test_nearest_neighbours_are_those_of_one_snapshot(db, writing):
+    points = db.collection("Points")
+
+    def move_lead(generator):
+        leader = generator.randrange(20)
+        with db.batch() as batch:
+            for number in range(20):
+                points.put({"lead": number == leader, "at": [1.0, number]}, id=f"points/{number}", batch=batch)
+
+    move_lead(random.Random(SEED))
+    F = points.fields
+    with writing(move_lead):
+        for _ in range(4):
+            matches = points.where(F.lead == True).nearest([1.0, 0.0], 2, field=F.at)  # noqa: E712
+            assert [match.value["lead"] for match in matches] == [True]
+
+
 def test_a_read_begins_again_when_its_snapshot_is_lost(db, monkeypatch):
     accounts, transfer = open_accounts(db, limits.BY_QUERY_BATCH + 10)
     backend = db.connected.backend
