@@ -142,6 +142,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("RQL_DEPTH_MAX", "nesting of conditions", "Use `in` instead of many `or`."),
         Limit("RQL_IN_TERMS_MAX", "values of one `in (...)`", "Pass the values as one parameter."),
         Limit("QUERY_WAIT_MS_MAX", "the wait for an index", "Retry the query."),
+        Limit("QUERY_SNAPSHOTS_MAX", "snapshots held for reads from Python", "Run fewer long reads at once."),
         Limit("QUERY_INCLUDED_DOCUMENTS_MAX", "included documents", "Ask for smaller pages."),
         Limit("QUERY_SORT_VALUES_MAX", "values for a custom sorter", "Index the sort key."),
         Limit("QUERY_TEXT_PART_SIZE_BYTES_MAX", "a prefix, suffix or pattern of strings", "Compare it in a `filter`."),
