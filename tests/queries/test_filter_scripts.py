@@ -139,6 +139,7 @@ def test_a_batch_ends_with_the_line_that_reaches_the_size_limit(desk: Run, monke
 def test_a_script_for_a_child_process_leaves_the_event_loop(desk: Run, text: str) -> None:
     async def body(desk: Desk) -> None:
         await put_numbers(desk, 30)
+        await desk.ask(text, flags=IN_PYTHON)  # a child may take longer to start than a native scan may last
         result = await run_in_thread(desk, text)
         assert [document["n"] for document in result["Results"]] == [7, 17]
         assert pipelines_of(desk).try_run(body_of(text), NO_FLAGS).needs_thread
