@@ -31,9 +31,7 @@ from tests.queries.stages import (
     settled,
 )
 
-PLAN_REQUEST = (
-    "pynori.http.handlers.queries.plan_request"  # only an unusual request calls it
-)
+PLAN_REQUEST = "pynori.http.handlers.queries.plan_request"  # only an unusual request calls it
 UNTAGGED = TIMES | {"ResultEtag": 0}
 
 
