@@ -105,7 +105,7 @@ def test_without_a_branch_the_uncommitted_files_count_or_else_the_last_commit(ch
         ("pynori/rql/deleted.py", {PARSER, PAGE}, set()),
         ("pynori/http/sharding/writes.py", {HTTP}, {WRITES}),
         ("ext/pynori_core/trees/cursor.pyx", {CORE}, set()),
-        ("ext/pynori_core/plans/prepared.pyx", {PLANS}, {CORE}),
+        ("ext/pynori_core/plans/stages.pyx", {PLANS}, {CORE}),
         (PARSER, {PARSER}, set()),
         ("tests/rql/test_deleted.py", set(), set()),
         ("tests/rql/samples.py", {PARSER}, {PLANS}),

@@ -26,6 +26,8 @@ from pynori_core.storage cimport env_begin_read, env_end_read, env_last_txn
 
 cdef enum:
     MEAN_RUNS = 64                     # the moving mean covers about this many measured runs
+    # A run counts for at most this many times the bound of a slow shape. The first may import modules and fill caches.
+    SAMPLE_FACTOR_MAX = 12
     MEASURED_ONE_IN = 8                # later runs on the loop are sampled, since reading CPU time is a system call
     RETRY_TIME_DIVISOR = 5             # a run that has timed out is tried once more, with a fifth of the time
     SPARE_SNAPSHOTS_MAX = 8            # index snapshots that a shape keeps for reuse
@@ -111,7 +113,7 @@ cdef class CacheEntry:
 cdef void record_time(CacheEntry entry, double taken_ms) noexcept:
     """Add the CPU time of a run to the mean of its shape, and decide whether the shape is slow."""
     cdef double bound_ms = entry.slow_ms / 2 if entry.is_slow else entry.slow_ms
-    entry.mean_ms += (taken_ms - entry.mean_ms) / MEAN_RUNS
+    entry.mean_ms += (min(taken_ms, entry.slow_ms * SAMPLE_FACTOR_MAX) - entry.mean_ms) / MEAN_RUNS
     entry.is_slow = entry.mean_ms > bound_ms
 
 

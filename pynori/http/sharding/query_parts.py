@@ -65,7 +65,7 @@ async def plan_without_index(server: Server, group_name: str, request: QueryRequ
     return await gil.run(request.is_long, lambda: plan(parsed(request), request, values)), values
 
 
-def open_quickly(server: Server, request: QueryRequest, shards: Sequence[Shard]) -> list[Opening] | None:
+def open_on_loop(server: Server, request: QueryRequest, shards: Sequence[Shard]) -> list[Opening] | None:
     """Try the native stages on this node's instances of some shards, without a call."""
     try:
         instances = [server.sharding.calls.find(shard.name, shard.group_id) for shard in shards]
@@ -103,11 +103,11 @@ class QueryParts:
         known: Shares,
         wants_ids: bool,
         new_index: int,
-        may_be_quick: bool,
+        may_run_natively: bool,
     ) -> Opening | Awaitable[Opening | Streamed]:
         """Open a part. If it stays open, its opening comes with its id and its lease."""
         request = decode_request(request_json)
-        if may_be_quick and (openings := open_natively([pipelines_of(self._server, opened)], request)):
+        if may_run_natively and (openings := open_natively([pipelines_of(self._server, opened)], request)):
             return openings[0]
         return self._open_part(opened, request, known, wants_ids, NewIndex(new_index))
 

@@ -15,7 +15,7 @@ from pynori.http.core.response import Answer, Response, StreamResponse, encode_j
 from pynori.http.core.shapes import as_pynori_error
 from pynori.http.handlers.queries import NODE_FAILURE, log
 from pynori.http.sharding.orchestrator import Orchestrator
-from pynori.http.sharding.query_parts import open_quickly, plan_without_index
+from pynori.http.sharding.query_parts import open_on_loop, plan_without_index
 from pynori.limits import QUERY_PIECES_SIZE_BYTES
 from pynori.queries.request import QueryRequest
 from pynori.queries.results import tables
@@ -33,7 +33,7 @@ async def open_query(orchestrator: Orchestrator, request: QueryRequest) -> Shard
     """Open a query of documents on the shards. The caller must close it."""
     plan, values = await plan_without_index(orchestrator.request.server, orchestrator.map.record_name, request)
     query = ShardedQuery(orchestrator.shards, orchestrator.map, request, plan, values, wants_ids=False)
-    await query.open(partial(open_quickly, orchestrator.request.server, request))
+    await query.open(partial(open_on_loop, orchestrator.request.server, request))
     return query
 
 

@@ -44,7 +44,7 @@ from pynori.sharding.shards import Shards, together
 
 INDEX_CALL: Final = "query index"
 
-OpenQuickly = Callable[[Sequence[Shard]], list[Opening] | None]  # tries the native stages on this node's shards
+OpenOnLoop = Callable[[Sequence[Shard]], list[Opening] | None]  # tries the native stages on this node's shards
 
 encode_request = msgspec.json.Encoder().encode
 
@@ -87,11 +87,11 @@ class ShardedQuery:
 
     # ---- opening
 
-    async def open(self, open_quickly: OpenQuickly | None = None) -> None:
+    async def open(self, open_on_loop: OpenOnLoop | None = None) -> None:
         """Find the matches on all shards. Raises ShardMoved, ShardUnavailable, and the errors of the query."""
         try:
             try:
-                await self._open_parts(NewIndex.REFUSE, open_quickly)
+                await self._open_parts(NewIndex.REFUSE, open_on_loop)
             except IndexDoesNotExist:
                 if self.plan.requirements is None or not self.request.creates_index:
                     raise
@@ -105,7 +105,7 @@ class ShardedQuery:
             await self.aclose()
             raise
 
-    async def _open_parts(self, new_index: NewIndex, open_quickly: OpenQuickly | None) -> None:
+    async def _open_parts(self, new_index: NewIndex, open_on_loop: OpenOnLoop | None) -> None:
         """Open the part of each shard, and open them all again for as long as one needs a total that it lacks."""
         totals: Shares = {}
         added_shares: set[tuple[int, str]] = (
@@ -114,9 +114,9 @@ class ShardedQuery:
         for _ in range(ROUNDS_MAX):
             await self.aclose()
             self.cursors = [Cursor(self.shards, shard) for shard in self._needed_shards()]
-            if unopened := self._open_here(open_quickly):
+            if unopened := self._open_here(open_on_loop):
                 arguments = (encode_request(self.request), totals, self._wants_ids, new_index)
-                await together(cursor.open((*arguments, may_be_quick)) for cursor, may_be_quick in unopened)
+                await together(cursor.open((*arguments, may_run_natively)) for cursor, may_run_natively in unopened)
             needed_shares = {
                 (cursor.shard.number, name) for cursor in self.cursors for name in needed_names(cursor.opening.shares)
             }
@@ -124,14 +124,14 @@ class ShardedQuery:
                 return
             added_shares |= needed_shares
             totals = totals | add_up(cursor.opening.shares for cursor in self.cursors)
-            open_quickly = None  # the native stages know no totals
+            open_on_loop = None  # the native stages know no totals
 
-    def _open_here(self, open_quickly: OpenQuickly | None) -> list[tuple[Cursor, bool]]:
+    def _open_here(self, open_on_loop: OpenOnLoop | None) -> list[tuple[Cursor, bool]]:
         """Try to open the parts of this node's shards with native stages.
 
         Return the cursors that still have to be opened by a call, each with whether that call may try them.
         """
-        if open_quickly is None:
+        if open_on_loop is None:
             return [(cursor, False) for cursor in self.cursors]
         node_tag = self.shards.network.node_tag
         local_cursors = []
@@ -141,7 +141,7 @@ class ShardedQuery:
                 local_cursors.append(cursor)
             else:
                 unopened.append((cursor, True))
-        openings = open_quickly([cursor.shard for cursor in local_cursors]) if local_cursors else None
+        openings = open_on_loop([cursor.shard for cursor in local_cursors]) if local_cursors else None
         if openings is None:
             return unopened + [(cursor, False) for cursor in local_cursors]
         for cursor, opening in zip(local_cursors, openings, strict=True):
