@@ -140,6 +140,8 @@ class IndexWorker:
         self._task: asyncio.Task[None] | None = None
         self._stopping = False
         self._last_commit_ms = -1e9
+        self._was_awaited = False  # a query has run the last batch, or has waited for it
+        self._put_off_until_ms = -1e9  # until then, only a batch for which somebody waits may begin
         self._is_streaming = False  # the last batch has caught up with many writes
         # The bytes that the store had written when `_throttle_writes` last counted them.
         self._written_bytes: int | None = None
@@ -186,6 +188,7 @@ class IndexWorker:
         while not self._stopping:
             await self._woken.wait()
             self._woken.clear()
+            self._leave_time_for_a_query()
             while not self._stopping and (self._has_news or self._is_sync_due or self._has_work()):
                 await self._wait_for_interval()
                 await self._let_writes_gather()
@@ -208,13 +211,21 @@ class IndexWorker:
         except Corrupt:
             return False  # the database reports its own damage, and is opened again after a lost page
 
+    def _leave_time_for_a_query(self) -> None:
+        """Put off the first batch after an idle time, if a query is likely to come and publish it without a sync."""
+        if self._was_awaited and self._index.definition.priority != "High":
+            self._put_off_until_ms = self._clock.monotonic_ms() + limits.INDEX_BATCH_INTERVAL_MS
+
     async def _wait_for_interval(self) -> None:
         """Wait until the interval since the last commit has passed."""
         index = self._index
         while not self._stopping:
             # While somebody waits for the index, only the interval of its settings applies.
-            interval_ms = index.settings.interval_ms if index.hurry else self._interval_ms()
-            left_ms = self._last_commit_ms + interval_ms - self._clock.monotonic_ms()
+            if index.hurry:
+                due_ms = self._last_commit_ms + index.settings.interval_ms
+            else:
+                due_ms = max(self._last_commit_ms + self._interval_ms(), self._put_off_until_ms)
+            left_ms = due_ms - self._clock.monotonic_ms()
             if left_ms <= 0 or not await self._pause(left_ms):
                 return
 
@@ -273,6 +284,7 @@ class IndexWorker:
             return await self._batch() if self._has_work() else True
         # While queries run the batches, one of the worker's would only keep them waiting.
         self._last_commit_ms = self._clock.monotonic_ms()
+        self._was_awaited = True
         self._is_streaming = False
         self._announce()
         return True
@@ -301,6 +313,7 @@ class IndexWorker:
                 await self._pause(limits.INDEX_STREAM_STEP_MS)
             return True
         self._last_commit_ms = self._clock.monotonic_ms()
+        self._was_awaited = index.hurry > 0
         self._is_streaming = not outcome.more and outcome.documents >= limits.INDEX_STREAM_DOCUMENTS_MIN
         self._announce()
         return True

@@ -21,7 +21,7 @@ from pynori.drill.launcher import LaunchedServer
 from pynori.indexes import worker
 from pynori.indexes.index import Index
 from tests.http.conftest import opened_api
-from tests.indexes.published_crash import SOURCES, fill, find_red, has_worker_begun, index_of, postpone_workers
+from tests.indexes.published_crash import HOUR_MS, SOURCES, fill, find_red, has_worker_begun, index_of, postpone_workers
 from tests.queries.conftest import Desk, opened_desk
 from tests.queries.moment_queries import INDEXES
 from tests.queries.moments import WAIT, HttpClient, define_indexes, plain_calls, run_beside_writers
@@ -92,6 +92,37 @@ def test_a_put_and_a_waiting_query_cost_a_folder_one_sync(db: pynori.Database, s
         assert len(db.query(f"from {source} where color = $color", color=f"color {number}")) == 1
     assert db.backend.store.environment()["syncs"] == database_syncs + PAIRS
     assert syncs_of(index) == index_syncs
+
+
+def test_a_put_and_a_waiting_query_cost_one_sync_after_an_idle_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The interval between two batches is over, so nothing else keeps the worker from committing before the query."""
+    monkeypatch.setattr(worker, "SYNC_INTERVAL_MS", HOUR_MS)
+
+    async def test() -> None:
+        async with opened_api(data_dir=tmp_path) as api:
+            desk = Desk(api)
+            indexes = api.server.databases.find("db").indexes
+            text = "from Items where color = 'red'"
+            index = indexes.find((await desk.ask(text, **WAIT))["IndexName"])
+
+            async def is_published() -> bool:
+                await desk.put("items/1", "Items", color="red")
+                await desk.ask(text, **WAIT)
+                return index.durable_progress is not None
+
+            await until(is_published)
+            await until(lambda: index.indexer.announced_count == index.indexer.batch_count)
+            monkeypatch.setattr(limits, "INDEX_BATCH_INTERVAL_MS", HOUR_MS)
+            indexes._workers[index]._last_commit_ms -= 2 * HOUR_MS
+            sync_count = syncs_of(index)
+            await desk.put("items/2", "Items", color="red")
+            await asyncio.sleep(0.05)  # the query is on its way, and the worker has its chance
+            assert await desk.ids(text, **WAIT) == ["items/1", "items/2"]
+            assert syncs_of(index) == sync_count
+
+    uvloop.run(test())
 
 
 def publish_a_batch(db: pynori.Database, source: str) -> tuple[Index, int]:
