@@ -70,7 +70,6 @@ class Indexer:
         self.job = jobs.Job(f"indexes/{database.id}")  # Makes batches with scripts cancellable. Others are short.
         self._lock = threading.Lock()  # held for a batch; guards all that follows
         self.batch_count = 0
-        self.unreported: deque[BatchDone] = deque(maxlen=limits.INDEX_BATCHES_SHOWN)  # the worker takes these
         self._is_stopped = False
         self._changed_bytes_max: int = limits.INDEX_BATCH_CHANGED_BYTES_MAX
         # The outcome of the last batch while readers do not see its commit yet. The index has not been told of it.
@@ -86,6 +85,8 @@ class Indexer:
         self.is_syncing = False
         # A query holds this while it waits for the lock, which the worker then leaves alone.
         self._queue = threading.Lock()
+        self._unreported: deque[BatchDone] = deque(maxlen=limits.INDEX_BATCHES_SHOWN)
+        self._unreported_lock = threading.Lock()  # the event loop takes it, and so cannot wait for a batch
 
     # ------------------------------------------------------------ for queries
 
@@ -242,6 +243,13 @@ class Indexer:
         finally:
             self._lock.release()
 
+    def take_unreported(self) -> list[BatchDone]:
+        """Return the batches that have ended since the last call."""
+        with self._unreported_lock:
+            batches = list(self._unreported)
+            self._unreported.clear()
+        return batches
+
     @property
     def is_settled(self) -> bool:
         """Whether readers see the last batch."""
@@ -352,7 +360,8 @@ class Indexer:
 
     def _count(self, document_count: int, duration_ms: float, was_full: bool) -> None:
         if document_count:
-            self.unreported.append(BatchDone(document_count, duration_ms, was_full))
+            with self._unreported_lock:
+                self._unreported.append(BatchDone(document_count, duration_ms, was_full))
         self.batch_count += 1
 
     def _fails_too_often(self, outcome: BatchOutcome) -> bool:

@@ -360,8 +360,7 @@ class IndexWorker:
         if not self._has_news:
             return
         indexer.announced_count = indexer.batch_count
-        while indexer.unreported:
-            batch = indexer.unreported.popleft()
+        for batch in indexer.take_unreported():
             index.report_batch(batch.document_count, batch.duration_ms, batch.was_full)
         index.batch_failure = None
         self._schedule_sync()

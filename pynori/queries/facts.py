@@ -24,8 +24,6 @@ class Facts(msgspec.Struct):
     result_etag: int
     is_stale: bool = False
     last_etag: int = 0  # of the documents that the query reads
-    index_time: str = ""
-    query_time: str = ""
     total: int = 0
     skipped: int = 0  # matches that gave no result
     scanned: int | None = None  # matches that the `filter` has tested; None without a filter
@@ -47,8 +45,8 @@ class Facts(msgspec.Struct):
             "DurationInMs": int(clock.monotonic_ms() - began_ms),
             "IncludedPaths": [path.text for path in included_paths] or None,
             "IndexName": self.index_name,
-            "IndexTimestamp": self.index_time or now,
-            "LastQueryTime": self.query_time or now,
+            "IndexTimestamp": now,
+            "LastQueryTime": now,
             "IsStale": self.is_stale,
             "ResultEtag": self.result_etag,
             "NodeTag": self.node_tag,
@@ -66,7 +64,7 @@ class Facts(msgspec.Struct):
             "IsStale": self.is_stale,
             "IndexName": self.index_name,
             "TotalResults": self.total,
-            "IndexTimestamp": self.index_time or wire_time(clock.now()),
+            "IndexTimestamp": wire_time(clock.now()),
         }
 
 

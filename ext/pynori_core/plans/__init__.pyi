@@ -313,6 +313,7 @@ class Binding:
 
     pipeline: Any
     stages: NativeStages | None
+    add_members: Callable[[Written, DocumentSnapshot, dict[str, Any]], bytes] | None
     index: Any
     store: IndexStore | None
     open_moment: Callable[[], object] | None

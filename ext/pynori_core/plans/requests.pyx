@@ -1,4 +1,4 @@
-"""Finds the pipeline for the body of a request, and runs it at once if all its stages are native and quick.
+"""Finds the pipeline for the body of a request, and runs it at once if native stages write its results quickly.
 
 The shape of a query is its text without literals. Each shape has a `CacheEntry`, with the mean CPU time of its runs and
 a `Binding` to the index that serves it at present. The mean decides where the next request runs:
@@ -55,7 +55,8 @@ cdef class Finished:
 cdef class Binding:
     """The pipeline of a shape for the index that serves it at present. Python sets the fields, and then leaves them."""
     cdef public object pipeline
-    cdef public NativeStages stages    # None unless they are all that the pipeline has, and may run without a job
+    cdef public NativeStages stages    # None unless they write the results, and may run without a job
+    cdef public object add_members     # the Python stage that follows them, if any; returns JSON members
     cdef public object index           # None if the query reads documents directly
     cdef public IndexStore store       # of that index
     cdef public object open_moment     # returns a Moment of the index for the query, or None if that would block
@@ -450,6 +451,8 @@ cdef bint should_use_workers(QueryRequests requests, Call call, Workers workers)
         return False
     if call.binding.stages.filters_in_batches:
         return False                   # a worker has no job that could limit or cancel a script
+    if call.binding.add_members is not None:
+        return False                   # the loop would still have most of the work
     cdef bint is_loop_busy = monotonic_ns() - requests.brief_run_ended_ns < entry.mean_ms * 1e6
     if not (entry.is_slow or is_loop_busy or workers.pool.pending_count):
         return False
@@ -502,7 +505,11 @@ cdef Finished call_finish(Call call, Run run):
     cdef bytes fields = call.binding.response_fields
     cdef uint64_t total = total_of(&run.work)
     cdef uint64_t count_after_skip = answer.finding.total - min(answer.skip, answer.finding.total)
+    cdef bytes members
     run_check(run)
+    if call.binding.add_members is not None:
+        members = call.binding.add_members(written_of(run, 0), call.documents, call.parameters)
+        append_text(output, Text(members, len(members)))
     if answer.is_filtered:
         append_number(output, b',"ScannedResults":', answer.tested)
     append_number(output, b',"TotalResults":', total)

@@ -1,7 +1,7 @@
 """The pipelines of one database: a cache of query shapes, each bound to the index that serves it.
 
 The base class `QueryRequests` is compiled, and does what every request needs. It finds the shape, checks that its
-binding is current, and runs a pipeline whose stages are all native. It calls the methods here for the rare work:
+binding is current, and runs a pipeline whose results are native. It calls the methods here for the rare work:
 planning a shape, and finding its index.
 """
 
@@ -38,6 +38,7 @@ from pynori.queries.pipeline.stages import Pipeline
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.plan.planner import Access
 from pynori.queries.request import QueryRequest, from_body
+from pynori.queries.threads import WouldBlock
 from pynori.queries.values import CompareExchange, Values
 from pynori.rql.optional import evaluate_tests
 from pynori.runtime.scheduling import jobs
@@ -47,10 +48,12 @@ if TYPE_CHECKING:
     from datetime import datetime
 
     from pynori_core.documents import DocumentSnapshot
+    from pynori_core.plans import Written
 
     from pynori.documents.database import Database
     from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
+    from pynori.queries.pipeline.written import Members
     from pynori.queries.running import RunningQueries
     from pynori.rql.ast import Query
     from pynori.runtime.scheduling.turns import Turns
@@ -111,7 +114,7 @@ class Pipelines(QueryRequests):
 
     decoding_errors = (msgspec.DecodeError, UnicodeDecodeError, RecursionError, OverflowError)
     declining_errors = DECLINING_ERRORS
-    blocking_errors = (ScriptWouldBlock,)
+    blocking_errors = (ScriptWouldBlock, WouldBlock)
     lock_wait_s = 0.0  # how long `try_run` may wait for another thread's batch of an index
 
     def __init__(self, database: Database, indexes: Indexes, clock: Clock, running: RunningQueries) -> None:
@@ -229,6 +232,8 @@ class Pipelines(QueryRequests):
             shape.binding = None
             return None
         binding.pipeline = pipeline
+        if pipeline.members.stage_count:
+            binding.add_members = partial(self._members_json, pipeline.members)
         if index is not None:
             binding.index = index
             binding.store = index.store
@@ -257,13 +262,21 @@ class Pipelines(QueryRequests):
         return index
 
     def _may_run_without_job(self, pipeline: Pipeline) -> bool:
-        """Return whether the native stages of a pipeline, if it has any, are all that a response needs."""
+        """Return whether the native stages of a pipeline, if it has any, need nothing that a job provides."""
         shape = pipeline.shape
         if self.lists_every_query or shape.options.streams or shape.calls_model or shape.is_timed:
             return False
-        if self.database.query_memory.size_bytes_max and (shape.selects_by_terms or shape.is_distinct):
-            return False  # these may need much memory, which only a job counts
-        return not (pipeline.includes.has_members or pipeline.includes.is_explained)
+        may_need_much_memory = shape.selects_by_terms or shape.is_distinct or pipeline.members.stage_count > 0
+        return not (may_need_much_memory and self.database.query_memory.size_bytes_max)  # only a job counts it
+
+    def _members_json(
+        self, members: Members, written: Written, documents: DocumentSnapshot, parameters: dict[str, Any]
+    ) -> bytes:
+        """Return the members that Python adds to native results, after a comma. Raise WouldBlock if that takes long."""
+        compute = partial(members.of, written, documents, self.values_of(parameters))
+        found = jobs.Job().step(compute, self.loop_ms_max, WouldBlock)
+        self.count_python_stages(members.stage_count)
+        return b"," + encode(found)[1:-1] if found else b""
 
     def _native_parameters(
         self, shape: Shape, parameters: dict[str, Any], documents: DocumentSnapshot

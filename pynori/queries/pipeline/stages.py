@@ -24,7 +24,7 @@ from pynori.queries.match.without_index import without_index
 from pynori.queries.pipeline.native import NativePlanner
 from pynori.queries.pipeline.projection import Projection
 from pynori.queries.pipeline.shape import Shape, etag_options_of
-from pynori.queries.pipeline.written import WrittenResponse
+from pynori.queries.pipeline.written import Members, WrittenResponse
 from pynori.queries.plan.planner import way
 from pynori.queries.request import PAGE_SIZE_MAX
 from pynori.queries.results.by_terms import Finished, RawEntries, through_terms
@@ -92,6 +92,7 @@ class Pipeline(Locked):
             self.unranked_score = 1
         self.plans = None if index is None else IndexPlans(shape.computed, index)
         self.includes = IncludeClause(query)
+        self.members = Members(query, self.includes, self.unranked_score)
         self._is_highlighted = index is not None and bool(included(query, "highlight"))
         self._is_paged_late = query.filter is not None or shape.is_distinct
         is_of_documents = query.select is None or is_intersection(query)
@@ -136,7 +137,7 @@ class Pipeline(Locked):
         if not is_unmatched:
             outcome = self._run_native(native, context, None)
             if isinstance(outcome, Written):
-                return WrittenResponse(context, outcome, self.includes, self.unranked_score)
+                return WrittenResponse(context, outcome, self.members)
             context.job.check()  # it may have given up for its deadline
             if outcome is None or outcome.is_matched:
                 return self.execute(context, page=None if outcome is None else outcome.page)
@@ -154,7 +155,7 @@ class Pipeline(Locked):
             outcome = self._run_native(native, context, page)
             if isinstance(outcome, Written):
                 context.python_stage_count += 1
-                return WrittenResponse(context, outcome, self.includes, self.unranked_score)
+                return WrittenResponse(context, outcome, self.members)
         return self._execution(context, NO_OVERRIDES, found, indexed)
 
     def _run_native(

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from pynori_core.plans import Written
 
     from pynori.queries.context import QueryContext
+    from pynori.queries.values import Values
+    from pynori.rql.ast import Query
 
 _decode_ids = msgspec.json.Decoder(list[str]).decode
 _decode_rows = msgspec.json.Decoder(list[tuple[str, float | None, float | None]]).decode
@@ -41,18 +43,44 @@ class _RowsOnDemand(msgspec.Struct):
         return iter(self.rows)
 
 
+class Members:
+    """The Python stage that follows the native ones. Any thread may use it."""
+
+    __slots__ = ("_query", "_unranked_score", "clause", "stage_count")
+
+    def __init__(self, query: Query, clause: IncludeClause, unranked_score: float | None) -> None:
+        self._query = query
+        self._unranked_score = unranked_score
+        self.clause = clause
+        self.stage_count = clause.has_members + clause.is_explained
+
+    def of(self, written: Written, documents: DocumentSnapshot, values: Values) -> dict[str, Any]:
+        """Return the members of the response that belong to these results."""
+        members: dict[str, Any] = {}
+        if self.clause.has_members:
+            ids = _decode_ids(written.ids)
+            includes = Includes(self.clause, values, NOTHING_INCLUDED, are_whole=True)
+            includes.add_for_members(ids, _RowsOnDemand(documents, ids))
+            members = includes.members(documents)
+        if self.clause.is_explained and (explanations := explanations_of(self._query, values)):
+            for id, score, distance in _decode_rows(written.rows):
+                row = Row(documents, id)
+                row.score = self._unranked_score if score is None else score
+                row.distance = distance
+                explanations.add(row)
+            members["Explanations"] = explanations.found
+        return members
+
+
 class WrittenResponse:
     """Has the same ways to write a response as an `Execution`, and likewise closes its context."""
 
-    __slots__ = ("_clause", "_context", "_unranked_score", "_written", "close", "facts")
+    __slots__ = ("_context", "_members", "_written", "close", "facts")
 
-    def __init__(
-        self, context: QueryContext, written: Written, clause: IncludeClause, unranked_score: float | None
-    ) -> None:
+    def __init__(self, context: QueryContext, written: Written, members: Members) -> None:
         self._context = context
         self._written = written
-        self._clause = clause
-        self._unranked_score = unranked_score
+        self._members = members
         self.close = context.close
         self.facts = facts = context.facts
         facts.total = written.total
@@ -68,30 +96,12 @@ class WrittenResponse:
     def pieces(self) -> Iterator[bytes]:
         """Yield the complete response of /queries."""
         context = self._context
-        members = self._members()
-        ending = self.facts.ending(self._clause.paths, context.clock, context.began_ms)
-        yield b"%b,%b" % (self._written.head, encode(ending | members)[1:])
-
-    def _members(self) -> dict[str, Any]:
-        context = self._context
-        members: dict[str, Any] = {}
-        if self._clause.has_members:
-            context.python_stage_count += 1
-            ids = _decode_ids(self._written.ids)
-            includes = Includes(self._clause, context.values, NOTHING_INCLUDED, are_whole=True)
-            includes.add_for_members(ids, _RowsOnDemand(context.documents, ids))
-            members = includes.members(context.documents)
-        if self._clause.is_explained and (explanations := explanations_of(context.plan.query, context.values)):
-            context.python_stage_count += 1
-            for id, score, distance in _decode_rows(self._written.rows):
-                row = Row(context.documents, id)
-                row.score = self._unranked_score if score is None else score
-                row.distance = distance
-                explanations.add(row)
-            members["Explanations"] = explanations.found
+        context.python_stage_count += self._members.stage_count
+        members = self._members.of(self._written, context.documents, context.values)
         if context.timings is not None:
             members["Timings"] = context.timings.as_json()
-        return members
+        ending = self.facts.ending(self._members.clause.paths, context.clock, context.began_ms)
+        yield b"%b,%b" % (self._written.head, encode(ending | members)[1:])
 
     def _results(self) -> bytes:
         """Return the array of the results."""
