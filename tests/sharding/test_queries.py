@@ -215,7 +215,7 @@ def test_random_queries_give_the_results_of_an_unsharded_database(cluster, fille
 )
 def test_a_query_gives_the_result_of_an_unsharded_database(filled, text):
     same(filled, text, QueryParameters=PARAMETERS)
-    for _ in range(2):  # the second count may take the fast path
+    for _ in range(2):  # the second count finds its pipeline in the cache
         same(filled, re.sub(r" limit \d+(, \d+)?|$", " limit 0", text, count=1), QueryParameters=PARAMETERS)
 
 
@@ -235,7 +235,6 @@ def ids_of(response):
     ],
 )
 def test_a_repeated_query_keeps_its_result_and_its_etag(filled, text):
-    """From its second run on, a plain query takes the fast path."""
     assert len({same(filled, text)["ResultEtag"] for _ in range(4)}) == 1
 
 
@@ -300,7 +299,7 @@ def test_a_script_does_not_fail_for_a_match_after_the_page(filled):
 def test_a_single_shard_refuses_to_load_null_for_a_foreign_document(filled):
     shard = Db(filled.sharded.url, f"{filled.sharded.name}$0")
     for clauses in ("load t.Owner as o select o.Name", "select { Name: load(t.Owner)?.Name }", "include t.Owner"):
-        for _ in range(3):  # also as a prepared query
+        for _ in range(3):  # also with a cached pipeline
             with pytest.raises(Refused):
                 shard.query(f"from Things as t {clauses}")
 

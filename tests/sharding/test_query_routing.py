@@ -90,7 +90,7 @@ def test_a_node_without_a_shard_serves_queries(cluster, plain):
     with cluster.database(2) as db:
         outside = db.through(cluster.nodes[2])
         fill(Pair(plain, outside))
-        compare(plain, outside)  # on the fast path
+        compare(plain, outside)
 
 
 def test_queries_go_to_the_other_instances_of_a_killed_node(own_cluster):

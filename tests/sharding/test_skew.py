@@ -63,7 +63,7 @@ def skewed(cluster):
     ],
 )
 def test_no_shard_decides_by_its_own_documents(skewed, text):
-    for _ in range(3):  # a repeated query may take the fast path
+    for _ in range(3):  # a repeated query has a cached pipeline
         same(skewed, text, QueryParameters={"vector": [1, 2, 0]})
 
 
