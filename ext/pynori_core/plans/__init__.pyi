@@ -241,8 +241,6 @@ class Written:
     """What the native stages have made of a request."""
 
     head: Final[bytes]  # the response up to its totals: results, included documents and highlights
-    results_start: Final[int]  # in `head`, without the brackets
-    results_end: Final[int]
     match_count: Final[int]
     total: Final[int]
     skipped: Final[int]

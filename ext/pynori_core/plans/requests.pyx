@@ -508,7 +508,7 @@ cdef Finished call_finish(Call call, Run run):
     cdef bytes members
     run_check(run)
     if call.binding.add_members is not None:
-        members = call.binding.add_members(written_of(run, 0), call.documents, call.parameters)
+        members = call.binding.add_members(written_of(run, answer.matched_ns), call.documents, call.parameters)
         append_text(output, Text(members, len(members)))
     if answer.is_filtered:
         append_number(output, b',"ScannedResults":', answer.tested)

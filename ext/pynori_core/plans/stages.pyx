@@ -162,7 +162,6 @@ cdef class NativeStages:
 cdef class Written:
     """What the native stages have made of a request."""
     cdef readonly bytes head           # the response up to its totals: results, included documents and highlights
-    cdef readonly size_t results_start, results_end    # in `head`, without the brackets
     cdef readonly uint64_t match_count, total, skipped
     cdef readonly object scanned       # None without a filter
     cdef readonly bytes ids, rows      # JSON arrays, which are empty unless `note_results` has asked for them
@@ -464,8 +463,6 @@ cdef Written written_of(Run run, uint64_t began_ns):
     cdef uint64_t matched_ns = answer.matched_ns or began_ns   # without an index, nothing is matched
     cdef Written written = Written.__new__(Written)
     written.head = answer.output.data[:answer.output.size]
-    written.results_start = answer.start
-    written.results_end = answer.end
     written.match_count = answer.finding.total
     written.total = total_of(&run.work)
     written.skipped = answer.skipped

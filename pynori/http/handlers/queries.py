@@ -1,6 +1,6 @@
 """The HTTP routes of queries: run one, stream its results, delete or patch what it finds, list and cancel running ones.
 
-The engine finishes a short query whose stages are all native (`queries/pipeline/`). Python runs the pipeline of any
+The engine finishes a short query whose results are native (`queries/pipeline/`). Python runs the pipeline of any
 other: on the event loop while that is quick, and otherwise in a thread. A short response is sent at once, a long one as
 a stream, and an unchanged one as status 304. The routes that stream do the same, except that they never respond with
 304.
@@ -56,6 +56,7 @@ from pynori.queries.pipeline.cache import ClusterValues, Flags, Pipelines
 from pynori.queries.pipeline.held import stamp_of
 from pynori.queries.pipeline.planned import PlannedQuery, plan_query
 from pynori.queries.pipeline.stages import QueryResponse
+from pynori.queries.pipeline.streams import as_lines, as_object
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.plan.planner import explanation
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest, from_body, parameters_from_text
@@ -150,12 +151,13 @@ def run_query(request: Request, body: bytes, flags: Flags, form: str) -> Reply:
         cached_etag = request.fields.get(b"if-none-match") if form == RESULTS else None
         outcome = pipelines.try_run(body, flags, server.query_threads.workers, cached_etag)
     if isinstance(outcome, Finished):
-        return finished_response(request, outcome)
+        return finished_response(request, form, outcome)
     if outcome is None:
         return run_as_sent(request, form)
     if isinstance(outcome, Call):
         return run_call(request, pipelines, outcome, form)
-    return Deferred(outcome, partial(finished_response, request), partial(go_on_after_worker, request, pipelines))
+    go_on = partial(go_on_after_worker, request, pipelines, form)
+    return Deferred(outcome, partial(finished_response, request, form), go_on)
 
 
 def pipelines_of(server: Server, opened: OpenDatabase) -> Pipelines:
@@ -168,7 +170,11 @@ def pipelines_of(server: Server, opened: OpenDatabase) -> Pipelines:
     return pipelines
 
 
-def finished_response(request: Request, finished: Finished) -> Response:
+def finished_response(request: Request, form: str, finished: Finished) -> Response:
+    if form == "jsonl":
+        return Response(200, as_lines(finished.body), b"", JSON_LINES)
+    if form == "json":
+        return Response(200, as_object(finished.body), b"", JSON)
     response = tagged_response(request, finished.body, str(finished.etag))
     if finished.is_volatile:
         response.fields += NO_CACHE
@@ -183,11 +189,11 @@ def stamp_field(database: Database, last_etag: int) -> bytes:
     return f"{STAMP_FIELD}: {stamp}\r\n".encode() if stamp else b""
 
 
-async def go_on_after_worker(request: Request, pipelines: Pipelines, error: BaseException) -> Answer:
+async def go_on_after_worker(request: Request, pipelines: Pipelines, form: str, error: BaseException) -> Answer:
     """Run the pipeline of a call at which a worker's native stage has given up. Raise any other error."""
     if not isinstance(error, LeftToPython):
         raise error
-    return await settle(run_call(request, pipelines, error.args[0], RESULTS))
+    return await settle(run_call(request, pipelines, error.args[0], form))
 
 
 def run_call(request: Request, pipelines: Pipelines, call: Call, form: str) -> Reply:

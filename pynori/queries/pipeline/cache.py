@@ -264,7 +264,7 @@ class Pipelines(QueryRequests):
     def _may_run_without_job(self, pipeline: Pipeline) -> bool:
         """Return whether the native stages of a pipeline, if it has any, need nothing that a job provides."""
         shape = pipeline.shape
-        if self.lists_every_query or shape.options.streams or shape.calls_model or shape.is_timed:
+        if self.lists_every_query or shape.calls_model or shape.is_timed:
             return False
         may_need_much_memory = shape.selects_by_terms or shape.is_distinct or pipeline.members.stage_count > 0
         return not (may_need_much_memory and self.database.query_memory.size_bytes_max)  # only a job counts it

@@ -14,6 +14,7 @@ import msgspec
 
 from pynori.queries.json_text import encode
 from pynori.queries.match.rows import Row
+from pynori.queries.pipeline.streams import as_lines, as_object
 from pynori.queries.results.execution import NOTHING_INCLUDED, explanations_of
 from pynori.queries.results.includes import IncludeClause, Includes
 
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
 
 _decode_ids = msgspec.json.Decoder(list[str]).decode
 _decode_rows = msgspec.json.Decoder(list[tuple[str, float | None, float | None]]).decode
-_decode_results = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
 class _RowsOnDemand(msgspec.Struct):
@@ -94,7 +94,7 @@ class WrittenResponse:
             context.timings.add("Project", 0)
 
     def pieces(self) -> Iterator[bytes]:
-        """Yield the complete response of /queries."""
+        """Yield the complete response of /queries, in one piece."""
         context = self._context
         context.python_stage_count += self._members.stage_count
         members = self._members.of(self._written, context.documents, context.values)
@@ -103,17 +103,10 @@ class WrittenResponse:
         ending = self.facts.ending(self._members.clause.paths, context.clock, context.began_ms)
         yield b"%b,%b" % (self._written.head, encode(ending | members)[1:])
 
-    def _results(self) -> bytes:
-        """Return the array of the results."""
-        written = self._written
-        return written.head[written.results_start - 1 : written.results_end + 1]
-
     def lines(self) -> Iterator[bytes]:
         """Yield the response of /streams/queries as JSON lines."""
-        start = encode(self.facts.stream_start(self._context.clock))
-        items = [b'{"Item":%b}\n' % result for result in _decode_results(self._results())]
-        yield b"".join([b'{"Stats":%b}\n' % start, *items])
+        yield from map(as_lines, self.pieces())
 
     def object_pieces(self) -> Iterator[bytes]:
         """Yield the response of /streams/queries as one JSON object."""
-        yield b'%b,"Results":%b}' % (encode(self.facts.stream_start(self._context.clock))[:-1], self._results())
+        yield from map(as_object, self.pieces())

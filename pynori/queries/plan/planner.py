@@ -227,4 +227,5 @@ def document_ids(where: Expression, values: Values) -> tuple[str, ...]:
     """The ids that a comparison or an `in` names, once each, in the order in which documents are kept by id."""
     assert isinstance(where, Comparison | In), "needs_index says that this is a condition on ids"
     id_values = values.scalars((where.right,) if isinstance(where, Comparison) else where.options)
-    return tuple(gil.in_order(lower(value) for value in id_values if isinstance(value, str)))
+    ids = [lower(value) for value in id_values if isinstance(value, str)]
+    return tuple(ids if len(ids) == 1 else gil.in_order(ids))

@@ -165,20 +165,20 @@ class Execution:
         self._pages_by_match = has_index and 0 < page.take < PAGE_SIZE_MAX
         facts.total = 0 if self._counts_passed else found.total
         facts.cap_to(page, found.total)
+        has_includes = self._includes.wanted
+        is_annotated = self._highlights is not None or self._explanations is not None
+        self._looks_at_results = self._paged_late or has_includes or is_annotated  # anything but the projection does
+        # All rows of a short page are needed, and fit into one batch unless their documents are large.
+        has_few_rows = min(page.take, found.total) <= SHORT_PAGE_ROWS_MAX
+        self._is_page_short = has_few_rows and not (self._paged_late or memory.is_limited())
         self._whole = self._whole_results(found) if context.options.native_stages else None
         context.matched_ms = context.clock.monotonic_ms()
-        context.python_stage_count += (filter is not None) + (self._whole is None) + self._includes.wanted
+        context.python_stage_count += (filter is not None) + (self._whole is None) + has_includes
 
     @property
     def is_written_by_engine(self) -> bool:
         """Whether its results need no Python object each."""
         return self._whole is not None
-
-    @property
-    def _looks_at_results(self) -> bool:
-        """Whether anything but the projection needs each result."""
-        is_annotated = self._highlights is not None or self._explanations is not None
-        return self._paged_late or self._includes.wanted or is_annotated
 
     def _whole_results(self, found: Found) -> WholeResults | ScannedResults | None:
         """Return the engine's fast writer of whole documents, or None if each result has to pass through Python."""
@@ -429,12 +429,6 @@ class Execution:
                 facts.scanned += outcome
                 facts.skipped += outcome
 
-    @property
-    def _is_page_short(self) -> bool:
-        """Whether all rows of the page are needed, and fit into one batch unless their documents are large."""
-        row_count = min(self._page.take, self._found.total)
-        return row_count <= SHORT_PAGE_ROWS_MAX and not (self._paged_late or memory.is_limited())
-
     def _short_batches(self, rows: Iterator[Row]) -> Iterator[list[Row]]:
         """Read the rows of a short page, in as few batches as their size allows."""
         self._context.job.check()
@@ -519,7 +513,8 @@ class Execution:
         yield b'{"Results":['
         yield from self._comma_separated_results()
         yield b'],"Includes":{'
-        yield from self._includes.write(self._snapshot)
+        if self._includes.may_have_documents:
+            yield from self._includes.write(self._snapshot)
         yield b"}," + encode(self._ending())[1:]
 
     def _ending(self) -> dict[str, Any]:

@@ -143,6 +143,11 @@ class Includes:
         """Whether results name anything to include."""
         return bool(self.paths or self._value_paths or self._extensions)
 
+    @property
+    def may_have_documents(self) -> bool:
+        """Whether the results so far may have named a document."""
+        return bool(self._ids or self._by_scripts)
+
     def add(self, row: Row, result: bytes) -> None:
         """Collect what one result refers to. `result` is the JSON that the projection made of the row."""
         if self._extensions or self._value_paths:
