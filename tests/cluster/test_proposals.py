@@ -5,6 +5,7 @@ from contextlib import closing
 
 import pytest
 
+from pynori import limits
 from pynori.cluster.consensus.entries import Recent, decode_proposal
 from pynori.cluster.consensus.proposals import Proposals
 from pynori.errors import NoLeader, OutcomeNotKnown, RequestTimeout, Unavailable
@@ -32,6 +33,22 @@ def test_a_repeated_proposal_is_the_same_one() -> None:
         recent.add(10, first.proposer, first.number)
         assert recent.was_applied(again)
         assert Recent.is_too_old(again, 50_001)
+
+    asyncio.run(steps())
+
+
+def test_large_proposals_are_not_forwarded_in_one_frame() -> None:
+    async def steps() -> None:
+        proposals = Proposals(process=7, wait_s=60.0)
+        fields = {"bases": "x" * (limits.STATE_CHECKS_SIZE_BYTES_MAX - 100)}
+        numbers = [proposals.add(*SUSPEND[:2], fields) for _ in range(3)]
+        numbers.append(proposals.add(*SUSPEND))
+        taken = []
+        while fresh := proposals.fresh:
+            assert sum(map(len, fresh)) < limits.CHANNEL_FRAME_SIZE_BYTES_MAX
+            taken += [decode_proposal(data).number for data in fresh]
+            proposals.taken(now=5.0, applied_index=9)
+        assert taken == numbers
 
     asyncio.run(steps())
 

@@ -359,6 +359,8 @@ class Driver:
             try:
                 self._node.propose_many(fresh)
                 self._proposals.taken(self._loop.time(), self.applied_index)
+                if self._proposals.fresh:
+                    self._take_soon()
             except ProposalDropped:
                 pass  # a transfer is going on, or too much is uncommitted: the next tick tries again
         self._ask_reads()

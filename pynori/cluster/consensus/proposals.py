@@ -72,8 +72,19 @@ class Proposals:
 
     @property
     def fresh(self) -> list[bytes]:
-        """The proposals that the core has yet to take, encoded as the data of entries."""
-        return list(self._fresh.values())
+        """The proposals that the core is to take next, encoded as the data of entries."""
+        return [self._fresh[number] for number in self._next_numbers()]
+
+    def _next_numbers(self) -> list[int]:
+        """Return the first fresh proposals, as many as a leader accepts at once. A follower sends them in one frame."""
+        numbers: list[int] = []
+        size_bytes = 0
+        for number, data in self._fresh.items():
+            size_bytes += len(data)
+            if numbers and size_bytes > limits.RAFT_UNCOMMITTED_BYTES_MAX:
+                break
+            numbers.append(number)
+        return numbers
 
     # ------------------------------------------------------------ of the proposer
 
@@ -138,16 +149,16 @@ class Proposals:
     # ------------------------------------------------------------ of the driver
 
     def taken(self, now: float, applied_index: int) -> None:
-        """Record that the core has taken all fresh proposals.
+        """Record that the core has taken the proposals in `fresh`.
 
         A repetition names the applied index of the first attempt. A later index would not prove that the attempt was
         lost, because the node may have skipped its entry by installing a snapshot.
         """
-        for number in self._fresh:
+        for number in self._next_numbers():
             waiting = self._waiting[number]
             waiting.sent_at = now
             waiting.proposal.since = waiting.proposal.since or max(1, applied_index)
-        self._fresh.clear()
+            del self._fresh[number]
 
     def repeat(self, until: float) -> None:
         """Make the proposals fresh again that the core took up to the time `until`, since they may have been lost."""
