@@ -59,6 +59,7 @@ class Replication:
         self._throttle = Throttle()
         self._outgoing: dict[Destination, OutgoingLink] = {}
         self._incoming: dict[str, IncomingLink] = {}  # by id of the instance at the other end
+        self._replaced: set[IncomingLink] = set()  # older links, which may still be applying a batch
         self._holders: frozenset[str] = frozenset()
         self._receivers: frozenset[str] = frozenset()
         self._progress: set[asyncio.Event] = set()  # set for the saves that wait when a receiver has accepted more
@@ -157,9 +158,20 @@ class Replication:
         link.on_position = self._received
         older = self._incoming.get(link.source)
         if older is not None:
-            self._tasks.start("end of an older link", older.close("the same instance has opened another link"))
+            self._replaced.add(older)
+            self._tasks.start("end of an older link", self._end_replaced(older))
         self._incoming[link.source] = link
         return link.channel
+
+    async def _end_replaced(self, link: IncomingLink) -> None:
+        await link.close("the same instance has opened another link")
+        self._replaced.discard(link)
+        self._ended(link)
+
+    @property
+    def _unfinished_links(self) -> Sequence[IncomingLink]:
+        """The incoming links that may still store a batch."""
+        return [*self._incoming.values(), *self._replaced]
 
     def _received(self, link: IncomingLink) -> None:
         """An incoming link has opened, or has stored a batch."""

@@ -3,17 +3,18 @@
 import asyncio
 import json
 import random
+import shutil
 from contextlib import ExitStack, closing, suppress
 
 import pytest
 
 from pynori import errors
+from pynori.cluster.model import database_topology as groups
 from pynori.documents.kinds import Flag
 from pynori.documents.revisions import history, is_deletion
 from pynori.replication import purges
 from pynori.replication.outgoing import OutgoingLink
-from pynori.runtime.scheduling.tasks import Tasks
-from pynori.server.parts.late_start import LateStart
+from pynori.server.parts.completeness import Completeness
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_transactions import open_at
 from tests.http.conftest import Api
@@ -417,7 +418,7 @@ def test_instances_that_were_promoted_without_documents_check_nothing(tmp_path, 
             resume_link(a, "C")
         else:
             await remove_source(a, b)
-        await until(lambda: not replication_of(b).late_start.is_waiting)
+        await until(lambda: not replication_of(b).completeness.is_waiting)
         await holds.catch_up(a.state.raft_index)
         assert has(b, "users/1", by="first") == (remedy != "remove the source")
 
@@ -430,11 +431,11 @@ def test_a_late_instance_waits_for_a_peer_that_the_removed_source_has_filled(tmp
         a, b, c = await add_empty_instances(cluster, promoted)
         pause(c)
         resume_link(a, "C")
-        await until(lambda: not replication_of(c).late_start.is_waiting)
+        await until(lambda: not replication_of(c).completeness.is_waiting)
         await remove_source(a, b)
-        assert replication_of(b).late_start.is_waiting or has(b, "users/1", by="first")
+        assert replication_of(b).completeness.is_waiting or has(b, "users/1", by="first")
         pause(c, False)
-        await until(lambda: not replication_of(b).late_start.is_waiting)
+        await until(lambda: not replication_of(b).completeness.is_waiting)
         assert has(b, "users/1", by="first")
 
     run(tmp_path, steps)
@@ -449,11 +450,11 @@ def test_a_late_instance_does_not_count_a_peer_that_has_not_seen_the_removal(tmp
         for link in replication_of(c).outgoing:
             link.reconnect("the test asks for a new hello")
         await until(lambda: any(link not in earlier_links and link.position for link in replication_of(b).incoming))
-        assert replication_of(b).late_start.is_waiting
+        assert replication_of(b).completeness.is_waiting
         del replication_of(c).follow
         await until(lambda: "A" not in c.state.records.instances("db"))
         replication_of(c).follow(c.state.records.shared("db"))
-        await until(lambda: not replication_of(b).late_start.is_waiting)
+        await until(lambda: not replication_of(b).completeness.is_waiting)
 
     run(tmp_path, steps)
 
@@ -461,12 +462,12 @@ def test_a_late_instance_does_not_count_a_peer_that_has_not_seen_the_removal(tmp
 def test_a_late_instance_that_has_stayed_empty_does_not_wait_again(tmp_path):
     async def steps(cluster):
         a, _ = await pair(cluster)
-        tasks = Tasks()
-        late_start = LateStart(database(a), tasks, lambda: None, has_missed=True)
-        assert late_start.is_waiting
-        late_start.follow(set(), 1)
-        await tasks.finish()
-        assert not LateStart(database(a), tasks, lambda: None, has_missed=True).is_waiting
+        arguments = (database(a), replication_of(a).lineage, a.state, lambda: None)
+        completeness = Completeness(*arguments, has_missed=True)
+        assert completeness.is_waiting
+        completeness.follow(groups.with_members(a.state.records.topology("db"), ["A"]))
+        await until(lambda: not completeness.is_waiting)
+        assert not Completeness(*arguments, has_missed=True).is_waiting
 
     run(tmp_path, steps)
 
@@ -492,7 +493,7 @@ def test_a_late_instance_and_a_recovering_one_do_not_vouch_for_each_other(tmp_pa
         a, b, c = await add_empty_instances(cluster)
         pause(c)
         resume_link(a, "C")
-        await until(lambda: not replication_of(c).late_start.is_waiting)
+        await until(lambda: not replication_of(c).completeness.is_waiting)
         pause(a)
         await until(lambda: all(link.source_node != "A" for link in replication_of(c).incoming))
         await replication_of(c).lineage.begin_recovery()
@@ -500,12 +501,131 @@ def test_a_late_instance_and_a_recovering_one_do_not_vouch_for_each_other(tmp_pa
         await put(b, "users/3", by="b")
         await until(lambda: replication_of(b).accepted_etags()["C"] == database(b).last_etag and has(b, "users/1"))
         await until(lambda: replication_of(c).accepted_etags()["B"] == database(c).last_etag)
-        assert replication_of(c).lineage.is_recovering and replication_of(b).late_start.is_waiting
+        assert replication_of(c).lineage.is_recovering and replication_of(b).completeness.is_waiting
         if is_source_kept:
             resume_link(a, "C")
         else:
             await remove_source(a, b)
-        await until(lambda: not replication_of(b).late_start.is_waiting)
+        await until(lambda: not replication_of(b).completeness.is_waiting)
+
+    run(tmp_path, steps)
+
+
+async def set_back_beside_a_silent_source(cluster):
+    """Return three nodes. A has `users/1` and sends nothing, C has an old copy without it, and B has no instance."""
+    a, b, c = await cluster.of(3)
+    await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A", "C"]}}, 2)
+    await until(lambda: is_linked(a, 1) and is_linked(c, 1))
+    await put(a, "users/0", by="zero")
+    await until(lambda: has(c, "users/0"))
+    folder = database(c).directory
+    await c.stop()
+    old_copy = shutil.copytree(folder, cluster.directory / "old")
+    await c.start()
+    await until(lambda: is_linked(c, 1))
+    await write_at(a, lambda db: db.collection("Users").put({"by": "first"}, id="users/1"))
+    await apply_transactions([a, c])
+    await put(c, "users/2", by="c")
+    await until(lambda: has(a, "users/2"))
+    for node in (a, c):
+        await node.state.transactions.applied("db", node.state.raft_index)
+    await until(lambda: not a.state.transactions.oldest("db", 1, 0))
+    await c.stop()
+    shutil.rmtree(folder)
+    old_copy.rename(folder)
+    replication_of(a)._pause_links = lambda: pause(a)  # also those that it opens later
+    pause(a)
+    await c.start()
+    await until(lambda: c.server.databases.find("db") and replication_of(c).lineage.is_recovering)
+    return a, b, c
+
+
+async def add_instance_on_b(a, b, is_promoted):
+    """Add an instance, and suspend the supervisor so that the roles stay as they are."""
+    await a.state.decisions.suspend(True)
+    api = Api(a.server, a.listener)
+    await api.json("PUT", "/admin/databases/node?name=db&node=B&mentor=A", None, 201)
+    if is_promoted:
+        await api.json("POST", "/admin/databases/promote?name=db&node=B")
+    await until(lambda: b.server.databases.find("db"))
+
+
+async def send_a_write(sender, receiver, id):
+    """Write a document, and wait until the receiver has it and has stored whatever it concludes from that."""
+    await put(sender, id)
+    await until(lambda: has(receiver, id) and database(sender).id in database(receiver).change_vector)
+    await let_the_wait_end(receiver)
+
+
+async def let_the_wait_end(node):
+    """Take more steps than an instance needs to end its wait, so that a wrong end shows."""
+    for _ in range(3):
+        await node.state.driver.read_barrier()
+        await database(node).submit(database(node).batch())
+
+
+async def assert_checks_nothing(node):
+    with pytest.raises(errors.Unavailable, match="does not have all documents"):
+        await node.server.databases.find("db").holds.catch_up(node.state.raft_index)
+
+
+async def assert_checks_with_the_document(node):
+    await until(lambda: has(node, "users/1", by="first") and replication_of(node).completeness.is_complete)
+    await node.server.databases.find("db").holds.catch_up(node.state.raft_index)
+
+
+@pytest.mark.parametrize("is_promoted", [True, False], ids=["member", "promotable"])
+def test_an_old_copy_waits_for_a_peer_that_the_removed_source_has_filled(tmp_path, is_promoted):
+    async def steps(cluster):
+        a, b, c = await set_back_beside_a_silent_source(cluster)
+        await add_instance_on_b(a, b, is_promoted)
+        if is_promoted:
+            await send_a_write(b, c, "users/3")
+        replication_of(b)._pause_links = lambda: pause(b)
+        pause(b)
+        await until(lambda: not replication_of(c).incoming)
+        await until(lambda: "B" in replication_of(a).accepted_etags())
+        resume_link(a, "B")
+        replication_of(a)._pause_links = lambda: None
+        await until(lambda: has(b, "users/1") and not replication_of(b).completeness.is_waiting)
+        await cluster.stop(a)
+        await until(lambda: c.state.leader_tag in ("B", "C"))
+        removal = {"DatabaseNames": ["db"], "HardDelete": False, "FromNodes": ["A"], "Force": True}
+        await Api(c.server, c.listener).json("DELETE", "/admin/databases?force=true", removal)
+        await until(lambda: "A" not in replication_of(c).accepted_etags())
+        await let_the_wait_end(c)
+        await assert_checks_nothing(c)
+        await b.state.decisions.suspend(False)
+        del replication_of(b)._pause_links
+        pause(b, False)
+        await assert_checks_with_the_document(c)
+
+    run(tmp_path, steps)
+
+
+def test_an_empty_member_and_an_old_copy_in_rehab_wait_for_the_full_instance(tmp_path):
+    async def steps(cluster):
+        a, b, c = await set_back_beside_a_silent_source(cluster)
+        await add_instance_on_b(a, b, is_promoted=False)
+        await cluster.stop(a)
+        await until(lambda: b.state.leader_tag in ("B", "C"))
+        await b.state.records.change_topology(
+            "db", lambda old: groups.demote(groups.demote(groups.promote(old, "B"), "A", "lost"), "C", "lost")
+        )
+        await send_a_write(b, c, "users/3")
+        await assert_checks_nothing(c)
+        await b.state.decisions.suspend(False)
+        await until(lambda: "C" in c.state.records.topology("db").members)
+        await send_a_write(c, b, "users/4")
+        await assert_checks_nothing(b)
+        await cluster.stop(c)
+        cluster.nodes.append(await c.start())
+        await until(lambda: c.server.databases.find("db") and c.state.leader_tag)
+        await send_a_write(b, c, "users/5")
+        await assert_checks_nothing(c)
+        cluster.nodes.append(await a.start())
+        await assert_checks_with_the_document(b)
+        await assert_checks_with_the_document(c)
 
     run(tmp_path, steps)
 

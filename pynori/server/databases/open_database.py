@@ -165,7 +165,7 @@ class OpenDatabase:
             self.database.tombstones.release(UNFOLLOWED)
 
     def _has_all_documents(self) -> bool:
-        return self.replication.is_complete and not self.replication.late_start.is_waiting
+        return self.replication.completeness.is_complete
 
     def _resolve_conflicts(self, ids: Sequence[str]) -> None:
         self.replication.resolver.found(ids)

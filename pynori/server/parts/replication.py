@@ -5,8 +5,8 @@ links from the other instances of its group, and from external senders. A *hello
 which the sender describes itself. A *holder* is an instance that is a Member or a Rehab of the group.
 
 Much of this module deals with an instance that was *set back*, which means started from an old copy of its files. Such
-an instance takes a new id, and is *recovering* until the holders have sent it what it lacks. Two checks can delay an
-incoming link:
+an instance takes a new id, and is *recovering* until `completeness.py` finds that it has caught up. Two checks can
+delay an incoming link:
 
 - `_check_forks`: the sender has forgotten writes that are stored here, so they first get new versions.
 - `_check_deletions`: the sender has purged tombstones that never arrived here, so the two instances are first compared.
@@ -48,7 +48,7 @@ from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.time.clock import Clock
 from pynori.server.parts.cluster_transactions import ClusterTransactions
-from pynori.server.parts.late_start import HELLO_FIELD, LateStart
+from pynori.server.parts.completeness import Completeness
 from pynori.server.parts.sharding.feeds import feeds, move_rate
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.responsible import responsible_node
@@ -70,9 +70,6 @@ class DatabaseReplication(Replication, Part):
         self._group = group_id(record)
         self._runner = tasks
         self._transactions = transactions
-        self._is_holder = False  # a Member or a Rehab
-        self._fed_by: set[str] = set()  # tags of the instances that have sent everything since this one opened
-        self._has_recovered = False
         self._is_replaced = False
         # By the id of a sender: the etag of its last purged tombstone when it was compared.
         self._deletions_from: dict[str, int] = {}
@@ -87,7 +84,7 @@ class DatabaseReplication(Replication, Part):
         self._topology = Topology.of_record(record)
         is_new = not database.last_etag and not transactions.last_applied and state.records.has(database.name)
         has_missed = is_new and len(self._topology.instances) > 1 and transactions.first_command > 1
-        self.late_start = LateStart(database, self._tasks, self._introduce_again, has_missed)
+        self.completeness = Completeness(database, self.lineage, state, self._introduce_again, has_missed)
 
     async def _settle_tombstones(self) -> int:
         """Return the etag up to which neither a cluster-wide transaction nor another Member needs the tombstones."""
@@ -100,12 +97,13 @@ class DatabaseReplication(Replication, Part):
     async def close(self) -> None:
         self._closed = True
         await self._comparisons.cancel()
+        await self.completeness.close()
         await super().close()
 
     def _introduce(self) -> Mapping[str, Any]:
         """Return the fields with which this instance identifies itself in a hello."""
         identity = {"node": self._state.node_tag, "url": self._state.url, "group": self._group}
-        return identity | self.late_start.hello_fields()
+        return identity | self.completeness.hello_fields()
 
     def _introduce_again(self) -> None:
         for link in self.outgoing:
@@ -115,20 +113,20 @@ class DatabaseReplication(Replication, Part):
     def _is_shut_out(self, hello: Mapping[str, Any]) -> bool:
         """Return whether a sender has left the group, and this instance may have promised to take nothing from it."""
         has_left = hello.get("kind") == INTERNAL and hello.get("node") not in self._topology.instances
-        return has_left and self.late_start.has_waited
+        return has_left and self.completeness.has_waited
 
-    def _follow_late_start(self) -> None:
-        """End the links of senders that are shut out. When the last one has ended, tell `late_start` the topology."""
-        links = [link for link in self.incoming if self._is_shut_out(link.hello)]
+    def _follow_topology(self) -> None:
+        """End the links of senders that are shut out. After the last one, tell `completeness` the topology."""
+        links = [link for link in self._unfinished_links if self._is_shut_out(link.hello)]
         for link in links:
             self._tasks.start("end of a link from a former instance", link.close(NOT_IN_GROUP))
         if not links:
-            self.late_start.follow(set(self._topology.instances) - {self._state.node_tag}, self._topology.stamp)
+            self.completeness.follow(self._topology)
 
     def _ended(self, link: IncomingLink) -> None:
         super()._ended(link)
         if not self._closed and self._is_shut_out(link.hello):
-            self._follow_late_start()
+            self._follow_topology()
 
     def follow(self, record: Record) -> None:
         """Open and close links, and change the rules that resolve conflicts."""
@@ -154,7 +152,6 @@ class DatabaseReplication(Replication, Part):
         self._follow_retirement(state_of(record) is State.RETIRED)
         self._members = frozenset(group.members)
         holders = {*group.members, *group.rehabs}
-        self._is_holder = node in holders
         if receivers:
             self.lineage.on_publish(self.lineage.published)
         paused_nodes = set(group.paused)
@@ -162,9 +159,8 @@ class DatabaseReplication(Replication, Part):
             bool(paused_nodes & {ALL_NODES, node}) or (to.is_internal and to.name in paused_nodes)
         )
         self.link_to(destinations, ConflictRules.of_record(record), receivers, holders - {node})
-        self._end_recovery(has_everything=False)
         self._topology = group
-        self._follow_late_start()
+        self._follow_topology()
 
     def _follow_retirement(self, is_replaced: bool) -> None:
         """A shard that others have replaced takes documents only from its own instances."""
@@ -183,8 +179,8 @@ class DatabaseReplication(Replication, Part):
             problems.append(Problem("old-copy", text, "It is about to get a new id."))
         elif self.lineage.recovery is not Recovery.NOT_NEEDED:
             text = f"this instance may have been rolled back to an old copy, and has the new id {self._database.id}"
-            awaited = sorted(self._holders - self._fed_by)
-            if self.lineage.is_recovering and self._fed_by and awaited and set(awaited) <= set(self._state.away()):
+            if self.lineage.is_recovering and self.completeness.waits_only_for_absent_nodes:
+                awaited = self.completeness.awaited
                 advice = (
                     f"It has caught up with the members that are up. Node {', '.join(awaited)} may have later changes: "
                     "start, remove or replace it."
@@ -244,11 +240,6 @@ class DatabaseReplication(Replication, Part):
 
     # ------------------------------------------------------------ being fed again
 
-    @property
-    def is_complete(self) -> bool:
-        """Whether this instance has had all documents of its group at some time."""
-        return self._is_holder and not self.lineage.is_recovering
-
     def _own_for(self, hello: Mapping[str, Any]) -> str:
         """Return the vector of the *Own* message for a sender.
 
@@ -256,38 +247,14 @@ class DatabaseReplication(Replication, Part):
         """
         if self.lineage.is_recovering:
             return ""  # the cluster may have forgotten transactions that this instance had applied, and has lost
-        if hello.get("former") and self.is_complete:
+        if hello.get("former") and self.completeness.is_complete:
             return self._transactions.own_from(1)  # the sender may apply some again whose documents are deleted by now
         return self._transactions.own
 
     def _received(self, link: IncomingLink) -> None:
         """Note whether the sender of a batch has now sent all that a new or recovering instance needs."""
-        if link.hello.get("kind") == INTERNAL:
-            self.late_start.note_batch(link.hello, link.source_node)
-        if self.lineage.is_recovering and link.hello.get("kind") == INTERNAL and link.source_node in self._holders:
-            etag = link.hello.get("etag", 0)
-            if isinstance(etag, int) and link.position >= etag:
-                self._fed_by.add(link.source_node)
-                # Only a Member hears from all the others. Any other instance has to rely on its mentor.
-                is_late = link.hello.get(HELLO_FIELD) and self._state.node_tag in self._members
-                self._end_recovery(has_everything=not link.hello.get("recovering") and not is_late)
-
-    def _end_recovery(self, has_everything: bool) -> None:
-        """End the recovery if all holders have sent everything, or if `has_everything` is set.
-
-        `has_everything` means that a holder which is not itself recovering or late has done so.
-        """
-        if self.lineage.is_recovering and not self._has_recovered and (has_everything or self._holders <= self._fed_by):
-            self._has_recovered = True
-            self._tasks.start(f"recovery of {self._database.name}", self._note_recovery())
-
-    async def _note_recovery(self) -> None:
-        try:
-            await self.lineage.finish_recovery()
-            self._introduce_again()
-            log.info("replication", "this instance has caught up", db=self._database.name)
-        except PynoriError:
-            self._has_recovered = False  # the next batch tries again
+        if link.hello.get("kind") == INTERNAL and self._incoming.get(link.source) is link:
+            self.completeness.note_position(link)
 
     def _check_forks(self, hello: Mapping[str, Any]) -> None:
         """Raise Unavailable until the writes that the sender has forgotten have been given new versions here.
@@ -380,7 +347,7 @@ class DatabaseReplication(Replication, Part):
             last_purged(database),
             self._transactions.first_command,
             self._state.raft_index,
-            self.is_complete,
+            self.completeness.is_complete,
         )
 
 
