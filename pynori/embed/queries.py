@@ -26,7 +26,7 @@ from pynori.indexes.indexes import Indexes
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.part import Part
 from pynori.queries.pipeline.cache import NO_FLAGS, Pipelines
-from pynori.queries.pipeline.held import HeldMoments, NeededIndexes, stamp_of
+from pynori.queries.pipeline.held import HeldMoments, stamp_of
 from pynori.queries.pipeline.planned import PlannedQuery, plan_query
 from pynori.queries.pipeline.shape import Shape
 from pynori.queries.request import QueryRequest, from_body
@@ -114,11 +114,8 @@ class EmbeddedQueries(Part):
 
     def hold_moment(self, bodies: Sequence[bytes]) -> str:
         """Hold a moment with the indexes that some queries need, and return its id."""
-        needed = self._on_loop(partial(self.held_moments.find_indexes, list(map(_request_of, bodies))))
-        return self._while_open(self._hold, needed)
-
-    def _hold(self, needed: NeededIndexes) -> str:
-        return self._run_step(Job(self._database.id), partial(self.held_moments.hold, needed))
+        hold = partial(self.held_moments.hold, list(map(_request_of, bodies)))
+        return self._while_open(self._on_loop, hold)
 
     def answer_held(self, id: str, body: bytes) -> bytes:
         """As `answer`, at a held moment."""

@@ -1,6 +1,6 @@
 """A *brief* batch: the last few changes of one collection, which a query feeds to its automatic index.
 
-It takes about a millisecond at most and does not wait for the disk, so the event loop may run it. It is the usual case
+It takes about a millisecond at most and needs no sync, so the event loop may run it. It is the usual case
 of reading one's own write, and does only what that needs. Anything else is left to an ordinary batch (`batch.py`).
 """
 

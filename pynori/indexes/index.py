@@ -106,6 +106,8 @@ class Index:
         self._named = definition, definition.name
         self.is_replacement = replaces
         self.created = created
+        # A crash can lose published commits, whose numbers are then used again. So a number needs this beside it.
+        self.opening = f"{created} {clock.now().timestamp()} {clock.monotonic_ms()}"
         self.path = path  # the folder of its storage; None if it is in memory or has none
         # None if the index is faulty.
         self.store = store
@@ -522,6 +524,18 @@ class Index:
                     await index.wait_moved()
         except TimeoutError:
             return False
+
+    def catch_up_with(self, documents: DocumentSnapshot) -> asyncio.Future[Moment | None]:
+        """Have the worker bring the index up to a snapshot, as `Indexer.aim_at` describes."""
+        assert self.indexer is not None
+        reached = asyncio.wrap_future(self.indexer.aim_at(documents))
+        reached.add_done_callback(self._end_hurry)
+        self.hurry += 1
+        self.wake()
+        return reached
+
+    def _end_hurry(self, reached: asyncio.Future[Moment | None]) -> None:
+        self.hurry -= 1
 
     async def wait_moved(self) -> None:
         """Return after the next commit of the index, or when something else about it changes."""

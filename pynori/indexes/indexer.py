@@ -1,9 +1,9 @@
 """Runs the batches of one index, one at a time, for its worker and for the queries that wait for it.
 
-A waiting query needs a `Moment` that is not stale. If documents have changed since the last batch, the query *catches
-up* itself: it locks the index, opens its snapshot of the documents, runs batches over that snapshot until nothing is
-left, and reads the index before it unlocks it. No batch can have read a later snapshot, and later writes add no work,
-so a steady writer cannot starve the query.
+A waiting query needs a `Moment` that is not stale. If only a few documents have changed, it indexes them itself, in a
+brief batch. Otherwise it opens a snapshot of the documents and leaves that here as a *target*. While there are targets,
+batches read the oldest instead of the present documents, and the index is opened as soon as nothing of it is left.
+Later writes thus add no work, so a steady writer cannot starve the query.
 
 A batch for which somebody waits is *published*: readers see it at once, and it becomes durable later. A crash may lose
 it, and the index then reads those documents again. The tombstones that this needs are kept (`Index.durable_progress`).
@@ -14,8 +14,8 @@ from __future__ import annotations
 import math
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -29,11 +29,14 @@ from pynori.indexes.batch import BatchOutcome, run_batch, settled
 from pynori.indexes.brief import brief_batches_of
 from pynori.indexes.feeders import has_output
 from pynori.indexes.moment import Moment
+from pynori.indexes.targets import Target, Targets
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling import jobs
 from pynori.runtime.time.clock import wire_time
 
 if TYPE_CHECKING:
+    from concurrent.futures import Future
+
     from pynori_core.documents import DocumentSnapshot
 
     from pynori.documents.database import Database
@@ -44,7 +47,6 @@ if TYPE_CHECKING:
     from pynori.runtime.time.clock import Clock
 
 BATCH_ERRORS: Final = (EngineError, PynoriError, OSError, MemoryError)  # any other is a defect
-NEAR_ETAGS_MAX: Final = 1_024  # a query leaves a longer way to the worker, and waits without a snapshot or a thread
 TIME_VALID_MS: Final = 10  # for so long, brief batches state the same time
 
 
@@ -71,6 +73,7 @@ class Indexer:
         self._lock = threading.Lock()  # held for a batch; guards all that follows
         self.batch_count = 0
         self._is_stopped = False
+        self._read_etag = 0  # the last etag of the latest documents that a batch has read
         self._changed_bytes_max: int = limits.INDEX_BATCH_CHANGED_BYTES_MAX
         # The outcome of the last batch while readers do not see its commit yet. The index has not been told of it.
         self._sealed: BatchOutcome | None = None
@@ -82,11 +85,10 @@ class Indexer:
         self._notified_at: int | None = None  # the value of `announced_count` at the last notification
         # Only the worker sets these.
         self.announced_count = 0
-        self.is_syncing = False
-        # A query holds this while it waits for the lock, which the worker then leaves alone.
-        self._queue = threading.Lock()
+        # These have locks of their own, because the event loop cannot wait for a batch.
+        self._targets = Targets()
         self._unreported: deque[BatchDone] = deque(maxlen=limits.INDEX_BATCHES_SHOWN)
-        self._unreported_lock = threading.Lock()  # the event loop takes it, and so cannot wait for a batch
+        self._unreported_lock = threading.Lock()
 
     # ------------------------------------------------------------ for queries
 
@@ -97,102 +99,49 @@ class Indexer:
         return definition.type.startswith("JavaScript") or definition.may_embed
 
     @property
-    def is_near(self) -> bool:
-        """Whether a query is likely to catch up sooner than the worker would do it for the query."""
-        index = self._index
-        if self._lock.locked() or self.is_syncing or index.settings.interval_ms or not self._takes_queries:
-            return False
-        if self.may_take_long or index.references is not None or has_output(index.definition):
-            return False
-        return not index.is_stale(self._database.last_etag - NEAR_ETAGS_MAX)
-
-    @property
-    def _takes_queries(self) -> bool:
+    def takes_targets(self) -> bool:
+        """Whether it may run the batches that a target needs."""
         return not self._is_stopped and self._index.may_run
+
+    def aim_at(self, documents: DocumentSnapshot) -> Future[Moment | None]:
+        """Take over a snapshot that was just opened, and return the future of its moment. The worker has to be woken.
+
+        The result is None if the index has stopped, or if a batch has read a later snapshot meanwhile.
+        """
+        target = Target(documents)
+        self._targets.add(target)
+        return target.reached
 
     def catch_up_briefly(self, wait_s: float = 0) -> Moment | None:
         """Return a moment that is not stale, or None if that needs more than a brief batch (`brief.py`).
 
-        This waits neither for the disk nor, beyond `wait_s`, for another batch. The event loop may call it.
+        This waits neither for a sync nor, beyond `wait_s`, for another batch. The event loop may call it.
         """
         if self._brief is None or self._index.settings.interval_ms or not self._lock.acquire(True, wait_s):
             return None
         try:
-            return self._moment_after(self._run_brief_batch)
+            return self._moment_after_brief_batch() if self.takes_targets and not self._targets else None
         finally:
             self._lock.release()
 
-    def catch_up(self, end_ms: float) -> Moment | None:
-        """Return a moment that is not stale. This blocks.
-
-        Return None if that has not succeeded at `end_ms`, or if the index does not take batches from queries now.
-        """
-        with self.locked(end_ms) as is_locked:
-            return self._moment_after(partial(self._run_batches_until, end_ms)) if is_locked else None
-
-    @contextmanager
-    def locked(self, end_ms: float) -> Iterator[bool]:
-        """Keep all other batches out. This blocks, and yields False if the lock is still taken at `end_ms`."""
-        is_locked = False
-        if self._acquire_until(self._queue, end_ms):
-            try:
-                is_locked = self._acquire_until(self._lock, end_ms)
-            finally:
-                self._queue.release()
-        try:
-            yield is_locked
-        finally:
-            if is_locked:
-                self._lock.release()
-
-    def catch_up_with(self, documents: DocumentSnapshot, end_ms: float) -> Moment | None:
-        """As `catch_up`, for a snapshot that was opened within `locked`. It stays open if the result is None."""
-        if self._is_stopped or (not self._index.may_run and self._has_work(documents)):
-            return None
-        return self._moment_at(documents, partial(self._run_batches_until, end_ms))
-
-    def _has_work(self, documents: DocumentSnapshot) -> bool:
-        return self._sealed is not None or self._index.is_behind(documents)
-
-    def _acquire_until(self, lock: threading.Lock, end_ms: float) -> bool:
-        while not lock.acquire(timeout=jobs.POLL_MS / 1_000):
-            jobs.check()
-            if self._clock.monotonic_ms() >= end_ms:
-                return False
-        return True
-
-    def _moment_after(self, run_batches: Callable[[DocumentSnapshot, int], bool]) -> Moment | None:
-        """Open the documents, let a function bring the index up to them, and open the index. The lock is held.
-
-        The function gets the documents and their last etag, and returns whether it has succeeded.
-        """
-        if self._is_stopped or not self._index.may_run:
-            return None
+    def _moment_after_brief_batch(self) -> Moment | None:
+        index = self._index
         documents = self._database.snapshot()
         moment = None
         try:
-            moment = self._moment_at(documents, run_batches)
-        finally:
-            if moment is None:
-                documents.close()
-        return moment
-
-    def _moment_at(
-        self, documents: DocumentSnapshot, run_batches: Callable[[DocumentSnapshot, int], bool]
-    ) -> Moment | None:
-        index = self._index
-        try:
             last_etag = documents.counts()[2]
-            if run_batches(documents, last_etag):
-                return index.exact_moment(documents, last_etag)
+            if self._run_brief_batch(documents, last_etag):
+                moment = index.exact_moment(documents, last_etag)
         except BATCH_ERRORS:  # the worker meets the error in its turn, and reports it
             jobs.check()
         finally:
+            if moment is None:
+                documents.close()
             announced_count = self.announced_count
             if self.batch_count != announced_count and (self._notified_at != announced_count or index.hurry):
                 self._notified_at = announced_count
                 self._notify()
-        return None
+        return moment
 
     def _run_brief_batch(self, documents: DocumentSnapshot, last_etag: int) -> bool:
         index = self._index
@@ -203,6 +152,7 @@ class Indexer:
         if began_ms >= self._now_valid_until_ms:
             self._now = wire_time(self._clock.now())
             self._now_valid_until_ms = began_ms + TIME_VALID_MS
+        self._read_etag = last_etag
         outcome = self._brief.run(documents, last_etag, before, self._now)
         if outcome is None:
             return False
@@ -213,35 +163,55 @@ class Indexer:
             self._count(change_count, self._clock.monotonic_ms() - began_ms, False)
         return True
 
-    def _run_batches_until(self, end_ms: float, documents: DocumentSnapshot, last_etag: int) -> bool:
-        """Run ordinary batches. They are steps of the index's job, so no limit of the query fails a document."""
-        if not self._has_work(documents):
-            return True
-        while True:
-            settings = self._settings()
-            if self.may_take_long and settings.batch_time_ms is None:
-                settings = msgspec.structs.replace(settings, batch_time_ms=jobs.POLL_MS)
-            outcome = self.job.step(partial(self._run_batch, documents, settings, publishes=True))
-            if outcome.has_new_errors and self._database.options.buckets is not None:
-                return False  # whether they stop the index of a shard is decided when they are announced
-            if not outcome.more:
-                return True
-            jobs.check()
-            if self._clock.monotonic_ms() >= end_ms or not self._takes_queries:
-                return False
-
     # ------------------------------------------------------------ for the worker
 
+    @property
+    def has_targets(self) -> bool:
+        return bool(self._targets)
+
     def run_next(self) -> BatchOutcome | None:
-        """Run a batch over the present documents. This blocks. Return None if a query has the index, or wants it."""
-        if self._queue.locked() or not self._lock.acquire(blocking=False):
-            return None
-        try:
+        """Work towards the targets, or else run a batch over the present documents. This blocks.
+
+        Return the outcome of the last batch, or None if the targets have needed none.
+        """
+        with self._lock:
+            if self._targets:
+                return self._reach_targets()
             with closing(self._database.snapshot()) as documents:
-                is_awaited = self._index.hurry > 0
-                return self.job.step(partial(self._run_batch, documents, self._settings(), publishes=is_awaited))
-        finally:
-            self._lock.release()
+                return self._run_step(documents, publishes=self._index.hurry > 0)
+
+    def _reach_targets(self) -> BatchOutcome | None:
+        """Finish the present targets in their order, until about one full batch has been done."""
+        outcome = None
+        document_count = 0
+        for _ in range(len(self._targets)):
+            target = self._targets.first()
+            if target.reached.cancelled() or target.last_etag < self._read_etag:
+                self._targets.finish_first(None)
+                continue
+            if self._sealed is not None or self._index.is_behind(target.documents):
+                if not self._index.may_run:
+                    self._targets.finish_first(None)
+                    continue
+                if document_count >= limits.INDEX_BATCH_DOCUMENTS_ENOUGH:
+                    break
+                outcome = self._run_step(target.documents, publishes=True)
+                document_count += outcome.documents
+                if outcome.more:
+                    break
+            self._targets.finish_first(self._moment_of(target))
+        return outcome
+
+    def _moment_of(self, target: Target) -> Moment | None:
+        """Open the index, which has reached a target. Return None at an error, which the query then meets itself."""
+        try:
+            return self._index.exact_moment(target.documents, target.last_etag)
+        except PynoriError:
+            return None
+
+    def _run_step(self, documents: DocumentSnapshot, publishes: bool) -> BatchOutcome:
+        self._read_etag = documents.counts()[2]
+        return self.job.step(partial(self._run_batch, documents, self._settings(), publishes))
 
     def take_unreported(self) -> list[BatchDone]:
         """Return the batches that have ended since the last call."""
@@ -272,10 +242,11 @@ class Indexer:
                 index.durable_progress = None if index.progress is progress else progress
 
     def try_stop(self) -> bool:
-        """Refuse all further batches of queries. Return False if one is running, and the call has to be repeated."""
+        """Refuse all further work for queries. Return False if a batch is running, and the call has to be repeated."""
         if not self._lock.acquire(blocking=False):
             return False
         self._is_stopped = True
+        self._targets.close()
         self._lock.release()
         return True
 

@@ -1,8 +1,8 @@
 """The worker that keeps one index up to date, and the threads on which all workers run their batches.
 
 A worker sleeps until the database has changes, and then runs batches (`indexer.py`) until the index has caught up. All
-databases share a small pool of threads, with a lower priority than the threads that serve requests. Queries that wait
-for the index run batches too. The worker *announces* all batches on the event loop, and makes published ones durable.
+databases share a small pool of threads, with a lower priority than the threads that serve requests. Waiting queries
+run brief batches too. The worker *announces* all batches on the event loop, and makes published ones durable.
 
 Unless somebody waits for the index, the worker pauses between commits. A steady stream of writes thus costs a few syncs
 a second, not one for each write. During a heavy stream the pauses are longer still, because each commit rewrites mostly
@@ -205,7 +205,7 @@ class IndexWorker:
 
     def _has_work(self) -> bool:
         try:
-            return self._index.has_work()
+            return self._indexer.has_targets or self._index.has_work()
         except DatabaseClosed:
             return False  # The database is closing, and this worker is stopped next.
         except Corrupt:
@@ -295,6 +295,7 @@ class IndexWorker:
         indexer = self._indexer
         if index.store is None or index.feeder is None:
             return False
+        is_awaited = index.hurry > 0
         try:
             if indexer.may_take_long:
                 threads = self._threads.for_scripts(indexer.job.owner)
@@ -308,12 +309,10 @@ class IndexWorker:
             log.error("indexes", f"index {index.name} failed: {error}", error=error, db=self._database.name)
             self._mark_broken(f"{type(error).__name__}: {error}")
             return False
-        if outcome is None:  # a query is running a batch
-            if not (self._stopping or self._has_news):
-                await self._pause(limits.INDEX_STREAM_STEP_MS)
+        if outcome is None:
             return True
         self._last_commit_ms = self._clock.monotonic_ms()
-        self._was_awaited = index.hurry > 0
+        self._was_awaited = is_awaited or index.hurry > 0
         self._is_streaming = not outcome.more and outcome.documents >= limits.INDEX_STREAM_DOCUMENTS_MIN
         self._announce()
         return True
@@ -334,13 +333,11 @@ class IndexWorker:
         indexer = self._indexer
         self._is_sync_due = False
         self._sync_timer = None
-        indexer.is_syncing = True
         try:
             await asyncio.get_running_loop().run_in_executor(None, indexer.sync)
         except BATCH_ERRORS as error:
             return await self._handle_failure(error)
         finally:
-            indexer.is_syncing = False
             self._schedule_sync()
         self._on_moved(self._index)
         return True
@@ -406,5 +403,6 @@ class IndexWorker:
 
     def _report_stopped(self) -> None:
         """Notify waiters and the owner of the indexes that this index has stopped."""
+        self.wake()  # to finish the targets
         self._index.move()
         self._on_moved(self._index)

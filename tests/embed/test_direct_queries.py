@@ -18,7 +18,8 @@ from pynori.queries.pipeline.stages import Pipeline
         ("from Users u select { Name: u.Name }", True),
         ("declare function f(u) { return u.Name.length > 0 } from Users u filter f(u)", True),
         ("from Users u select { Name: Object.values(u)[0] }", False),
-        ("from Users include counters()", False),
+        ("from Users include counters()", True),
+        ("from Users u select u.Name, counter(u, 'Likes') as Likes", False),
     ],
 )
 def test_a_query_runs_in_the_calling_thread_and_in_the_engine_if_it_can(monkeypatch, text, is_native):

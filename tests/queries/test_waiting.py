@@ -86,6 +86,7 @@ def test_a_query_whose_automatic_index_is_deleted_before_it_runs_builds_it_again
         opened = server.databases.find("db")
         await desk.put("users/1", "Users", name="Ada")
         request = QueryRequest("from Users where name = 'Ada'")
+        await desk.ask(request.text)  # a query that has waited would keep the files of its index
         planned = await plan_query(opened.pipelines, request)
         (index,) = opened.indexes.all()
         await opened.indexes.delete(index.name)
@@ -138,6 +139,64 @@ def test_waiting_while_somebody_writes(desk: Run) -> None:
             assert state["Status"] == "Completed", state
         ended.set()
         await writer
+
+    desk(test)
+
+
+@pytest.mark.parametrize("route", ["queries", "streams/queries?format=csv", "streams/queries?checkFirst=true"])
+def test_writes_after_the_call_add_no_work_to_its_wait(desk: Run, route: str) -> None:
+    async def test(desk: Desk) -> None:
+        await desk.define("ByName", "from u in docs.Users select new { u.name }")
+        await desk.ask("from index ByName", WaitForNonStaleResults=True)
+        index = desk.api.server.databases.find("db").indexes.find("ByName")
+        body = {"Query": "from index ByName select name", "WaitForNonStaleResults": True}
+        waiting = []
+        with index.indexer._lock:  # as a long batch would
+            for name in ("Ada", "Bob", "Cyd"):
+                await desk.put(f"users/{name}", "Users", name=name)
+                waiting.append(asyncio.ensure_future(desk.api.call("POST", f"/databases/db/{route}", body)))
+                await until(lambda: index.hurry == len(waiting))
+            await desk.put("users/Dan", "Users", name="Dan")
+        bodies = [response.body for response in await asyncio.gather(*waiting)]
+        found = [[name for name in (b"Ada", b"Bob", b"Cyd", b"Dan") if name in body] for body in bodies]
+        assert found == [[b"Ada"], [b"Ada", b"Bob"], [b"Ada", b"Bob", b"Cyd"]]
+        assert not any(b'"IsStale":true' in body for body in bodies)
+
+    desk(test)
+
+
+def test_queries_beyond_the_limit_of_awaited_snapshots_wait_for_one(desk: Run, monkeypatch) -> None:
+    monkeypatch.setattr("pynori.queries.match.index_source.AWAITED_SNAPSHOTS_MAX", 2)
+
+    async def test(desk: Desk) -> None:
+        await desk.define("ByName", "from u in docs.Users select new { u.name }")
+        await desk.ask("from index ByName", WaitForNonStaleResults=True)
+        opened = desk.api.server.databases.find("db")
+        index = opened.indexes.find("ByName")
+        with index.indexer._lock:
+            await desk.put("users/1", "Users", name="Ada")
+            asking = asyncio.gather(*(desk.ids("from index ByName", WaitForNonStaleResults=True) for _ in range(5)))
+            await until(lambda: index.hurry == 2)
+            await desk.ask("from Users")
+            assert index.hurry == 2
+        assert await asking == [["users/1"]] * 5
+        assert len(opened.pipelines.index_host.awaited) == 0
+
+    desk(test)
+
+
+def test_a_query_that_gives_up_leaves_no_snapshot_behind(desk: Run) -> None:
+    async def test(desk: Desk) -> None:
+        await desk.define("ByName", "from u in docs.Users select new { u.name }")
+        await desk.ask("from index ByName", WaitForNonStaleResults=True)
+        opened = desk.api.server.databases.find("db")
+        index = opened.indexes.find("ByName")
+        with index.indexer._lock:
+            await desk.put("users/1", "Users", name="Ada")
+            wait = {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": "00:00:00.05"}
+            assert (await desk.ask("from index ByName", **wait))["IsStale"]
+        await until(lambda: not len(opened.pipelines.index_host.awaited))
+        assert index.hurry == 0
 
     desk(test)
 

@@ -13,6 +13,7 @@ from pynori.queries.plan.key_conditions import key_condition
 from pynori.rql.parser import parse
 from pynori.server.sharding.merged_queries import collect
 from tests.sharding.databases import Pair, Refused, put
+from tests.waiting import wait_until
 
 SEED = 20261229
 OF_ONE_RUN = ("DurationInMs", "IndexTimestamp", "LastQueryTime", "ResultEtag")
@@ -336,3 +337,26 @@ def test_only_conditions_on_the_key_go_to_the_shards(index, where, sent):
     definition = IndexDefinition.from_json({"Name": index, **REDUCES[index]})
     condition = key_condition(parse(f"from index {index} where {where}"), definition)
     assert (condition and condition.operands) == (sent and (parse(f"from index {index} where {sent}").where,))
+
+
+def test_merged_groups_are_not_reused_after_a_shard_has_crashed(own_cluster):
+    """After the crash, the index may give other contents the numbers of the commits that it has lost."""
+    db = own_cluster.create(2)
+    on_second_node = db.id_in(1)
+
+    def add(names):
+        db.store({f"things/{name}${on_second_node}": {"Kind": "thing"} for name in names})
+
+    def group():
+        return db.query("from Things group by Kind select Kind, count() as Count")
+
+    add([1])
+    before = group()
+    own_cluster.nodes[1].kill()
+    own_cluster.nodes[1].start()
+    wait_until(lambda: db.load(f"things/1${on_second_node}"), ignore=(Refused,))
+    after = group()
+    assert after["Results"] == before["Results"]
+    assert after["ResultEtag"] != before["ResultEtag"]  # it is made of the versions under which groups are kept
+    add(range(10, 110))
+    assert group()["Results"][0]["Count"] == 101

@@ -14,7 +14,6 @@ from pynori.limits import QUERY_SNAPSHOT_QUERIES_MAX
 from pynori.queries.json_text import fields_of
 from pynori.queries.pipeline.held import HeldMoments
 from pynori.queries.request import from_body
-from pynori.runtime.scheduling.jobs import Job
 
 _split = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
@@ -28,9 +27,7 @@ async def hold(request: Request) -> Response:
     texts = _split(fields_of(request.body)["Queries"])
     queries = [from_body(body, bytes(text)) for body, text in zip(bodies, texts, strict=True)]
     moments = _moments_of(request)
-    job = Job(request.open_database().database.id)
-    needed = await with_known_indexes(request, partial(moments.find_indexes, queries))
-    return json_response({"Id": await request.server.query_threads.run(partial(moments.hold, needed), job)})
+    return json_response({"Id": await with_known_indexes(request, partial(moments.hold, queries))})
 
 
 async def query(request: Request) -> Answer:

@@ -17,6 +17,7 @@ from pynori.indexes.entries import LISTS_KEY, term_text
 from pynori.indexes.fields import DOCUMENT_ID_FIELD
 from pynori.indexes.index import Index
 from pynori.limits import INDEX_TERMS_ANSWER_MAX, INDEX_TERMS_PAGE_MAX
+from pynori.queries.facts import etag_number
 from pynori.runtime.scheduling import gil
 from pynori.text.filters import lower
 
@@ -130,10 +131,14 @@ def terms_options(request: Request) -> tuple[str, str, int]:
 
 def terms_answer(index: Index, field_name: str, after: str, limit: int) -> Response:
     with index.read() as snapshot:
-        result_etag = snapshot.txn_id
+        result_etag = terms_etag(index, snapshot)
         page = terms_of(index, snapshot, field_name, after, limit)
     texts = msgspec.Raw(gil.encoded(map(term_text, page)))
     return json_response({"Terms": texts, "ResultEtag": result_etag, "IndexName": index.name})
+
+
+def terms_etag(index: Index, snapshot: IndexSnapshot) -> int:
+    return etag_number(index.opening, snapshot.txn_id)
 
 
 def terms_of(index: Index, snapshot: IndexSnapshot, field_name: str, after: str, limit: int) -> list[Term]:

@@ -469,7 +469,7 @@ async def stream(request: Request, query: QueryRequest) -> Answer:
     planned = await plan_request(request, replace(query, streams=True))
 
     def first_run() -> None:
-        with closing(planned.begin()) as first:
+        with closing(planned.rehearse()) as first:
             deque(first.lines(), maxlen=0)
 
     is_checked = may_fail_late(planned) and request.flag("checkfirst")
@@ -541,7 +541,7 @@ async def stream_table(request: Request, query: QueryRequest) -> Answer:
     planned = await plan_request(request, query)
 
     def first_run() -> tuple[list[str], bytes | None]:
-        with closing(planned.begin()) as first:
+        with closing(planned.rehearse()) as first:
             return tables.survey(tables.rows_of(first.results(), first.series_names), not first.series_names)
 
     columns = named

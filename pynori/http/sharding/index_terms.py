@@ -18,7 +18,16 @@ from typing import Any, Final
 from pynori_core.index import IndexSnapshot, IndexStore
 
 from pynori.http.core.response import Answer, Response, json_response, settle
-from pynori.http.handlers.indexes import Term, find_field, listed_terms, term_of, terms_answer, terms_of, terms_options
+from pynori.http.handlers.indexes import (
+    Term,
+    find_field,
+    listed_terms,
+    term_of,
+    terms_answer,
+    terms_etag,
+    terms_of,
+    terms_options,
+)
 from pynori.http.sharding.aggregates import is_map_reduce
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.indexes.entries import term_text
@@ -55,7 +64,7 @@ async def terms(orchestrator: Orchestrator) -> Answer:
     texts = await asyncio.to_thread(_first_terms, [page for *_, page, _ in pages], is_typed, limit)
     if long_keys := [keys for *_, keys in pages if keys]:
         texts = await asyncio.to_thread(_repeat_long_texts, texts, long_keys, limit)
-    etag = etag_number([txn_id for _, txn_id, *_ in pages], [shard.group_id for shard in all_shards])
+    etag = etag_number([page_etag for _, page_etag, *_ in pages], [shard.group_id for shard in all_shards])
     return json_response({"Terms": texts, "ResultEtag": etag, "IndexName": pages[0][0]})
 
 
@@ -97,16 +106,17 @@ def _find_term(opened: OpenDatabase, name: str, field_name: str, text: str) -> T
 
 
 async def _terms(opened: OpenDatabase, name: str, field_name: str, after: str, last: Term, limit: int) -> Any:
-    """Return a shard's page as (index name, transaction id, whether the field is typed, terms, keys of long terms)."""
+    """Return a shard's page as (index name, etag, whether the field is typed, terms, keys of long terms)."""
     index = opened.indexes.find(name)
 
     def read() -> Any:
         with index.read() as snapshot:
+            etag = terms_etag(index, snapshot)
             field = find_field(snapshot, field_name)
             if field is None:
-                return index.name, snapshot.txn_id, False, terms_of(index, snapshot, field_name, after, limit), {}
+                return index.name, etag, False, terms_of(index, snapshot, field_name, after, limit), {}
             page = listed_terms(snapshot, field.number, after, last, limit)
-            return index.name, snapshot.txn_id, not field.text, page, _long_keys(snapshot, field.number, page, after)
+            return index.name, etag, not field.text, page, _long_keys(snapshot, field.number, page, after)
 
     return await asyncio.to_thread(read)
 

@@ -3,18 +3,19 @@
 A query waits if it asks to, or if its automatic index has never been up to date. It then gets a moment that is not
 stale, and not older than the query. Any other query takes the index as it is, and so does one whose wait has timed out.
 
-The wait has two parts. Without a thread or a snapshot, the query lets the index's worker come near to the present. It
-then catches up with the rest itself (`indexes/indexer.py`).
+A query that cannot get its moment at once opens the documents, and waits without a thread until the index's worker has
+reached them (`indexes/indexer.py`). It keeps that moment until it runs.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+import asyncio
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationFailed
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.entries import analyzer_of
-from pynori.limits import QUERY_WAIT_MS_DEFAULT
+from pynori.limits import INDEX_WAIT_MS_MAX, QUERY_WAIT_MS_DEFAULT
 from pynori.queries.match.view import IndexView
 from pynori.queries.plan.planner import Access, Plan
 from pynori.queries.threads import leave_the_loop
@@ -22,6 +23,7 @@ from pynori.runtime.threadsafe.locking import Locked
 from pynori.text.analyzers import STANDARD, Analyzer
 
 if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot
     from pynori_core.index import IndexSnapshot, IndexStore
 
     from pynori.documents.database import Database
@@ -30,8 +32,12 @@ if TYPE_CHECKING:
     from pynori.indexes.moment import Moment
     from pynori.queries.request import QueryRequest
     from pynori.runtime.scheduling.loop_thread import OnLoop
+    from pynori.runtime.threadsafe.weak_set import SharedWeakSet
     from pynori.runtime.time.clock import Clock
     from pynori.spatial.options import SpatialOptions
+
+AWAITED_SNAPSHOTS_MAX: Final = 1_024  # of a database: a quarter of the engine's readers. Further queries wait for one.
+FULL_RETRY_S: Final = 0.02
 
 
 class IndexHost(NamedTuple):
@@ -41,6 +47,12 @@ class IndexHost(NamedTuple):
     database: Database
     clock: Clock
     block_on: OnLoop
+    awaited: SharedWeakSet[DocumentSnapshot]  # the snapshots of queries that have not begun to run
+
+    def snapshot_to_await(self) -> DocumentSnapshot:
+        documents = self.database.snapshot()
+        self.awaited.add(documents)
+        return documents
 
 
 def moment_at_once(index: Index, waits: bool, lock_wait_s: float = 0) -> Moment | None:
@@ -59,7 +71,7 @@ def moment_at_once(index: Index, waits: bool, lock_wait_s: float = 0) -> Moment 
 class IndexSource:
     """The index of one request, and its wait for that index."""
 
-    __slots__ = ("_creates_index", "_end_ms", "_host", "_plan", "_reached", "_wait_ms", "index")
+    __slots__ = ("_creates_index", "_end_ms", "_host", "_plan", "_wait_ms", "awaited", "index")
 
     def __init__(self, host: IndexHost, plan: Plan, options: QueryRequest) -> None:
         self._host = host
@@ -67,8 +79,8 @@ class IndexSource:
         self._creates_index = options.creates_index
         self._wait_ms = options.wait_ms  # None: the query does not wait, or not any longer
         self._end_ms: float | None = None  # of the wait, once it has begun
-        self._reached: Index | None = None  # the index whose worker has come near enough
         self.index: Index | None = None  # after `open`, the one that was opened
+        self.awaited: Moment | None = None  # of that index, from the end of a wait until `open` takes it
 
     @property
     def found(self) -> Index:
@@ -81,10 +93,12 @@ class IndexSource:
         progress = self.found.latest.progress
         return progress.map_attempts, progress.map_errors
 
-    @property
-    def is_ready(self) -> bool:
-        """Whether the index is known, and `open` will not have to wait for its worker."""
-        return self.index is not None and (self._wait_ms is None or _is_near(self.index))
+    async def find(self) -> Index:
+        """Find the index, or create an automatic one. Raises IndexDoesNotExist, or OperationFailed if it has failed."""
+        index = self.index = await self._find()
+        index.check_usable()
+        index.note_query()
+        return index
 
     async def wait(self) -> None:
         """Find the index, and wait for its worker. An automatic index is created if needed, also a second time.
@@ -93,19 +107,10 @@ class IndexSource:
         until the wait is over.
         """
         while True:
-            index = self.index = await self._find()
-            index.check_usable()
-            index.note_query()
-            is_new = index.is_auto and not index.was_current
-            if is_new and self._wait_ms is None and self._end_ms is None:
+            index = await self.find()
+            if index.is_auto and not index.was_current and self._wait_ms is None and self._end_ms is None:
                 self._wait_ms = QUERY_WAIT_MS_DEFAULT
-            if self._wait_ms is None:
-                return
-            if _is_near(index) and not is_new:
-                self._reached = index
-                return
-            await self._wait_for_worker(index)
-            if not index.latest.is_deleted:
+            if self._wait_ms is None or await self._wait_for(index):
                 return
 
     def choose_among(self, held: list[Index]) -> bool:
@@ -132,21 +137,41 @@ class IndexSource:
             )
         return await indexes.for_need(needed)
 
-    async def _wait_for_worker(self, index: Index) -> None:
-        """Wait until the index has all that is written now."""
-        index.announce()
-        is_current = await index.wait_non_stale(None, max(0.0, self._left_ms()) / 1_000)
-        latest = index.latest
-        if latest.is_closed:
-            raise DatabaseClosed(f"The database was closed while the query waited for the index '{index.name}'.")
-        if not is_current and index.batch_failure and index.definition.may_embed:
-            raise OperationFailed(f"Index '{index.name}' cannot catch up: {index.batch_failure}")
-        if is_current:
-            self._reached = latest
-            if index.is_auto:
-                index.was_current = True
-        elif not latest.is_deleted:
+    async def _wait_for(self, index: Index) -> bool:
+        """Wait until the query can open its moment, or its time is over. Return False if the index is deleted first."""
+        try:
+            async with asyncio.timeout(min(self._left_ms(), INDEX_WAIT_MS_MAX) / 1_000):
+                while not (index := index.latest).is_deleted:
+                    self.index = index
+                    if await self._try_to_catch_up(index):
+                        index.announce()  # whether errors stop the index of a shard is decided then
+                        index.was_current = index.was_current or index.is_auto
+                        return True
+        except TimeoutError:
             self._wait_ms = None
+            if index.batch_failure and index.definition.may_embed:
+                raise OperationFailed(f"Index '{index.name}' cannot catch up: {index.batch_failure}") from None
+            return True
+        return False
+
+    async def _try_to_catch_up(self, index: Index) -> bool:
+        """Return whether the wait is over. If it is not, something about the index has changed."""
+        host = self._host
+        if index.is_closed:
+            raise DatabaseClosed(f"The database was closed while the query waited for the index '{index.name}'.")
+        index.check_usable()
+        if _is_current_at_once(index):
+            return True
+        if index.state == "Error" and not index.is_enabled:
+            self._wait_ms = None
+            return True
+        if index.indexer is None or not index.indexer.takes_targets:
+            await index.wait_moved()
+        elif len(host.awaited) >= AWAITED_SNAPSHOTS_MAX:
+            await asyncio.sleep(FULL_RETRY_S)
+        else:
+            self.awaited = await index.catch_up_with(host.snapshot_to_await())
+        return self.awaited is not None
 
     def _left_ms(self) -> float:
         now_ms = self._host.clock.monotonic_ms()
@@ -156,41 +181,42 @@ class IndexSource:
 
     def open(self) -> Moment:
         """Return the moment that the query reads. This blocks, and on the event loop raises WouldBlock instead."""
-        while True:
+        moment = self._take_awaited()
+        while moment is None:
             index = self.index = self.found.latest
-            if index.is_deleted:
-                leave_the_loop()
-                self._host.block_on(self.wait)
-                continue
             try:
-                moment = moment_at_once(index, self._wait_ms is not None) or self._catch_up(index)
+                moment = None if index.is_deleted else moment_at_once(index, self._wait_ms is not None)
             except IndexDoesNotExist:
                 if not index.latest.is_deleted:
                     raise
-                continue
-            if moment is not None:
-                return moment
+            if moment is None and index.successor is None:
+                leave_the_loop()
+                self._host.block_on(self.wait)
+                moment = self._take_awaited()
+        return moment
 
-    def _catch_up(self, index: Index) -> Moment | None:
-        """Do the next step of the wait, and return the moment if that was the last."""
-        if index.successor is not None:
+    def _take_awaited(self) -> Moment | None:
+        """Return the moment that the query has waited for, unless its index has gone since."""
+        moment = self.awaited
+        if moment is None:
             return None
-        leave_the_loop()
-        if index.indexer is not None and (index is self._reached or index.indexer.is_near):
-            moment = index.indexer.catch_up(self._host.clock.monotonic_ms() + self._left_ms())
-            if moment is not None and index.successor is None:
-                return moment
-            if moment is not None:
-                moment.close()
-        if self._left_ms() <= 0:
-            self._wait_ms = None
-        else:
-            self._host.block_on(lambda: self._wait_for_worker(index))
+        self.awaited = None
+        self._host.awaited.discard(moment.documents)
+        index = self.found
+        if index.successor is None and index.failure is None and not index.is_deleted:
+            return moment
+        moment.close()
         return None
 
 
-def _is_near(index: Index) -> bool:
-    return index.is_known_current or (index.indexer is not None and index.indexer.is_near)
+def _is_current_at_once(index: Index) -> bool:
+    """Return whether the index is up to date, after a brief batch if that is enough."""
+    if index.is_known_current:
+        return True
+    moment = moment_at_once(index, waits=True)
+    if moment is not None:
+        moment.close()  # the query may have to wait for its turn, and gets another then
+    return moment is not None
 
 
 class OpenIndex(Locked):
@@ -213,7 +239,7 @@ class OpenIndex(Locked):
     @property
     def etag(self) -> tuple[object, ...]:
         """The properties of the index that go into a result's etag, apart from its last commit."""
-        return self._index.name, self._index.created
+        return self._index.name, self._index.opening
 
     @property
     def index(self) -> Index:

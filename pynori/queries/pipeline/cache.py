@@ -42,6 +42,7 @@ from pynori.queries.threads import WouldBlock
 from pynori.queries.values import CompareExchange, Values
 from pynori.rql.optional import evaluate_tests
 from pynori.runtime.scheduling import jobs
+from pynori.runtime.threadsafe.weak_set import SharedWeakSet
 from pynori.runtime.time.clock import Clock, SystemClock, wire_time
 
 if TYPE_CHECKING:
@@ -132,7 +133,7 @@ class Pipelines(QueryRequests):
         self.indexes = indexes
         self.clock = clock
         self.running = running
-        self.index_host = IndexHost(indexes, database, clock, self.block_on)
+        self.index_host = IndexHost(indexes, database, clock, self.block_on, SharedWeakSet())
         self._loop = asyncio.get_running_loop()
         self._lock = threading.Lock()  # guards changes of `cache`, and the pipelines of its shapes
 

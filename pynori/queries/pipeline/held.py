@@ -9,9 +9,9 @@ begins again with a new moment (`api/querying/one_moment.py`), so no result depe
 from __future__ import annotations
 
 import asyncio
+import math
 import threading
 from collections.abc import Sequence
-from contextlib import ExitStack
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -19,7 +19,8 @@ import msgspec
 from pynori import limits
 from pynori.errors import DatabaseClosed, PreconditionFailed, RequestTimeout
 from pynori.indexes.moment import Moment
-from pynori.queries.pipeline.planned import PlannedQuery, find_shape, plan_query
+from pynori.queries.match.index_source import AWAITED_SNAPSHOTS_MAX
+from pynori.queries.pipeline.planned import PlannedQuery, find_shape
 from pynori.queries.pipeline.stages import NO_OVERRIDES, Overrides
 from pynori.runtime.system.rand import SystemRand
 
@@ -63,13 +64,6 @@ class HeldMoment(msgspec.Struct):
             snapshot.close()
 
 
-class NeededIndexes(msgspec.Struct):
-    """The indexes that a moment is to have, and the time by which they must have caught up."""
-
-    indexes: list[Index]
-    end_ms: float
-
-
 class HeldMoments:
     """The held moments of one database. It must be created on the database's event loop."""
 
@@ -84,18 +78,80 @@ class HeldMoments:
 
     # ---- on the event loop
 
-    async def find_indexes(self, requests: Sequence[QueryRequest]) -> NeededIndexes:
-        """Find or create the indexes of some queries, and wait until they are nearly up to date."""
+    async def hold(self, requests: Sequence[QueryRequest]) -> str:
+        """Open a moment with the indexes of some queries, not older than this call, and return its id.
+
+        Raises RequestTimeout if an index is still stale at the end of the wait, and PreconditionFailed if another
+        attempt may succeed.
+        """
         wait_ms = max((request.wait_ms or limits.QUERY_WAIT_MS_DEFAULT for request in requests), default=0)
-        end_ms = self._clock.monotonic_ms() + wait_ms
+        end_ms = self._clock.monotonic_ms() + min(wait_ms, limits.INDEX_WAIT_MS_MAX)
         indexes = []
         for request in requests:
-            source = (await plan_query(self._pipelines, request)).source
+            source = PlannedQuery(self._pipelines, await find_shape(self._pipelines, request), request).source
             if source is not None:
-                indexes.append(source.found)
-            if self._clock.monotonic_ms() >= end_ms and source is not None:
-                raise _still_stale(source.found)
-        return NeededIndexes(indexes, end_ms)
+                indexes.append(await source.find())
+        indexes = list({index.latest: None for index in indexes})
+        try:
+            async with asyncio.timeout((end_ms - self._clock.monotonic_ms()) / 1_000 if indexes else None):
+                return self._keep(await self._open(indexes))
+        except TimeoutError:
+            raise _still_stale(max(indexes, key=lambda index: index.latest.is_stale())) from None
+
+    async def _open(self, indexes: list[Index]) -> HeldMoment:
+        """Bring each index up to the present documents. Later writes add no work to that."""
+        host = self._pipelines.index_host
+        for index in indexes:
+            if not index.may_run:
+                await index.wait_non_stale(None, math.inf)
+        if len(host.awaited) >= AWAITED_SNAPSHOTS_MAX or any(index.indexer is None for index in indexes):
+            raise PreconditionFailed("the indexes cannot be brought up to a snapshot at present")
+        documents, *copies = self._equal_snapshots(1 + len(indexes))
+        held = HeldMoment(documents, {}, 0)
+        catching_up = [index.catch_up_with(copy) for index, copy in zip(indexes, copies, strict=True)]
+        try:
+            for index, reached in zip(indexes, catching_up, strict=True):
+                moment = await reached
+                if moment is not None:
+                    moment.documents.close()
+                    held.entries[index] = moment.entries
+                if moment is None or _is_gone(index):
+                    raise PreconditionFailed(f"the index '{index.name}' could not be brought up to the snapshot")
+                index.was_current = index.was_current or index.is_auto
+        except BaseException:
+            held.close()
+            for reached in catching_up:
+                reached.cancel()
+            raise
+        host.awaited.discard(documents)
+        held.used_ms = self._clock.monotonic_ms()
+        return held
+
+    def _equal_snapshots(self, count: int) -> list[DocumentSnapshot]:
+        """Open the same documents several times, because only one thread at a time may read a snapshot."""
+        host = self._pipelines.index_host
+        while True:
+            snapshots = [host.snapshot_to_await() for _ in range(count)]
+            if snapshots[0].counts()[2] == snapshots[-1].counts()[2]:
+                return snapshots
+            for snapshot in snapshots:
+                snapshot.close()
+
+    def _keep(self, moment: HeldMoment) -> str:
+        """Give a moment its id, or close it and raise if it cannot be held."""
+        id = SystemRand().random_bytes(ID_SIZE_BYTES).hex()
+        with self._lock:
+            is_closed = self._is_closed
+            is_kept = not is_closed and len(self._moments) < limits.QUERY_SNAPSHOTS_MAX
+            if is_kept:
+                self._moments[id] = moment
+        if is_kept:
+            self._schedule_sweep()
+            return id
+        moment.close()
+        if is_closed:
+            raise DatabaseClosed(f"the database '{self._pipelines.database.name}' is closed")
+        raise PreconditionFailed(f"the database holds {limits.QUERY_SNAPSHOTS_MAX} snapshots (QUERY_SNAPSHOTS_MAX)")
 
     async def plan(self, id: str, request: QueryRequest) -> PlannedQuery:
         """Plan a query that reads a held moment. Raises InvalidQuery, and PreconditionFailed if it cannot read it."""
@@ -135,56 +191,6 @@ class HeldMoments:
 
     # ---- in any thread
 
-    def hold(self, needed: NeededIndexes) -> str:
-        """Open a moment that is not older than this call, and return its id. This blocks.
-
-        Raises RequestTimeout if an index is still stale at the end of the wait, and PreconditionFailed if another
-        attempt may succeed.
-        """
-        moment = self._open(needed)
-        id = SystemRand().random_bytes(ID_SIZE_BYTES).hex()
-        with self._lock:
-            is_closed = self._is_closed
-            if not is_closed and len(self._moments) < limits.QUERY_SNAPSHOTS_MAX:
-                self._moments[id] = moment
-                self._loop.call_soon_threadsafe(self._schedule_sweep)
-                return id
-        moment.close()
-        if is_closed:
-            raise DatabaseClosed(f"the database '{self._pipelines.database.name}' is closed")
-        raise PreconditionFailed(f"the database holds {limits.QUERY_SNAPSHOTS_MAX} snapshots (QUERY_SNAPSHOTS_MAX)")
-
-    def _open(self, needed: NeededIndexes) -> HeldMoment:
-        """Lock the indexes, open the documents, and bring each index up to them. Later writes add no work to that."""
-        # Every thread locks indexes in the same order, so that no two wait for each other.
-        indexes = sorted({index.latest for index in needed.indexes}, key=id)
-        with ExitStack() as locks:
-            for index in indexes:
-                if index.indexer is not None and not locks.enter_context(index.indexer.locked(needed.end_ms)):
-                    raise _still_stale(index)
-            moment = HeldMoment(self._pipelines.database.snapshot(), {}, 0)
-            try:
-                for index in indexes:
-                    self._add_entries(moment, index, needed.end_ms)
-            except BaseException:
-                moment.close()
-                raise
-        moment.used_ms = self._clock.monotonic_ms()
-        return moment
-
-    def _add_entries(self, moment: HeldMoment, index: Index, end_ms: float) -> None:
-        """Bring a locked index up to the documents of a moment, and open it."""
-        if index.indexer is not None:
-            if (caught_up := index.indexer.catch_up_with(moment.documents, end_ms)) is not None:
-                moment.entries[index] = caught_up.entries
-        elif not _is_gone(index) and not index.is_behind(moment.documents):
-            moment.entries[index] = index.read()
-        if index in moment.entries and not _is_gone(index):
-            return
-        if self._clock.monotonic_ms() >= end_ms:
-            raise _still_stale(index)
-        raise PreconditionFailed(f"the index '{index.name}' could not be brought up to the snapshot")
-
     def take(self, id: str) -> HeldMoment:
         """Return a moment for the use of one query, which must give it back. Raises PreconditionFailed."""
         with self._lock:
@@ -223,10 +229,6 @@ class _HeldQuery(PlannedQuery):
     moments: HeldMoments
     moment_id: str
     _held: HeldMoment
-
-    @property
-    def is_ready(self) -> bool:
-        return True
 
     def open(self, overrides: Overrides = NO_OVERRIDES) -> QueryContext:
         held = self._held = self.moments.take(self.moment_id)

@@ -1,8 +1,8 @@
 """One request on its way through its pipeline.
 
-A `PlannedQuery` has its shape and its values, and nothing open. `wait` finds its index on the event loop, and waits
-until that is nearly up to date. `open` then takes the moment that the query reads, in the thread that will read it, so
-that a query holds no snapshot while it waits for its turn.
+A `PlannedQuery` has its shape and its values. `wait` finds its index on the event loop, and waits for that if it is
+behind. `open` then takes the moment that the query reads, in the thread that will read it. Only a query that has had to
+wait for its index holds a snapshot while it waits for its turn.
 """
 
 from __future__ import annotations
@@ -125,13 +125,13 @@ class PlannedQuery:
         """Whether the event loop must not even try to run it."""
         sent = self._sent
         is_slow = sent.needs_thread if isinstance(sent, Call) else self.request.is_long
-        return is_slow or self.shape.calls_model or self._pipelines.database.cold_reads.are_likely
+        has_waited = self.source is not None and self.source.awaited is not None  # a second run would wait again
+        return is_slow or has_waited or self.shape.calls_model or self._pipelines.database.cold_reads.are_likely
 
     @property
     def may_begin_at_once(self) -> bool:
         """Whether the event loop may try to run it now, without listing it."""
-        has_index = self.source is None or self.source.index is not None
-        return has_index and not (self.shape.is_slow or self.needs_thread or self._pipelines.lists_every_query)
+        return self.is_ready and not (self.shape.is_slow or self.needs_thread or self._pipelines.lists_every_query)
 
     @property
     def finds_groups(self) -> bool:
@@ -145,8 +145,8 @@ class PlannedQuery:
 
     @property
     def is_ready(self) -> bool:
-        """Whether `wait` would return at once."""
-        return self.source is None or self.source.is_ready
+        """Whether it has its index, and may be opened without `wait`."""
+        return self.source is None or self.source.index is not None
 
     async def wait(self) -> None:
         """Find or create the index, and wait as `IndexSource.wait` does."""
@@ -272,6 +272,16 @@ class PlannedQuery:
     def begin(self, overrides: Overrides = NO_OVERRIDES) -> Execution:
         """Open the snapshots and find the matches, for a caller that takes results one by one. It must close them."""
         return self.execute(self.open(overrides), overrides)
+
+    def rehearse(self) -> Execution:
+        """As `begin`, but a moment that the query has waited for stays open for its next run."""
+        source = self.source
+        awaited = None if source is None else source.awaited
+        context = self.open()
+        if source is not None and awaited is not None and context.documents is awaited.documents:
+            context.owns_snapshots = False
+            source.awaited = awaited
+        return self.execute(context, NO_OVERRIDES)
 
     def execute(self, context: QueryContext, overrides: Overrides) -> Execution:
         """As `begin`, in an open context."""

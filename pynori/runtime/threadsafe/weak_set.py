@@ -25,6 +25,10 @@ class SharedWeakSet(Locked, Generic[Member]):
         with self._lock:
             return ref(member) in self._references
 
+    def __len__(self) -> int:
+        with self._lock:
+            return len(self._references)
+
     def add(self, member: Member) -> None:
         with self._lock:
             self._references.add(ref(member, self._references.discard))

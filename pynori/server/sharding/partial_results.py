@@ -109,7 +109,7 @@ async def serve(server: Host, opened: OpenDatabase, question: Question, values: 
         content_digest(definition),
         definition_json(definition),
         definition.is_map_reduce,
-        f"{opened.database.id} {index.index.created} {moment.entries.txn_id}",
+        f"{opened.database.id} {index.index.opening} {moment.entries.txn_id}",
         moment.last_etag,
         moment.is_stale,
         definition.is_map_reduce and _has_strings_for_times(view, query_plan, values),
