@@ -561,7 +561,7 @@ async def let_the_wait_end(node):
     """Take more steps than an instance needs to end its wait, so that a wrong end shows."""
     for _ in range(3):
         await node.state.driver.read_barrier()
-        await database(node).submit(database(node).batch())
+        await put(node, f"steps/{node.state.node_tag}")
 
 
 async def assert_checks_nothing(node):
