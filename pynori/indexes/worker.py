@@ -150,7 +150,7 @@ class IndexWorker:
         call_on_loop = asyncio.get_running_loop().call_soon_threadsafe
         self._indexer = index.indexer = Indexer(index, database, clock, functools.partial(call_on_loop, self.wake))
         index.wake = self.wake
-        index.announce = self._announce
+        index.announce = self._announce_for_queries
         index.tell_broken = functools.partial(call_on_loop, self._report_stopped)
 
     def start(self) -> None:
@@ -161,6 +161,7 @@ class IndexWorker:
         """Look for something to do."""
         self._woken.set()
         if self._index.hurry:
+            self._was_awaited = True
             self._hurried.set()
 
     @property
@@ -284,10 +285,13 @@ class IndexWorker:
             return await self._batch() if self._has_work() else True
         # While queries run the batches, one of the worker's would only keep them waiting.
         self._last_commit_ms = self._clock.monotonic_ms()
-        self._was_awaited = True
         self._is_streaming = False
-        self._announce()
+        self._announce_for_queries()
         return True
+
+    def _announce_for_queries(self) -> None:
+        self._was_awaited = self._was_awaited or self._has_news
+        self._announce()
 
     async def _batch(self) -> bool:
         """Run one batch, and return whether the worker should go on."""
@@ -295,7 +299,7 @@ class IndexWorker:
         indexer = self._indexer
         if index.store is None or index.feeder is None:
             return False
-        is_awaited = index.hurry > 0
+        self._was_awaited = index.hurry > 0  # `wake` notes a query that comes during the batch
         try:
             if indexer.may_take_long:
                 threads = self._threads.for_scripts(indexer.job.owner)
@@ -312,7 +316,6 @@ class IndexWorker:
         if outcome is None:
             return True
         self._last_commit_ms = self._clock.monotonic_ms()
-        self._was_awaited = is_awaited or index.hurry > 0
         self._is_streaming = not outcome.more and outcome.documents >= limits.INDEX_STREAM_DOCUMENTS_MIN
         self._announce()
         return True

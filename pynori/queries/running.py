@@ -55,6 +55,8 @@ class RunningQueries:
 
     def __init__(self) -> None:
         self.on_end: Callable[[RunningQuery], None] | None = None
+        # Takes the time and the number of results of a query that was not listed, and says whether `on_end` wants it.
+        self.is_notable: Callable[[float, int | None], bool] = lambda taken_ms, result_count: False
         self._lock = threading.RLock()  # guards _running; the finalizer of a stream may end its query
         self._running: dict[int, RunningQuery] = {}
 

@@ -257,6 +257,7 @@ def test_a_month_of_100_000_entries(with_room, monkeypatch) -> None:
         await change(api, "Heat", Appends=[entry(minute, value) for minute, value in enumerate(values)])
         assert firsts((await api.json("GET", HEAT))["Entries"]) == values
         monkeypatch.setattr(reads, "read_series", counting)
+        monkeypatch.setattr("pynori.queries.threads.QUERY_LOOP_MS_MAX", 60_000)  # or it would begin again in a thread
         month = "between '2020-02-01' and '2020-02-29T23:59:59' group by 1 day select avg(), stddev(), percentile(50)"
         groups = await selected(api, f"from Heat {month}")
         assert sum(counts) == 29 * 1_440

@@ -304,6 +304,11 @@ class Finished:
     etag: Final[int]
     last_etag: Final[int]  # of the documents that it was made of
     is_volatile: Final[bool]  # it may change although no document does
+    call: Final[Call]
+    taken_ms: Final[float]  # since the request was read
+    waited_ms: Final[float]  # the part of that before its run began
+    retrieved_ms: Final[float]  # and the part after matching
+    result_count: Final[int | None]
 
 @final
 class Binding:
@@ -319,6 +324,7 @@ class Binding:
     etag_seed: int
     outside_etag: Callable[[], int] | None
     is_volatile: bool
+    counts_results: bool
     response_fields: bytes
     valid_until_ms: float
     index_changes: int

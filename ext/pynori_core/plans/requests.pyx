@@ -49,6 +49,12 @@ cdef class Finished:
     cdef readonly uint64_t etag
     cdef readonly uint64_t last_etag   # of the documents that it was made of
     cdef readonly bint is_volatile     # it may change although no document does
+    # For the log of slow queries.
+    cdef readonly Call call
+    cdef readonly double taken_ms      # since the request was read
+    cdef readonly double waited_ms     # the part of that before its run began
+    cdef readonly double retrieved_ms  # and the part after matching
+    cdef readonly object result_count  # None unless the binding counts results
 
 
 @cython.final
@@ -64,6 +70,7 @@ cdef class Binding:
     cdef public uint64_t etag_seed
     cdef public object outside_etag    # returns a hash of what else the response depends on; None for most shapes
     cdef public bint is_volatile
+    cdef public bint counts_results    # each match of the page is one result
     cdef public bytes response_fields  # JSON members that each response has, up to the value of the last, `IsStale`
     # A new binding is made when one of these no longer holds.
     cdef public double valid_until_ms
@@ -141,6 +148,7 @@ cdef class Call:
     cdef uint64_t last_etag
     cdef uint64_t etag
     cdef uint64_t limit                # of the query's own clause
+    cdef uint64_t read_ns, began_ns    # when the request was read, and when its run began
     cdef object future                 # while a worker has its run
     cdef object requests               # likewise
 
@@ -251,6 +259,7 @@ cdef Call call_from_body(QueryRequests requests, bytes body, flags):
     cdef Call call = Call.__new__(Call)
     cdef bint has_decimals = False
     cdef str name
+    call.read_ns = monotonic_ns()
     if len(body) > requests.size_bytes_max and not may_hold_vector(body):
         return None
     try:
@@ -388,6 +397,7 @@ cdef int call_close_moment(Call call) except -1:
 cdef Run call_new_run(Call call, uint64_t deadline_ns):
     cdef Binding binding = call.binding
     cdef dict parameters = call.parameters
+    call.began_ns = monotonic_ns()
     if binding.parameters_for is not None:
         parameters = <dict?>binding.parameters_for(parameters, call.documents)
     cdef Run run = run_new(binding.stages, call.index, call.documents, parameters)
@@ -508,7 +518,7 @@ cdef Finished call_finish(Call call, Run run):
     cdef bytes members
     run_check(run)
     if call.binding.add_members is not None:
-        members = call.binding.add_members(written_of(run, answer.matched_ns), call.documents, call.parameters)
+        members = call.binding.add_members(written_of(run, call.began_ns), call.documents, call.parameters)
         append_text(output, Text(members, len(members)))
     if answer.is_filtered:
         append_number(output, b',"ScannedResults":', answer.tested)
@@ -526,7 +536,12 @@ cdef Finished call_finish(Call call, Run run):
         append(output, b"false}")
     if output.failure != OK:
         raise NotNative("no memory for the response")
-    return finished_new(call, output.data[:output.size])
+    cdef Finished finished = finished_new(call, output.data[:output.size])
+    finished.waited_ms = (call.began_ns - call.read_ns) / 1e6
+    finished.retrieved_ms = finished.taken_ms - ((answer.matched_ns or call.began_ns) - call.read_ns) / 1e6
+    if call.binding.counts_results:
+        finished.result_count = min(call.limit, call.page_size, count_after_skip)
+    return finished
 
 
 cdef Finished finished_new(Call call, bytes body):
@@ -535,6 +550,8 @@ cdef Finished finished_new(Call call, bytes body):
     finished.etag = call.etag
     finished.last_etag = call.last_etag
     finished.is_volatile = call.binding.is_volatile
+    finished.call = call
+    finished.taken_ms = (monotonic_ns() - call.read_ns) / 1e6
     return finished
 
 

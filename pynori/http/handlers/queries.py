@@ -151,13 +151,13 @@ def run_query(request: Request, body: bytes, flags: Flags, form: str) -> Reply:
         cached_etag = request.fields.get(b"if-none-match") if form == RESULTS else None
         outcome = pipelines.try_run(body, flags, server.query_threads.workers, cached_etag)
     if isinstance(outcome, Finished):
-        return finished_response(request, form, outcome)
+        return finished_response(request, pipelines, form, outcome)
     if outcome is None:
         return run_as_sent(request, form)
     if isinstance(outcome, Call):
         return run_call(request, pipelines, outcome, form)
     go_on = partial(go_on_after_worker, request, pipelines, form)
-    return Deferred(outcome, partial(finished_response, request, form), go_on)
+    return Deferred(outcome, partial(finished_response, request, pipelines, form), go_on)
 
 
 def pipelines_of(server: Server, opened: OpenDatabase) -> Pipelines:
@@ -170,7 +170,9 @@ def pipelines_of(server: Server, opened: OpenDatabase) -> Pipelines:
     return pipelines
 
 
-def finished_response(request: Request, form: str, finished: Finished) -> Response:
+def finished_response(request: Request, pipelines: Pipelines, form: str, finished: Finished) -> Response:
+    if pipelines.running.is_notable(finished.taken_ms, finished.result_count):
+        pipelines.report_finished(finished, trace_id_of(request))
     if form == "jsonl":
         return Response(200, as_lines(finished.body), b"", JSON_LINES)
     if form == "json":
@@ -179,7 +181,7 @@ def finished_response(request: Request, form: str, finished: Finished) -> Respon
     if finished.is_volatile:
         response.fields += NO_CACHE
     if STAMP_KEY in request.fields:
-        response.fields += stamp_field(request.open_database().database, finished.last_etag)
+        response.fields += stamp_field(pipelines.database, finished.last_etag)
     return response
 
 
@@ -202,6 +204,7 @@ def run_call(request: Request, pipelines: Pipelines, call: Call, form: str) -> R
         planned = PlannedQuery.of_call(pipelines, call)
     except InvalidQuery:
         return run_as_sent(request, form)
+    planned.trace_id = trace_id_of(request)
     if not planned.may_begin_at_once:
         return wait_and_run(request, planned, form, needs_thread=False)
     planned.is_listed = False
@@ -214,13 +217,11 @@ def run_call(request: Request, pipelines: Pipelines, call: Call, form: str) -> R
             raise
         return run_as_sent(request, form)
     if begun.rest is not None:
-        planned.trace_id = trace_id_of(request)
         planned.list_as_running()
     return answer_of(request, planned, begun, JSON_LINES if form == "jsonl" else JSON)
 
 
 async def wait_and_run(request: Request, planned: PlannedQuery, form: str, needs_thread: bool) -> Answer:
-    planned.trace_id = trace_id_of(request)
     planned.is_listed = True
     try:
         await with_known_indexes(request, planned.wait)
@@ -318,7 +319,8 @@ def members_in_url(request: Request) -> tuple[dict[str, Any], bytes]:
 
 def trace_id_of(request: Request) -> str:
     """The trace id in the field `traceparent` of W3C Trace Context; "" without a valid one."""
-    match = TRACEPARENT.match(request.fields.get(b"traceparent", b""))
+    field = request.fields.get(b"traceparent")
+    match = None if field is None else TRACEPARENT.match(field)
     return "" if match is None else match[1].decode()
 
 

@@ -12,6 +12,7 @@ import re
 import threading
 from collections.abc import Awaitable, Callable, Hashable, Mapping
 from dataclasses import replace
+from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
@@ -49,7 +50,7 @@ if TYPE_CHECKING:
     from datetime import datetime
 
     from pynori_core.documents import DocumentSnapshot
-    from pynori_core.plans import Written
+    from pynori_core.plans import Finished, Written
 
     from pynori.documents.database import Database
     from pynori.indexes.index import Index
@@ -128,7 +129,6 @@ class Pipelines(QueryRequests):
         self.worker_ms_max = QUERY_WORKER_MS_MAX
         self.turns: Turns | None = None  # in a server, the scheduler that shares threads fairly between databases
         self.cluster_values = NO_CLUSTER_VALUES
-        self.lists_every_query = False  # also one that ends within its time on the event loop
         self.database = database
         self.indexes = indexes
         self.clock = clock
@@ -245,6 +245,7 @@ class Pipelines(QueryRequests):
             binding.outside_etag = partial(self.outside_etag, shape)
         binding.etag_seed = pipeline.etag_seed
         binding.is_volatile = shape.is_volatile
+        binding.counts_results = pipeline.counts_results
         binding.response_fields = self._response_fields(pipeline)
         shape.binding = binding
         return binding
@@ -265,7 +266,7 @@ class Pipelines(QueryRequests):
     def _may_run_without_job(self, pipeline: Pipeline) -> bool:
         """Return whether the native stages of a pipeline, if it has any, need nothing that a job provides."""
         shape = pipeline.shape
-        if self.lists_every_query or shape.calls_model or shape.is_timed:
+        if shape.calls_model or shape.is_timed:
             return False
         may_need_much_memory = shape.selects_by_terms or shape.is_distinct or pipeline.members.stage_count > 0
         return not (may_need_much_memory and self.database.query_memory.size_bytes_max)  # only a job counts it
@@ -295,6 +296,20 @@ class Pipelines(QueryRequests):
             "NodeTag": self.database.options.node_tag,
         }
         return encode(fields)[1:-1] + b',"IsStale":'
+
+    def report_finished(self, finished: Finished, trace_id: str) -> None:
+        """Tell the log of slow queries of a query that the engine has finished, and that was never listed."""
+        call = finished.call
+        assert isinstance(call.entry, Shape) and call.binding is not None
+        now_ms = self.clock.monotonic_ms()
+        asked_ms = now_ms - finished.taken_ms
+        started = self.clock.now() - timedelta(milliseconds=finished.taken_ms)
+        request = call.entry.request_of(call, trace_id)
+        query = self.running.begin(call.binding.pipeline.index_name, request, started, asked_ms + finished.waited_ms)
+        query.asked_ms = asked_ms
+        query.matched_ms = now_ms - finished.retrieved_ms
+        query.results = finished.result_count
+        self.running.end(query)
 
     def may_use_workers(self, shape: Shape) -> bool:
         """Return whether workers may run the shape now. They keep neither a memory limit nor a database's share."""

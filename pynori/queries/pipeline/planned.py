@@ -8,7 +8,6 @@ wait for its index holds a snapshot while it waits for its turn.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgspec
@@ -100,14 +99,7 @@ class PlannedQuery:
         if isinstance(sent, QueryRequest):
             return sent
         assert isinstance(sent, Call)
-        return replace(
-            self.shape.options,
-            text=sent.text,
-            parameters=msgspec.json.decode(sent.parameters_json),
-            start=sent.start,
-            page_size=sent.page_size,
-            trace_id=self.trace_id,
-        )
+        return self.shape.request_of(sent, self.trace_id)
 
     @property
     def pipeline(self) -> Pipeline:
@@ -131,7 +123,7 @@ class PlannedQuery:
     @property
     def may_begin_at_once(self) -> bool:
         """Whether the event loop may try to run it now, without listing it."""
-        return self.is_ready and not (self.shape.is_slow or self.needs_thread or self._pipelines.lists_every_query)
+        return self.is_ready and not (self.shape.is_slow or self.needs_thread)
 
     @property
     def finds_groups(self) -> bool:
@@ -249,6 +241,9 @@ class PlannedQuery:
             job.memory.close()
         job.close = None
         self._pipelines.count_python_stages(context.python_stage_count)
+        taken_ms = self._pipelines.clock.monotonic_ms() - self.began_ms
+        if self._pipelines.running.is_notable(taken_ms, context.result_count):
+            self.list_as_running()
         running = self._running
         self._running = None
         if running is not None:

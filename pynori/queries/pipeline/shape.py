@@ -23,6 +23,8 @@ from pynori.rql.ast import Call, Parameter, Query, has_series_queries, included,
 from pynori.runtime.system.resources import processors
 
 if TYPE_CHECKING:
+    from pynori_core import plans
+
     from pynori.queries.values import Values
 
 SLOW_MS: Final = 0.4  # a shape with more CPU time on average runs in threads, on all cores
@@ -70,6 +72,18 @@ class Shape(CacheEntry):
         self.calls_model = any(is_call(node, "embedding.text") for node in conditions)  # which may take any time
         if request.exact_numbers or self.script_parameters != frozenset():
             self.written_digits = self._written_digits
+
+    def request_of(self, call: plans.Call, trace_id: str) -> QueryRequest:
+        """Return a request of this shape as it was sent."""
+        parameters = msgspec.json.decode(call.parameters_json)
+        return replace(
+            self.options,
+            text=call.text,
+            parameters=parameters,
+            start=call.start,
+            page_size=call.page_size,
+            trace_id=trace_id,
+        )
 
     def _written_digits(self, parameters: dict[str, Any], body: bytes) -> dict[str, msgspec.Raw]:
         is_exact = self.options.exact_numbers

@@ -95,6 +95,8 @@ class Pipeline(Locked):
         self.members = Members(query, self.includes, self.unranked_score)
         self._is_highlighted = index is not None and bool(included(query, "highlight"))
         self._is_paged_late = query.filter is not None or shape.is_distinct
+        # Whether each match of the page is one result of a response.
+        self.counts_results = not (self._is_paged_late or shape.selects_by_terms or options.streams)
         is_of_documents = query.select is None or is_intersection(query)
         self._drops_duplicates = is_of_documents and not options.skip_duplicate_checking and options.debug != "entries"
         self._facets: SelectedFacets | None = None
@@ -137,7 +139,7 @@ class Pipeline(Locked):
         if not is_unmatched:
             outcome = self._run_native(native, context, None)
             if isinstance(outcome, Written):
-                return WrittenResponse(context, outcome, self.members)
+                return self._written_response(context, outcome)
             context.job.check()  # it may have given up for its deadline
             if outcome is None or outcome.is_matched:
                 return self.execute(context, page=None if outcome is None else outcome.page)
@@ -155,8 +157,14 @@ class Pipeline(Locked):
             outcome = self._run_native(native, context, page)
             if isinstance(outcome, Written):
                 context.python_stage_count += 1
-                return WrittenResponse(context, outcome, self.members)
+                return self._written_response(context, outcome)
         return self._execution(context, NO_OVERRIDES, found, indexed)
+
+    def _written_response(self, context: QueryContext, written: Written) -> WrittenResponse:
+        if self.counts_results:
+            page = context.plan.page
+            context.result_count = max(0, min(page.take, written.match_count - page.skip))
+        return WrittenResponse(context, written, self.members)
 
     def _run_native(
         self, native: NativeStages, context: QueryContext, found: _Page | None

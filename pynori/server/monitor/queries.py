@@ -47,7 +47,10 @@ class SlowQueries:
     def follow(self, opened: OpenDatabase, group_id: str) -> None:
         """Start watching the queries of an open database. `group_id` is the id that all its shards share."""
         opened.running_queries.on_end = partial(self._ended, opened.name, group_id)
-        opened.pipelines.lists_every_query = self.threshold_ms <= limits.QUERY_LOOP_MS_MAX
+        opened.running_queries.is_notable = self._is_notable
+
+    def _is_notable(self, taken_ms: float, result_count: int | None) -> bool:
+        return taken_ms >= self.threshold_ms or (result_count or 0) > limits.HUGE_RESULTS
 
     def page(self, group_id: str | None, after: int | None) -> dict[str, Any]:
         """Return the entries after the cursor `after`, of one database or, if `group_id` is None, of the node."""
@@ -63,7 +66,7 @@ class SlowQueries:
             del self._by_database[unused]
 
     def _ended(self, database: str, group_id: str, query: RunningQuery) -> None:
-        """Called for each query that was listed as running, in its thread."""
+        """Called for each query that was listed as running or is notable, in its thread."""
         now_ms = self._clock.monotonic_ms()
         # How long a stream lasts is up to its reader.
         ended_ms = (query.matched_ms or now_ms) if query.is_streaming else now_ms
