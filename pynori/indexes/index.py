@@ -525,10 +525,10 @@ class Index:
         except TimeoutError:
             return False
 
-    def catch_up_with(self, documents: DocumentSnapshot) -> asyncio.Future[Moment | None]:
+    def catch_up_with(self, documents: DocumentSnapshot, is_exact: bool = False) -> asyncio.Future[Moment | None]:
         """Have the worker bring the index up to a snapshot, as `Indexer.aim_at` describes."""
         assert self.indexer is not None
-        reached = asyncio.wrap_future(self.indexer.aim_at(documents))
+        reached = asyncio.wrap_future(self.indexer.aim_at(documents, is_exact))
         reached.add_done_callback(self._end_hurry)
         self.hurry += 1
         self.wake()

@@ -2,7 +2,7 @@
 
 A waiting query needs a `Moment` that is not stale. If only a few documents have changed, it indexes them itself, in a
 brief batch. Otherwise it opens a snapshot of the documents and leaves that here as a *target*. While there are targets,
-batches read the oldest instead of the present documents, and the index is opened as soon as nothing of it is left.
+batches read one of them instead of the present documents, and the index is opened as soon as nothing of it is left.
 Later writes thus add no work, so a steady writer cannot starve the query.
 
 A batch for which somebody waits is *published*: readers see it at once, and it becomes durable later. A crash may lose
@@ -28,8 +28,8 @@ from pynori.errors import PynoriError
 from pynori.indexes.batch import BatchOutcome, run_batch, settled
 from pynori.indexes.brief import brief_batches_of
 from pynori.indexes.feeders import has_output
-from pynori.indexes.moment import Moment
-from pynori.indexes.targets import Target, Targets
+from pynori.indexes.moment import Moment, Sharers
+from pynori.indexes.targets import Round, Targets, hand_over
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling import jobs
 from pynori.runtime.time.clock import wire_time
@@ -73,6 +73,7 @@ class Indexer:
         self._lock = threading.Lock()  # held for a batch; guards all that follows
         self.batch_count = 0
         self._is_stopped = False
+        self._round: Round | None = None  # whose snapshot the batches are reading
         self._read_etag = 0  # the last etag of the latest documents that a batch has read
         self._changed_bytes_max: int = limits.INDEX_BATCH_CHANGED_BYTES_MAX
         # The outcome of the last batch while readers do not see its commit yet. The index has not been told of it.
@@ -103,14 +104,15 @@ class Indexer:
         """Whether it may run the batches that a target needs."""
         return not self._is_stopped and self._index.may_run
 
-    def aim_at(self, documents: DocumentSnapshot) -> Future[Moment | None]:
-        """Take over a snapshot that was just opened, and return the future of its moment. The worker has to be woken.
+    def aim_at(self, documents: DocumentSnapshot, is_exact: bool) -> Future[Moment | None]:
+        """Take a snapshot that was just opened as a target, and return the future of its moment. Wake the worker then.
 
-        The result is None if the index has stopped, or if a batch has read a later snapshot meanwhile.
+        Unless `is_exact`, the moment may have later documents, and this snapshot now belongs to the indexer. The result
+        is None if the index has stopped, or if a batch has read a later snapshot meanwhile.
         """
-        target = Target(documents)
-        self._targets.add(target)
-        return target.reached
+        reached = self._targets.add(documents, is_exact)
+        self.try_to_end_waits()
+        return reached
 
     def catch_up_briefly(self, wait_s: float = 0) -> Moment | None:
         """Return a moment that is not stale, or None if that needs more than a brief batch (`brief.py`).
@@ -170,44 +172,75 @@ class Indexer:
         return bool(self._targets)
 
     def run_next(self) -> BatchOutcome | None:
-        """Work towards the targets, or else run a batch over the present documents. This blocks.
+        """Run a batch towards the targets, or else over the present documents. This blocks.
 
-        Return the outcome of the last batch, or None if the targets have needed none.
+        Return None if the targets have needed no batch.
         """
         with self._lock:
-            if self._targets:
-                return self._reach_targets()
-            with closing(self._database.snapshot()) as documents:
-                return self._run_step(documents, publishes=self._index.hurry > 0)
+            had_targets = bool(self._targets)
+            self._end_waits()
+            if self._round is None and (targets := self._targets.all()):
+                self._round = Round.of_first(targets, self._round_etags_max())
+            if self._round is not None:
+                outcome = self._run_step(self._round.goal.documents, publishes=True)
+                if not outcome.more:
+                    self._end_round(self._round)
+            elif had_targets or not self._index.may_run:
+                return None
+            else:
+                with closing(self._database.snapshot()) as documents:
+                    outcome = self._run_step(documents, publishes=self._index.hurry > 0)
+            self._end_waits()
+            return outcome
 
-    def _reach_targets(self) -> BatchOutcome | None:
-        """Finish the present targets in their order, until about one full batch has been done."""
-        outcome = None
-        document_count = 0
-        for _ in range(len(self._targets)):
-            target = self._targets.first()
-            if target.reached.cancelled() or target.last_etag < self._read_etag:
-                self._targets.finish_first(None)
+    def _round_etags_max(self) -> int:
+        """Return how far a round may reach beyond its first target: as far as one batch goes."""
+        batch_size = limits.INDEX_SCRIPT_DOCUMENTS_MAX if self.may_take_long else limits.INDEX_BATCH_DOCUMENTS_ENOUGH
+        return min(batch_size, self._index.settings.documents_max)
+
+    def try_to_end_waits(self) -> None:
+        """End the waits that need no further batch, unless one is running. The event loop may call this."""
+        if self._lock.acquire(blocking=False):
+            try:
+                self._end_waits()
+            finally:
+                self._lock.release()
+
+    def _end_waits(self) -> None:
+        """End the waits for targets that have been reached, or that cannot be. The lock is held."""
+        may_run = self.takes_targets
+        if self._round is not None and may_run and not all(reached.done() for reached in self._round.waiting):
+            return
+        self._round = None
+        for target in self._targets.all():
+            try:
+                is_passed = target.last_etag < self._read_etag
+                is_reached = not is_passed and self._sealed is None and not self._index.is_behind(target.documents)
+            except BATCH_ERRORS:  # the query meets the error itself
+                hand_over(target.reached, None)
                 continue
-            if self._sealed is not None or self._index.is_behind(target.documents):
-                if not self._index.may_run:
-                    self._targets.finish_first(None)
-                    continue
-                if document_count >= limits.INDEX_BATCH_DOCUMENTS_ENOUGH:
-                    break
-                outcome = self._run_step(target.documents, publishes=True)
-                document_count += outcome.documents
-                if outcome.more:
-                    break
-            self._targets.finish_first(self._moment_of(target))
-        return outcome
+            if is_reached:
+                self._end_round(Round(target, [target.reached]))
+            elif is_passed or not may_run:
+                hand_over(target.reached, None)
+            else:
+                return
 
-    def _moment_of(self, target: Target) -> Moment | None:
-        """Open the index, which has reached a target. Return None at an error, which the query then meets itself."""
+    def _end_round(self, round: Round) -> None:
+        """Give each query of a round a moment of the documents that the index has reached."""
+        self._round = None
+        goal = round.goal
         try:
-            return self._index.exact_moment(target.documents, target.last_etag)
-        except PynoriError:
-            return None
+            moments = [self._index.exact_moment(goal.documents, goal.last_etag) for _ in round.waiting]
+        except BATCH_ERRORS:  # the queries meet the error themselves
+            for reached in round.waiting:
+                hand_over(reached, None)
+            return
+        owners = [object()] if goal.is_exact else []  # stands for the query, which closes the documents itself
+        sharers = Sharers([*owners, *(moment.entries for moment in moments)])
+        for reached, moment in zip(round.waiting, moments, strict=True):
+            moment.sharers = sharers
+            hand_over(reached, moment)
 
     def _run_step(self, documents: DocumentSnapshot, publishes: bool) -> BatchOutcome:
         self._read_etag = documents.counts()[2]
@@ -246,6 +279,7 @@ class Indexer:
         if not self._lock.acquire(blocking=False):
             return False
         self._is_stopped = True
+        self._round = None
         self._targets.close()
         self._lock.release()
         return True

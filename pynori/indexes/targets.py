@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections.abc import Sequence
 from concurrent.futures import Future, InvalidStateError
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from pynori.runtime.threadsafe.locking import Locked
 
@@ -14,56 +14,76 @@ if TYPE_CHECKING:
     from pynori.indexes.moment import Moment
 
 
-class Target:
-    """A snapshot that one query waits for. It belongs to the indexer until `finish`, also if the query has gone."""
+class Target(NamedTuple):
+    """The snapshot that one query waits for. Unless a moment takes it, it closes when nothing refers to it."""
 
-    def __init__(self, documents: DocumentSnapshot) -> None:
-        self.documents = documents
-        self.last_etag: int = documents.counts()[2]
-        self.reached: Future[Moment | None] = Future()
+    documents: DocumentSnapshot
+    last_etag: int
+    is_exact: bool  # a later snapshot will not do, and the query closes this one itself
+    reached: Future[Moment | None]
 
-    def finish(self, moment: Moment | None) -> None:
-        """Give the query a moment of these documents, or None if there will be none."""
-        if moment is None:
-            self.documents.close()
-        try:
-            self.reached.set_result(moment)
-        except InvalidStateError:  # the query has given up
-            if moment is not None:
-                moment.close()
+
+class Round(NamedTuple):
+    """Queries that all get the snapshot of the latest of them, so that they need only one batch."""
+
+    goal: Target
+    waiting: list[Future[Moment | None]]
+
+    @classmethod
+    def of_first(cls, targets: Sequence[Target], etags_max: int) -> Round:
+        """Return the round of the first target, with the following ones that are at most `etags_max` ahead of it."""
+        first = goal = targets[0]
+        waiting = [first.reached]
+        for target in () if first.is_exact else targets[1:]:
+            if target.is_exact or target.last_etag > first.last_etag + etags_max:
+                break
+            goal = target
+            waiting.append(target.reached)
+        return cls(goal, waiting)
+
+
+def hand_over(reached: Future[Moment | None], moment: Moment | None) -> None:
+    """Give a query its moment, or None if there will be none."""
+    try:
+        reached.set_result(moment)
+    except InvalidStateError:  # the query has given up
+        if moment is not None:
+            moment.close()
 
 
 class Targets(Locked):
-    """A queue of targets, oldest first. Any thread may add one, also during a batch."""
+    """The targets of one index, oldest first. Each leaves when its future is done. Any thread may use this."""
 
     def __init__(self) -> None:
         super().__init__()
-        self._queue: deque[Target] = deque()
+        self._by_future: dict[Future[Moment | None], Target] = {}
         self._is_closed = False
 
     def __len__(self) -> int:
         with self._lock:
-            return len(self._queue)
+            return len(self._by_future)
 
-    def add(self, target: Target) -> None:
+    def add(self, documents: DocumentSnapshot, is_exact: bool) -> Future[Moment | None]:
+        target = Target(documents, documents.counts()[2], is_exact, Future())
+        target.reached.add_done_callback(self._remove)
         with self._lock:
-            if not self._is_closed:
-                self._queue.append(target)
-                return
-        target.finish(None)
+            self._by_future[target.reached] = target
+            is_closed = self._is_closed
+        if is_closed:
+            hand_over(target.reached, None)
+        return target.reached
 
-    def first(self) -> Target:
+    def _remove(self, reached: Future[Moment | None]) -> None:
         with self._lock:
-            return self._queue[0]
+            del self._by_future[reached]
 
-    def finish_first(self, moment: Moment | None) -> None:
+    def all(self) -> list[Target]:
         with self._lock:
-            target = self._queue.popleft()
-        target.finish(moment)
+            return list(self._by_future.values())
 
     def close(self) -> None:
-        """Finish all targets without a moment, also those that are added later."""
+        """End all waits without a moment, also those that begin later."""
         with self._lock:
             self._is_closed = True
-        while len(self):
-            self.finish_first(None)
+        for target in self.all():
+            hand_over(target.reached, None)

@@ -154,6 +154,7 @@ class IndexWorker:
         index.tell_broken = functools.partial(call_on_loop, self._report_stopped)
 
     def start(self) -> None:
+        self._schedule_sync()  # an earlier worker may have left published batches
         self.wake()
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"index {self._index.name}")
 
@@ -189,6 +190,7 @@ class IndexWorker:
         while not self._stopping:
             await self._woken.wait()
             self._woken.clear()
+            self._indexer.try_to_end_waits()
             self._leave_time_for_a_query()
             while not self._stopping and (self._has_news or self._is_sync_due or self._has_work()):
                 await self._wait_for_interval()
@@ -196,6 +198,7 @@ class IndexWorker:
                 await self._throttle_writes()
                 if self._stopping or not await self._step():
                     break
+                self._indexer.try_to_end_waits()  # these need no batch, and so no pause
             await self._settle()
         await self._settle()
 

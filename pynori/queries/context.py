@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
 
     from pynori.documents.database import Database
+    from pynori.indexes.moment import Moment
     from pynori.queries.facts import Facts
     from pynori.queries.match.view import IndexView
     from pynori.queries.plan.planner import Plan
@@ -42,7 +43,8 @@ class QueryContext(msgspec.Struct):
     script_parameters: frozenset[str] | None = None  # the names that its scripts use; None: any
     answers: Answers = msgspec.field(default_factory=lambda: ANSWERS)  # serves reads of counters and other extensions
     on_close: Callable[[QueryContext], None] | None = None
-    owns_snapshots: bool = True  # False if they belong to a held moment, and outlast the query
+    moment: Moment | None = None  # that `documents` and `view` are of
+    owns_snapshots: bool = True  # False if they outlast the query
     # What the stages report.
     matched_ms: float = 0.0  # when matching finished, or 0 until then
     result_count: int | None = None  # of the response, if it is known before they are written
@@ -76,9 +78,7 @@ class QueryContext(msgspec.Struct):
     def close(self) -> None:
         """Give back the snapshots."""
         if self.owns_snapshots:
-            self.documents.close()
-            if self.view is not None:
-                self.view.snapshot.close()
+            (self.moment or self.documents).close()
         on_close = self.on_close
         self.on_close = None
         if on_close is not None:

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from contextlib import closing
+from functools import partial
 from typing import Any
 
+import msgspec
 import pytest
 
 from pynori.errors import PynoriError
+from pynori.indexes import indexer
 from pynori.queries.pipeline.planned import plan_query
 from pynori.queries.request import QueryRequest
 from tests.queries.conftest import Desk
@@ -159,8 +163,76 @@ def test_writes_after_the_call_add_no_work_to_its_wait(desk: Run, route: str) ->
             await desk.put("users/Dan", "Users", name="Dan")
         bodies = [response.body for response in await asyncio.gather(*waiting)]
         found = [[name for name in (b"Ada", b"Bob", b"Cyd", b"Dan") if name in body] for body in bodies]
-        assert found == [[b"Ada"], [b"Ada", b"Bob"], [b"Ada", b"Bob", b"Cyd"]]
+        assert found == [[b"Ada", b"Bob", b"Cyd"]] * 3  # from the one batch of their round
         assert not any(b'"IsStale":true' in body for body in bodies)
+
+    desk(test)
+
+
+def test_a_round_reaches_no_further_than_a_batch(desk: Run, monkeypatch) -> None:
+    monkeypatch.setattr("pynori.limits.INDEX_BATCH_DOCUMENTS_ENOUGH", 2)
+
+    async def test(desk: Desk) -> None:
+        await desk.define("ByName", "from u in docs.Users select new { u.name }")
+        await desk.ask("from index ByName", WaitForNonStaleResults=True)
+        index = desk.api.server.databases.find("db").indexes.find("ByName")
+        desk.compares_stages = False
+        waiting = []
+        with index.indexer._lock:
+            for number in range(4):
+                await desk.put(f"users/{number}", "Users", name="Ada")
+                waiting.append(asyncio.ensure_future(desk.ids("from index ByName", WaitForNonStaleResults=True)))
+                await until(lambda: index.hurry == len(waiting))
+        assert list(map(len, await asyncio.gather(*waiting))) == [3, 3, 3, 4]
+
+    desk(test)
+
+
+def test_a_query_does_not_wait_out_a_pause_for_what_the_running_batch_has(desk: Run, monkeypatch) -> None:
+    async def test(desk: Desk) -> None:
+        await desk.define("ByName", "from u in docs.Users select new { u.name }")
+        await desk.ask("from index ByName", WaitForNonStaleResults=True)
+        index = desk.api.server.databases.find("db").indexes.find("ByName")
+        is_running, may_end = threading.Event(), threading.Event()
+        run_batch = indexer.run_batch
+
+        def held_up(*arguments):
+            is_running.set()
+            may_end.wait()
+            return run_batch(*arguments)
+
+        monkeypatch.setattr(indexer, "run_batch", held_up)
+        try:
+            await desk.put("users/1", "Users", name="Ada")
+            await until(is_running.is_set)
+            index.settings = msgspec.structs.replace(index.settings, interval_ms=3_600_000)
+            waiting = asyncio.ensure_future(desk.ask("from index ByName", WaitForNonStaleResults=True))
+            await until(lambda: index.hurry)
+        finally:
+            may_end.set()
+        answer = await waiting
+        assert (answer["TotalResults"], answer["IsStale"]) == (1, False)
+        query = {"Query": "from index ByName"}
+        assert (await desk.api.json("POST", "/databases/db/queries/snapshots", {"Queries": [query]}))["Id"]
+
+    desk(test)
+
+
+def test_both_runs_of_a_table_read_the_same_moment(desk: Run) -> None:
+    async def test(desk: Desk) -> None:
+        server = desk.api.server
+        await desk.put("users/1", "Users", name="Ada")
+        await desk.ask("from Users where name = 'Ada'")
+        request = QueryRequest("from Users where name = 'Ada'", wait_ms=1)
+        planned = await plan_query(server.databases.find("db").pipelines, request)
+
+        def results(begin) -> list[bytes]:
+            with closing(begin()) as execution:
+                return list(execution.results())
+
+        first = await server.query_threads.run(partial(results, planned.rehearse), planned.job)
+        await desk.put("users/1", "Users", name="Bob")
+        assert await server.query_threads.run(partial(results, planned.begin), planned.job) == first != []
 
     desk(test)
 
@@ -195,7 +267,7 @@ def test_a_query_that_gives_up_leaves_no_snapshot_behind(desk: Run) -> None:
             await desk.put("users/1", "Users", name="Ada")
             wait = {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": "00:00:00.05"}
             assert (await desk.ask("from index ByName", **wait))["IsStale"]
-        await until(lambda: not len(opened.pipelines.index_host.awaited))
+            await until(lambda: not len(opened.pipelines.index_host.awaited))
         assert index.hurry == 0
 
     desk(test)

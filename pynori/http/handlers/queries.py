@@ -550,6 +550,7 @@ async def stream_table(request: Request, query: QueryRequest) -> Answer:
     if not named:
         columns, whole_table = await threads.run(first_run, planned.job)
         if whole_table is not None:
+            planned.close()
             return Response(200, whole_table, CSV_FIELDS, CSV)
 
     def write(execution: Execution) -> Iterator[bytes]:

@@ -71,14 +71,14 @@ def moment_at_once(index: Index, waits: bool, lock_wait_s: float = 0) -> Moment 
 class IndexSource:
     """The index of one request, and its wait for that index."""
 
-    __slots__ = ("_creates_index", "_end_ms", "_host", "_plan", "_wait_ms", "awaited", "index")
+    __slots__ = ("_creates_index", "_has_waited", "_host", "_plan", "_wait_ms", "awaited", "index")
 
     def __init__(self, host: IndexHost, plan: Plan, options: QueryRequest) -> None:
         self._host = host
         self._plan = plan
         self._creates_index = options.creates_index
-        self._wait_ms = options.wait_ms  # None: the query does not wait, or not any longer
-        self._end_ms: float | None = None  # of the wait, once it has begun
+        self._wait_ms: float | None = options.wait_ms  # what is left; None: it does not wait, or not any longer
+        self._has_waited = False
         self.index: Index | None = None  # after `open`, the one that was opened
         self.awaited: Moment | None = None  # of that index, from the end of a wait until `open` takes it
 
@@ -108,9 +108,16 @@ class IndexSource:
         """
         while True:
             index = await self.find()
-            if index.is_auto and not index.was_current and self._wait_ms is None and self._end_ms is None:
+            if index.is_auto and not index.was_current and self._wait_ms is None and not self._has_waited:
                 self._wait_ms = QUERY_WAIT_MS_DEFAULT
-            if self._wait_ms is None or await self._wait_for(index):
+            if self._wait_ms is None:
+                return
+            self._has_waited = True
+            began_ms = self._host.clock.monotonic_ms()
+            is_over = await self._wait_for(index, self._wait_ms)
+            if self._wait_ms is not None:  # only waiting counts, since the query may have to wait again much later
+                self._wait_ms = max(0.0, self._wait_ms - (self._host.clock.monotonic_ms() - began_ms))
+            if is_over:
                 return
 
     def choose_among(self, held: list[Index]) -> bool:
@@ -137,10 +144,10 @@ class IndexSource:
             )
         return await indexes.for_need(needed)
 
-    async def _wait_for(self, index: Index) -> bool:
+    async def _wait_for(self, index: Index, wait_ms: float) -> bool:
         """Wait until the query can open its moment, or its time is over. Return False if the index is deleted first."""
         try:
-            async with asyncio.timeout(min(self._left_ms(), INDEX_WAIT_MS_MAX) / 1_000):
+            async with asyncio.timeout(min(wait_ms, INDEX_WAIT_MS_MAX) / 1_000):
                 while not (index := index.latest).is_deleted:
                     self.index = index
                     if await self._try_to_catch_up(index):
@@ -172,12 +179,6 @@ class IndexSource:
         else:
             self.awaited = await index.catch_up_with(host.snapshot_to_await())
         return self.awaited is not None
-
-    def _left_ms(self) -> float:
-        now_ms = self._host.clock.monotonic_ms()
-        if self._end_ms is None:
-            self._end_ms = now_ms + (self._wait_ms or 0)
-        return self._end_ms - now_ms
 
     def open(self) -> Moment:
         """Return the moment that the query reads. This blocks, and on the event loop raises WouldBlock instead."""

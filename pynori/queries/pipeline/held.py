@@ -18,7 +18,6 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import DatabaseClosed, PreconditionFailed, RequestTimeout
-from pynori.indexes.moment import Moment
 from pynori.queries.match.index_source import AWAITED_SNAPSHOTS_MAX
 from pynori.queries.pipeline.planned import PlannedQuery, find_shape
 from pynori.queries.pipeline.stages import NO_OVERRIDES, Overrides
@@ -26,10 +25,10 @@ from pynori.runtime.system.rand import SystemRand
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
-    from pynori_core.index import IndexSnapshot
 
     from pynori.documents.database import Database
     from pynori.indexes.index import Index
+    from pynori.indexes.moment import Moment
     from pynori.queries.context import QueryContext
     from pynori.queries.pipeline.cache import Pipelines
     from pynori.queries.request import QueryRequest
@@ -50,18 +49,19 @@ class HeldMoment(msgspec.Struct):
     """A snapshot of the documents, with the entries that some indexes have for exactly these documents."""
 
     documents: DocumentSnapshot
-    entries: dict[Index, IndexSnapshot]
+    moments: dict[Index, Moment]
     used_ms: float
     is_in_use: bool = False  # by a query, which closes the moment if it is released meanwhile
 
     def is_obsolete(self, oldest_ms: float) -> bool:
         """Whether it has been idle since before `oldest_ms`, or keeps the files of an index from being removed."""
-        return (not self.is_in_use and self.used_ms < oldest_ms) or any(map(_is_gone, self.entries))
+        return (not self.is_in_use and self.used_ms < oldest_ms) or any(map(_is_gone, self.moments))
 
     def close(self) -> None:
-        self.documents.close()
-        for snapshot in self.entries.values():
-            snapshot.close()
+        for moment in self.moments.values():
+            moment.close()
+        if len(self.moments) != 1:  # the only moment may share the documents with other queries
+            self.documents.close()
 
 
 class HeldMoments:
@@ -106,36 +106,26 @@ class HeldMoments:
                 await index.wait_non_stale(None, math.inf)
         if len(host.awaited) >= AWAITED_SNAPSHOTS_MAX or any(index.indexer is None for index in indexes):
             raise PreconditionFailed("the indexes cannot be brought up to a snapshot at present")
-        documents, *copies = self._equal_snapshots(1 + len(indexes))
-        held = HeldMoment(documents, {}, 0)
-        catching_up = [index.catch_up_with(copy) for index, copy in zip(indexes, copies, strict=True)]
+        documents = host.snapshot_to_await()
+        catching_up = {index: index.catch_up_with(documents, is_exact=len(indexes) > 1) for index in indexes}
+        moments: dict[Index, Moment] = {}
         try:
-            for index, reached in zip(indexes, catching_up, strict=True):
-                moment = await reached
-                if moment is not None:
-                    moment.documents.close()
-                    held.entries[index] = moment.entries
+            for index, reached in catching_up.items():
+                if (moment := await reached) is not None:
+                    moments[index] = moment
+                    documents = moment.documents
                 if moment is None or _is_gone(index):
                     raise PreconditionFailed(f"the index '{index.name}' could not be brought up to the snapshot")
                 index.was_current = index.was_current or index.is_auto
         except BaseException:
-            held.close()
-            for reached in catching_up:
+            for moment in moments.values():
+                moment.close()
+            for reached in catching_up.values():
                 reached.cancel()
+            del documents  # a batch may be reading them, so they close with their last reference
             raise
         host.awaited.discard(documents)
-        held.used_ms = self._clock.monotonic_ms()
-        return held
-
-    def _equal_snapshots(self, count: int) -> list[DocumentSnapshot]:
-        """Open the same documents several times, because only one thread at a time may read a snapshot."""
-        host = self._pipelines.index_host
-        while True:
-            snapshots = [host.snapshot_to_await() for _ in range(count)]
-            if snapshots[0].counts()[2] == snapshots[-1].counts()[2]:
-                return snapshots
-            for snapshot in snapshots:
-                snapshot.close()
+        return HeldMoment(documents, moments, self._clock.monotonic_ms())
 
     def _keep(self, moment: HeldMoment) -> str:
         """Give a moment its id, or close it and raise if it cannot be held."""
@@ -159,7 +149,7 @@ class HeldMoments:
         query.moments = self
         query.moment_id = id
         with self._lock:
-            indexes = list(self._find(id).entries)
+            indexes = list(self._find(id).moments)
         if query.source is not None and not query.source.choose_among(indexes):
             raise PreconditionFailed("the snapshot has no index that serves this query")
         return query
@@ -233,10 +223,7 @@ class _HeldQuery(PlannedQuery):
     def open(self, overrides: Overrides = NO_OVERRIDES) -> QueryContext:
         held = self._held = self.moments.take(self.moment_id)
         try:
-            moment = None
-            if self.source is not None:
-                last_etag = held.documents.counts()[2]
-                moment = Moment(held.entries[self.source.found], held.documents, last_etag, is_stale=False)
+            moment = None if self.source is None else held.moments[self.source.found]
             context = self._context(held.documents, moment, overrides)
         except BaseException:
             self.moments.give_back(self.moment_id, held)

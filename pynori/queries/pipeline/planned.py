@@ -211,6 +211,7 @@ class PlannedQuery:
             shape.script_parameters,
             overrides.answers,
             self._end,
+            moment,
         )
 
     def _result_etag(self, pipeline: Pipeline, last_etag: int, moment: Moment | None) -> int:
@@ -269,14 +270,18 @@ class PlannedQuery:
         return self.execute(self.open(overrides), overrides)
 
     def rehearse(self) -> Execution:
-        """As `begin`, but a moment that the query has waited for stays open for its next run."""
-        source = self.source
-        awaited = None if source is None else source.awaited
+        """As `begin`, but its moment stays open for the next run. Without one, the caller ends with `close`."""
         context = self.open()
-        if source is not None and awaited is not None and context.documents is awaited.documents:
+        if self.source is not None:
             context.owns_snapshots = False
-            source.awaited = awaited
+            self.source.awaited = context.moment
         return self.execute(context, NO_OVERRIDES)
+
+    def close(self) -> None:
+        """Close the moment that the query has kept for a run which will not come."""
+        if self.source is not None and self.source.awaited is not None:
+            self.source.awaited.close()
+            self.source.awaited = None
 
     def execute(self, context: QueryContext, overrides: Overrides) -> Execution:
         """As `begin`, in an open context."""
