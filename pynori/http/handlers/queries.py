@@ -216,7 +216,9 @@ def run_call(request: Request, pipelines: Pipelines, call: Call, form: str) -> R
         if not planned.has_lifted_literals:
             raise
         return run_as_sent(request, form)
-    if begun.rest is not None:
+    if begun.rest is None:
+        planned.report_if_notable()
+    else:
         planned.list_as_running()
     return answer_of(request, planned, begun, JSON_LINES if form == "jsonl" else JSON)
 

@@ -81,6 +81,8 @@ class PlannedQuery:
         self._pipeline: Pipeline | None = None
         self._running: RunningQuery | None = None
         self._opened_ms = 0.0
+        self._matched_ms = 0.0
+        self._result_count: int | None = None
 
     @classmethod
     def of_call(cls, pipelines: Pipelines, call: Call) -> PlannedQuery:
@@ -242,16 +244,25 @@ class PlannedQuery:
             job.memory.close()
         job.close = None
         self._pipelines.count_python_stages(context.python_stage_count)
-        taken_ms = self._pipelines.clock.monotonic_ms() - self.began_ms
-        if self._pipelines.running.is_notable(taken_ms, context.result_count):
-            self.list_as_running()
+        self._matched_ms = context.matched_ms
+        self._result_count = context.result_count
+        self._end_listing()
+
+    def _end_listing(self) -> None:
         running = self._running
         self._running = None
         if running is not None:
             running.asked_ms = self.began_ms
-            running.matched_ms = context.matched_ms
-            running.results = context.result_count
+            running.matched_ms = self._matched_ms
+            running.results = self._result_count
             self._pipelines.running.end(running)
+
+    def report_if_notable(self) -> None:
+        """Tell the log of slow queries of a query that has ended without being listed, if it wants to know."""
+        taken_ms = self._pipelines.clock.monotonic_ms() - self.began_ms
+        if self._pipelines.running.is_notable(taken_ms, self._result_count):
+            self.list_as_running()
+            self._end_listing()
 
     def respond(self, context: QueryContext) -> QueryResponse:
         """Find the matches in an open context, and return what writes the response. It closes the context."""
