@@ -419,10 +419,13 @@ class Database:
         with closing(DocumentSnapshot(self._store)) as snapshot:
             return snapshot.heads_since(etag, count)
 
-    def snapshot(self) -> DocumentSnapshot:
-        """Return a snapshot, for reads that belong together. Close it soon."""
+    def snapshot(self, origin: DocumentSnapshot | None = None) -> DocumentSnapshot:
+        """Return a snapshot, for reads that belong together. Close it soon.
+
+        With an `origin`, it has the same documents as that one. Each user needs its own, since it has settings.
+        """
         try:
-            snapshot = DocumentSnapshot(self._store)
+            snapshot = DocumentSnapshot(self._store, origin)
         except EngineError as error:
             raise from_engine(error) from error
         self._snapshots.add(snapshot)

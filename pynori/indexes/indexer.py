@@ -28,7 +28,7 @@ from pynori.errors import PynoriError
 from pynori.indexes.batch import BatchOutcome, run_batch, settled
 from pynori.indexes.brief import brief_batches_of
 from pynori.indexes.feeders import has_output
-from pynori.indexes.moment import Moment, Sharers
+from pynori.indexes.moment import Moment
 from pynori.indexes.targets import Round, Targets, hand_over
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling import jobs
@@ -105,10 +105,10 @@ class Indexer:
         return not self._is_stopped and self._index.may_run
 
     def aim_at(self, documents: DocumentSnapshot, is_exact: bool) -> Future[Moment | None]:
-        """Take a snapshot that was just opened as a target, and return the future of its moment. Wake the worker then.
+        """Take over a snapshot that was just opened, and return the future of its moment. Wake the worker then.
 
-        Unless `is_exact`, the moment may have later documents, and this snapshot now belongs to the indexer. The result
-        is None if the index has stopped, or if a batch has read a later snapshot meanwhile.
+        Unless `is_exact`, the moment may have later documents. The result is None if the index has stopped, or if a
+        batch has read a later snapshot meanwhile.
         """
         reached = self._targets.add(documents, is_exact)
         self.try_to_end_waits()
@@ -179,7 +179,8 @@ class Indexer:
         with self._lock:
             had_targets = bool(self._targets)
             self._end_waits()
-            if self._round is None and (targets := self._targets.all()):
+            targets = [target for target in self._targets.all() if target.last_etag >= self._read_etag]
+            if self._round is None and targets:
                 self._round = Round.of_first(targets, self._round_etags_max())
             if self._round is not None:
                 outcome = self._run_step(self._round.goal.documents, publishes=True)
@@ -230,17 +231,13 @@ class Indexer:
         """Give each query of a round a moment of the documents that the index has reached."""
         self._round = None
         goal = round.goal
-        try:
-            moments = [self._index.exact_moment(goal.documents, goal.last_etag) for _ in round.waiting]
-        except BATCH_ERRORS:  # the queries meet the error themselves
-            for reached in round.waiting:
-                hand_over(reached, None)
-            return
-        owners = [object()] if goal.is_exact else []  # stands for the query, which closes the documents itself
-        sharers = Sharers([*owners, *(moment.entries for moment in moments)])
-        for reached, moment in zip(round.waiting, moments, strict=True):
-            moment.sharers = sharers
+        for reached in round.waiting:
+            try:
+                moment = self._index.exact_moment(self._database.snapshot(goal.documents), goal.last_etag)
+            except BATCH_ERRORS:  # the query meets the error itself
+                moment = None
             hand_over(reached, moment)
+        goal.documents.close()
 
     def _run_step(self, documents: DocumentSnapshot, publishes: bool) -> BatchOutcome:
         self._read_etag = documents.counts()[2]

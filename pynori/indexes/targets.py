@@ -15,11 +15,11 @@ if TYPE_CHECKING:
 
 
 class Target(NamedTuple):
-    """The snapshot that one query waits for. Unless a moment takes it, it closes when nothing refers to it."""
+    """The snapshot that one query waits for. It closes at the latest when nothing refers to it."""
 
     documents: DocumentSnapshot
     last_etag: int
-    is_exact: bool  # a later snapshot will not do, and the query closes this one itself
+    is_exact: bool  # a later snapshot will not do
     reached: Future[Moment | None]
 
 

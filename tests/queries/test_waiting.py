@@ -12,11 +12,11 @@ import msgspec
 import pytest
 
 from pynori.errors import PynoriError
-from pynori.indexes import indexer
+from pynori.indexes import batch, indexer
 from pynori.queries.pipeline.planned import plan_query
 from pynori.queries.request import QueryRequest
 from tests.queries.conftest import Desk
-from tests.waiting import until
+from tests.waiting import WAIT_SECONDS, until
 
 Run = Any
 
@@ -165,6 +165,58 @@ def test_writes_after_the_call_add_no_work_to_its_wait(desk: Run, route: str) ->
         found = [[name for name in (b"Ada", b"Bob", b"Cyd", b"Dan") if name in body] for body in bodies]
         assert found == [[b"Ada", b"Bob", b"Cyd"]] * 3  # from the one batch of their round
         assert not any(b'"IsStale":true' in body for body in bodies)
+
+    desk(test)
+
+
+def test_each_user_of_a_round_has_a_snapshot_of_its_own(desk: Run) -> None:
+    """A query of a shard sets how its snapshot reads other shards, and a batch how it reads archived documents."""
+
+    async def test(desk: Desk) -> None:
+        await desk.define("ByName", "from u in docs.Users select new { u.name }")
+        await desk.ask("from index ByName", WaitForNonStaleResults=True)
+        opened = desk.api.server.databases.find("db")
+        index = opened.indexes.find("ByName")
+        with index.indexer._lock:
+            await desk.put("users/1", "Users", name="Ada")
+            reached = [index.catch_up_with(opened.database.snapshot()) for _ in range(2)]
+        first, second = await asyncio.gather(*reached)
+        await desk.put("users/1", "Users", name="Bob")
+        first.documents.elsewhere = lambda id, raises: None
+        assert first.documents.get("users/1") is None
+        first.close()
+        assert b"Ada" in second.documents.get("users/1").json
+        second.close()
+
+    desk(test)
+
+
+def test_indexes_of_one_held_snapshot_keep_their_rules_for_archived_documents(desk: Run, monkeypatch) -> None:
+    async def test(desk: Desk) -> None:
+        rules = {"Live": "ExcludeArchived", "Old": "ArchivedOnly"}
+        maps = ["from u in docs.Users select new { u.name }"]
+        indexes = [{"Name": name, "Maps": maps, "ArchivedDataProcessingBehavior": rule} for name, rule in rules.items()]
+        await desk.api.json("PUT", "/databases/db/admin/indexes", {"Indexes": indexes}, 201)
+        for name in rules:
+            await desk.ask(f"from index {name}", WaitForNonStaleResults=True)
+        live, old = map(desk.api.server.databases.find("db").indexes.find, rules)
+        both_have_rules = threading.Barrier(2, timeout=WAIT_SECONDS)
+        run = batch._Batch.run
+
+        def run_together(*arguments):
+            both_have_rules.wait()
+            return run(*arguments)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(batch._Batch, "run", run_together)
+            with live.indexer._lock, old.indexer._lock:
+                await desk.put("users/1", "Users", name="Ada")
+                body = {"Queries": [{"Query": f"from index {name}"} for name in rules]}
+                holding = asyncio.ensure_future(desk.api.json("POST", "/databases/db/queries/snapshots", body))
+                await until(lambda: live.hurry and old.hurry)
+            await holding
+        found = [await desk.ids(f"from index {name}", WaitForNonStaleResults=True) for name in rules]
+        assert found == [["users/1"], []]
 
     desk(test)
 

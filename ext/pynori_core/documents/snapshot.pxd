@@ -24,6 +24,7 @@ cdef class DocumentSnapshot:
     # None, or what is asked before the snapshot itself for a document by its id: (id, conflict_raises) -> a document
     # of another shard, None if that has none, or NotImplemented if the id is this shard's.
     cdef public object elsewhere
+    cdef DocumentSnapshot origin       # None, or the owner of the transaction, which is entered until the end
     cdef object __weakref__
     cdef int enter(self) except -1
     cdef int leave(self) except -1     # raises when what was read must not be used: see env_confirm

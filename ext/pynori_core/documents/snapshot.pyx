@@ -28,11 +28,18 @@ cdef void snapshot_view(const Snapshot* snapshot, Snapshot* view) noexcept nogil
 @cython.final
 @cython.no_gc_clear  # __dealloc__ needs the store, also in a reference cycle
 cdef class DocumentSnapshot:
-    """A read transaction over a whole database, held until `close`."""
+    """A read transaction over a whole database, held until `close`.
 
-    def __cinit__(self, DocumentStore store not None):
+    With an `origin`, it reads the transaction of that snapshot, which lasts until both are closed. They share nothing
+    else, so each has its own `elsewhere` and its own rule for archived documents.
+    """
+
+    def __cinit__(self, DocumentStore store not None, DocumentSnapshot origin=None):
         cdef int code
         self.state = SNAPSHOT_CLOSED | SNAPSHOT_ENDED
+        if origin is not None:
+            snapshot_join(self, store, origin)
+            return
         store_enter_or_raise(store)
         self.store = store
         code = snapshot_begin(store, &self.snapshot)
@@ -444,10 +451,29 @@ cdef int snapshot_enter(DocumentSnapshot snapshot, Snapshot* view) except -1:
     return 0
 
 
+cdef int snapshot_join(DocumentSnapshot snapshot, DocumentStore store, DocumentSnapshot origin) except -1:
+    """Open a new snapshot on the transaction of another one, which keeps the store entered for both."""
+    if origin.store is not store:
+        raise ValueError("this is the snapshot of another database")
+    origin.enter()
+    snapshot.origin = origin
+    snapshot.store = store
+    snapshot_view(&origin.snapshot, &snapshot.snapshot)
+    snapshot.snapshot.archived = 0
+    snapshot.state = 0
+    return 0
+
+
 cdef void snapshot_last_out(DocumentSnapshot snapshot) noexcept:
-    if compare_swap64(&snapshot.state, SNAPSHOT_CLOSED, SNAPSHOT_CLOSED | SNAPSHOT_ENDED):
-        snapshot_end(&snapshot.snapshot)
-        store_leave(snapshot.store)
+    if not compare_swap64(&snapshot.state, SNAPSHOT_CLOSED, SNAPSHOT_CLOSED | SNAPSHOT_ENDED):
+        return
+    if snapshot.origin is not None:
+        snapshot.snapshot.txn.env = NULL
+        snapshot.snapshot.txn.map_pages = 0    # as in `env_end_read`
+        snapshot.origin.exit()
+        return
+    snapshot_end(&snapshot.snapshot)
+    store_leave(snapshot.store)
 
 
 cdef SnapshotScan scan_open(DocumentSnapshot owner, bint ends_snapshot):

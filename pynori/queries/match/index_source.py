@@ -49,8 +49,8 @@ class IndexHost(NamedTuple):
     block_on: OnLoop
     awaited: SharedWeakSet[DocumentSnapshot]  # the snapshots of queries that have not begun to run
 
-    def snapshot_to_await(self) -> DocumentSnapshot:
-        documents = self.database.snapshot()
+    def snapshot_to_await(self, origin: DocumentSnapshot | None = None) -> DocumentSnapshot:
+        documents = self.database.snapshot(origin)
         self.awaited.add(documents)
         return documents
 
@@ -178,6 +178,8 @@ class IndexSource:
             await asyncio.sleep(FULL_RETRY_S)
         else:
             self.awaited = await index.catch_up_with(host.snapshot_to_await())
+        if self.awaited is not None:
+            host.awaited.add(self.awaited.documents)
         return self.awaited is not None
 
     def open(self) -> Moment:

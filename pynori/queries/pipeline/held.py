@@ -60,8 +60,7 @@ class HeldMoment(msgspec.Struct):
     def close(self) -> None:
         for moment in self.moments.values():
             moment.close()
-        if len(self.moments) != 1:  # the only moment may share the documents with other queries
-            self.documents.close()
+        self.documents.close()
 
 
 class HeldMoments:
@@ -106,26 +105,27 @@ class HeldMoments:
                 await index.wait_non_stale(None, math.inf)
         if len(host.awaited) >= AWAITED_SNAPSHOTS_MAX or any(index.indexer is None for index in indexes):
             raise PreconditionFailed("the indexes cannot be brought up to a snapshot at present")
-        documents = host.snapshot_to_await()
-        catching_up = {index: index.catch_up_with(documents, is_exact=len(indexes) > 1) for index in indexes}
-        moments: dict[Index, Moment] = {}
+        is_exact = len(indexes) > 1
+        held = HeldMoment(host.database.snapshot(), {}, 0)
+        catching_up: dict[Index, asyncio.Future[Moment | None]] = {}
         try:
+            for index in indexes:
+                catching_up[index] = index.catch_up_with(host.snapshot_to_await(held.documents), is_exact)
             for index, reached in catching_up.items():
                 if (moment := await reached) is not None:
-                    moments[index] = moment
-                    documents = moment.documents
+                    held.moments[index] = moment
+                    held.documents.close()
+                    held.documents = host.database.snapshot(moment.documents)  # a single index may have later ones
                 if moment is None or _is_gone(index):
                     raise PreconditionFailed(f"the index '{index.name}' could not be brought up to the snapshot")
                 index.was_current = index.was_current or index.is_auto
         except BaseException:
-            for moment in moments.values():
-                moment.close()
+            held.close()
             for reached in catching_up.values():
                 reached.cancel()
-            del documents  # a batch may be reading them, so they close with their last reference
             raise
-        host.awaited.discard(documents)
-        return HeldMoment(documents, moments, self._clock.monotonic_ms())
+        held.used_ms = self._clock.monotonic_ms()
+        return held
 
     def _keep(self, moment: HeldMoment) -> str:
         """Give a moment its id, or close it and raise if it cannot be held."""
