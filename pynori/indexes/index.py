@@ -43,6 +43,8 @@ from pynori.runtime.time.clock import wire_time
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
+    from concurrent.futures import Future
+
     from pynori_core.documents import DocumentSnapshot
 
     from pynori.documents.database import Database
@@ -525,11 +527,14 @@ class Index:
         except TimeoutError:
             return False
 
-    def catch_up_with(self, documents: DocumentSnapshot, is_exact: bool = False) -> asyncio.Future[Moment | None]:
-        """Have the worker bring the index up to a snapshot, as `Indexer.aim_at` describes."""
+    def catch_up_with(self, documents: DocumentSnapshot, is_exact: bool = False) -> Future[Moment | None]:
+        """Have the worker bring the index up to a snapshot, as `Indexer.aim_at` describes.
+
+        A caller that does not take the moment must pass the future to `targets.give_up`.
+        """
         assert self.indexer is not None
-        reached = asyncio.wrap_future(self.indexer.aim_at(documents, is_exact))
-        reached.add_done_callback(self._end_hurry)
+        reached = self.indexer.aim_at(documents, is_exact)
+        asyncio.wrap_future(reached).add_done_callback(self._end_hurry)
         self.hurry += 1
         self.wake()
         return reached

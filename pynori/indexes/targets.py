@@ -51,6 +51,12 @@ def hand_over(reached: Future[Moment | None], moment: Moment | None) -> None:
             moment.close()
 
 
+def give_up(reached: Future[Moment | None]) -> None:
+    """End a wait, or close the moment that has come for it already."""
+    if not reached.cancel() and (moment := reached.result()) is not None:
+        moment.close()
+
+
 class Targets(Locked):
     """The targets of one index, oldest first. Each leaves when its future is done. Any thread may use this."""
 

@@ -99,7 +99,14 @@ class QueryThreads:
     async def run(self, call: Callable[[], Result], job: Job | None = None) -> Result:
         """Run a blocking call in a thread, as a step of a job. Errors of the engine become ours."""
         job = job or Job()
-        return await self._in_thread(call, job, await self.shares.take(job.owner))
+        return await self._in_thread(call, job, await self._take_share(job))
+
+    async def _take_share(self, job: Job) -> Callable[[], None]:
+        try:
+            return await self.shares.take(job.owner)
+        except asyncio.CancelledError:
+            _abandon(job)
+            raise
 
     async def _in_thread(self, call: Callable[[], Result], job: Job, give_back: Callable[[], None]) -> Result:
         """Run a call in a thread, and call `give_back` to release its share when it ends.
@@ -193,7 +200,7 @@ class QueryThreads:
         """
         self._waiting[shape] += 1
         try:
-            return await self.shares.take(job.owner)
+            return await self._take_share(job)
         finally:
             self._waiting[shape] -= 1
             if not self._waiting[shape]:

@@ -37,6 +37,43 @@ def test_waiting_in_vain(desk: Run) -> None:
     desk(test)
 
 
+@pytest.mark.parametrize("columns", ["", "&field=name"])
+def test_a_table_cannot_say_that_it_is_stale_and_is_refused(desk: Run, columns: str) -> None:
+    async def test(desk: Desk) -> None:
+        path = f"/databases/db/streams/queries?format=csv{columns}"
+        body = {"Query": "from Users where name = 'Ada'"}
+        await desk.ask(body["Query"])
+        await desk.api.json("POST", "/databases/db/admin/indexes/stop", None, 204)
+        await desk.put("users/1", "Users", name="Ada")
+        wait = {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": "00:00:00.05"}
+        assert "still stale" in (await desk.api.json("POST", path, body | wait, 408))["Message"]
+        assert (await desk.api.call("POST", path, body)).status == 200
+
+    desk(test)
+
+
+def test_a_query_that_is_abandoned_before_its_turn_closes_its_moment(desk: Run, monkeypatch) -> None:
+    async def test(desk: Desk) -> None:
+        threads = desk.api.server.query_threads
+        opened = desk.api.server.databases.find("db")
+        await desk.define("ByName", "from u in docs.Users select new { u.name }")
+        await desk.ask("from index ByName", WaitForNonStaleResults=True)
+        index = opened.indexes.find("ByName")
+        with index.indexer._lock:
+            await desk.put("users/1", "Users", name="Ada")
+            request = QueryRequest("from index ByName", wait_ms=30_000)
+            planning = asyncio.ensure_future(plan_query(opened.pipelines, request))
+            await until(lambda: index.hurry)
+        planned = await planning
+        documents = planned.source.awaited.documents
+        monkeypatch.setattr(type(threads.shares), "take", lambda shares, owner: asyncio.Event().wait())
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(threads.answer(planned, planned.begin), 0.01)
+        assert documents.closed
+
+    desk(test)
+
+
 def test_indexes_that_are_made_while_indexing_is_stopped(desk: Run) -> None:
     """A new index is stopped too, and starts with the others."""
 
@@ -180,7 +217,7 @@ def test_each_user_of_a_round_has_a_snapshot_of_its_own(desk: Run) -> None:
         with index.indexer._lock:
             await desk.put("users/1", "Users", name="Ada")
             reached = [index.catch_up_with(opened.database.snapshot()) for _ in range(2)]
-        first, second = await asyncio.gather(*reached)
+        first, second = await asyncio.gather(*map(asyncio.wrap_future, reached))
         await desk.put("users/1", "Users", name="Bob")
         first.documents.elsewhere = lambda id, raises: None
         assert first.documents.get("users/1") is None

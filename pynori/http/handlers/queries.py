@@ -30,6 +30,7 @@ from pynori.errors import (
     JavaScriptError,
     LimitExceeded,
     OperationCanceled,
+    RequestTimeout,
 )
 from pynori.http.core.request import Request
 from pynori.http.core.response import (
@@ -69,6 +70,7 @@ from pynori.runtime.time.durations import timespan_ms
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
+    from pynori.queries.facts import Facts
     from pynori.server.databases.open_database import OpenDatabase
     from pynori.server.server import Server
 
@@ -352,7 +354,12 @@ async def execute(
 
     def begin() -> Begun:
         execution = planned.begin()
-        return begin_writing(execution, write(execution), fields)
+        try:
+            pieces = write(execution)
+        except BaseException:
+            execution.close()
+            raise
+        return begin_writing(execution, pieces, fields)
 
     return answer_of(request, planned, await request.server.query_threads.answer(planned, begin), content_type)
 
@@ -478,8 +485,17 @@ async def stream(request: Request, query: QueryRequest) -> Answer:
 
     is_checked = may_fail_late(planned) and request.flag("checkfirst")
     if is_checked:
-        await request.server.query_threads.run(first_run, planned.job)
+        await rehearsal(request, planned, first_run)
     return await run_planned(request, planned, form, is_checked=is_checked)
+
+
+async def rehearsal(request: Request, planned: PlannedQuery, first_run: Callable[[], T]) -> T:
+    """Do the first of two runs of a query in a thread. After an error there is no second."""
+    try:
+        return await request.server.query_threads.run(first_run, planned.job)
+    except Exception:
+        planned.close()
+        raise
 
 
 def may_fail_late(planned: PlannedQuery) -> bool:
@@ -535,27 +551,34 @@ def with_failure_for_node(pieces: Iterator[bytes], url: str) -> Iterator[bytes]:
         yield NODE_FAILURE
 
 
+def check_table_is_current(query: QueryRequest, facts: Facts) -> None:
+    """Raise RequestTimeout if a query has waited in vain, because CSV has no place for `IsStale`."""
+    if facts.is_stale and query.wait_ms is not None:
+        raise RequestTimeout(f"the index '{facts.index_name}' is still stale after the timeout. Retry, or wait longer.")
+
+
 async def stream_table(request: Request, query: QueryRequest) -> Answer:
     """Stream the results as CSV. Unless the URL names the columns, the query runs once before, to find them all.
 
     If that run has few results, it keeps them, and no second one is needed.
     """
-    threads = request.server.query_threads
     named = request.texts("field")
     planned = await plan_request(request, query)
 
     def first_run() -> tuple[list[str], bytes | None]:
         with closing(planned.rehearse()) as first:
+            check_table_is_current(query, first.facts)
             return tables.survey(tables.rows_of(first.results(), first.series_names), not first.series_names)
 
     columns = named
     if not named:
-        columns, whole_table = await threads.run(first_run, planned.job)
+        columns, whole_table = await rehearsal(request, planned, first_run)
         if whole_table is not None:
             planned.close()
             return Response(200, whole_table, CSV_FIELDS, CSV)
 
     def write(execution: Execution) -> Iterator[bytes]:
+        check_table_is_current(query, execution.facts)
         rows = tables.rows_of(execution.results(), execution.series_names)
         return tables.lines_of((tables.chosen(row, named) for row in rows), columns)
 

@@ -11,6 +11,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
+from pynori.errors import RequestTimeout
 from pynori.http.core.request import Request
 from pynori.http.core.response import JSON, JSON_LINES, Answer, Response, etag_field, json_response, settle
 from pynori.http.handlers import queries
@@ -90,8 +91,14 @@ async def _stream_table(orchestrator: Orchestrator, asked: QueryRequest) -> Answ
     named = columns = orchestrator.request.texts("field")
     if not named:
         async with aclosing(await open_query(orchestrator, asked)) as first:
+            queries.check_table_is_current(asked, first.facts)
             columns = await responses.columns_of(first.results(), first.series_names)
     query = await open_query(orchestrator, asked)
+    try:
+        queries.check_table_is_current(asked, query.facts)
+    except RequestTimeout:
+        await query.aclose()
+        raise
     pieces = responses.table(query.results(), query.series_names, columns, lambda row: tables.chosen(row, named))
     return await respond(closing_query(query, pieces), CSV, CSV_FIELDS)
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationFailed
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.entries import analyzer_of
+from pynori.indexes.targets import give_up
 from pynori.limits import INDEX_WAIT_MS_MAX, QUERY_WAIT_MS_DEFAULT
 from pynori.queries.match.view import IndexView
 from pynori.queries.plan.planner import Access, Plan
@@ -177,7 +178,12 @@ class IndexSource:
         elif len(host.awaited) >= AWAITED_SNAPSHOTS_MAX:
             await asyncio.sleep(FULL_RETRY_S)
         else:
-            self.awaited = await index.catch_up_with(host.snapshot_to_await())
+            reached = index.catch_up_with(host.snapshot_to_await())
+            try:
+                self.awaited = await asyncio.wrap_future(reached)
+            except asyncio.CancelledError:
+                give_up(reached)
+                raise
         if self.awaited is not None:
             host.awaited.add(self.awaited.documents)
         return self.awaited is not None
@@ -197,6 +203,11 @@ class IndexSource:
                 self._host.block_on(self.wait)
                 moment = self._take_awaited()
         return moment
+
+    def close(self) -> None:
+        """Close the moment that was kept for a run which will not come."""
+        if (moment := self._take_awaited()) is not None:
+            moment.close()
 
     def _take_awaited(self) -> Moment | None:
         """Return the moment that the query has waited for, unless its index has gone since."""

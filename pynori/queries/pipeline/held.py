@@ -18,12 +18,15 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import DatabaseClosed, PreconditionFailed, RequestTimeout
+from pynori.indexes.targets import give_up
 from pynori.queries.match.index_source import AWAITED_SNAPSHOTS_MAX
 from pynori.queries.pipeline.planned import PlannedQuery, find_shape
 from pynori.queries.pipeline.stages import NO_OVERRIDES, Overrides
 from pynori.runtime.system.rand import SystemRand
 
 if TYPE_CHECKING:
+    from concurrent.futures import Future
+
     from pynori_core.documents import DocumentSnapshot
 
     from pynori.documents.database import Database
@@ -107,12 +110,12 @@ class HeldMoments:
             raise PreconditionFailed("the indexes cannot be brought up to a snapshot at present")
         is_exact = len(indexes) > 1
         held = HeldMoment(host.database.snapshot(), {}, 0)
-        catching_up: dict[Index, asyncio.Future[Moment | None]] = {}
+        catching_up: dict[Index, Future[Moment | None]] = {}
         try:
             for index in indexes:
                 catching_up[index] = index.catch_up_with(host.snapshot_to_await(held.documents), is_exact)
             for index, reached in catching_up.items():
-                if (moment := await reached) is not None:
+                if (moment := await asyncio.wrap_future(reached)) is not None:
                     held.moments[index] = moment
                     held.documents.close()
                     held.documents = host.database.snapshot(moment.documents)  # a single index may have later ones
@@ -122,7 +125,7 @@ class HeldMoments:
         except BaseException:
             held.close()
             for reached in catching_up.values():
-                reached.cancel()
+                give_up(reached)
             raise
         held.used_ms = self._clock.monotonic_ms()
         return held

@@ -147,6 +147,7 @@ class PlannedQuery:
         if self.source is not None:
             with span(self.timings, "Wait"):
                 await self.source.wait()
+            self.job.close = self.source.close
 
     # ---- running
 
@@ -242,7 +243,7 @@ class PlannedQuery:
         job = self.job
         if job.memory is not None:
             job.memory.close()
-        job.close = None
+        job.close = None if self.source is None else self.source.close
         self._pipelines.count_python_stages(context.python_stage_count)
         self._matched_ms = context.matched_ms
         self._result_count = context.result_count
@@ -290,9 +291,8 @@ class PlannedQuery:
 
     def close(self) -> None:
         """Close the moment that the query has kept for a run which will not come."""
-        if self.source is not None and self.source.awaited is not None:
-            self.source.awaited.close()
-            self.source.awaited = None
+        if self.source is not None:
+            self.source.close()
 
     def execute(self, context: QueryContext, overrides: Overrides) -> Execution:
         """As `begin`, in an open context."""

@@ -97,6 +97,7 @@ async def serve(server: Host, opened: OpenDatabase, question: Question, values: 
             raise
         index_source = await _find(opened, query_plan, question)
     job = Job(opened.database.id)
+    job.close = index_source.close
     try:
         moment = index_source.open()
     except WouldBlock:
