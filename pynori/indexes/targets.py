@@ -85,7 +85,8 @@ class Targets(Locked):
 
     def all(self) -> list[Target]:
         with self._lock:
-            return list(self._by_future.values())
+            targets = list(self._by_future.values())
+        return [target for target in targets if not target.reached.done()]  # its callback may not have run yet
 
     def close(self) -> None:
         """End all waits without a moment, also those that begin later."""

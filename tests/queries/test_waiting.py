@@ -70,6 +70,7 @@ def test_a_query_that_is_abandoned_before_its_turn_closes_its_moment(desk: Run, 
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(threads.answer(planned, planned.begin), 0.01)
         assert documents.closed
+        assert len(opened.pipelines.index_host.waiting) == 0  # although the query and its snapshot still exist
 
     desk(test)
 
@@ -341,7 +342,7 @@ def test_queries_beyond_the_limit_of_awaited_snapshots_wait_for_one(desk: Run, m
             await desk.ask("from Users")
             assert index.hurry == 2
         assert await asking == [["users/1"]] * 5
-        assert len(opened.pipelines.index_host.awaited) == 0
+        assert len(opened.pipelines.index_host.waiting) == 0
 
     desk(test)
 
@@ -356,7 +357,8 @@ def test_a_query_that_gives_up_leaves_no_snapshot_behind(desk: Run) -> None:
             await desk.put("users/1", "Users", name="Ada")
             wait = {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": "00:00:00.05"}
             assert (await desk.ask("from index ByName", **wait))["IsStale"]
-            await until(lambda: not len(opened.pipelines.index_host.awaited))
+            await until(lambda: not index.indexer.has_targets)
+            assert len(opened.pipelines.index_host.waiting) == 0
         assert index.hurry == 0
 
     desk(test)

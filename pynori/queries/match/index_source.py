@@ -24,7 +24,6 @@ from pynori.runtime.threadsafe.locking import Locked
 from pynori.text.analyzers import STANDARD, Analyzer
 
 if TYPE_CHECKING:
-    from pynori_core.documents import DocumentSnapshot
     from pynori_core.index import IndexSnapshot, IndexStore
 
     from pynori.documents.database import Database
@@ -48,12 +47,8 @@ class IndexHost(NamedTuple):
     database: Database
     clock: Clock
     block_on: OnLoop
-    awaited: SharedWeakSet[DocumentSnapshot]  # the snapshots of queries that have not begun to run
-
-    def snapshot_to_await(self, origin: DocumentSnapshot | None = None) -> DocumentSnapshot:
-        documents = self.database.snapshot(origin)
-        self.awaited.add(documents)
-        return documents
+    # The queries that have a snapshot and have not begun to run. Each leaves when it gives that snapshot up or uses it.
+    waiting: SharedWeakSet[object]
 
 
 def moment_at_once(index: Index, waits: bool, lock_wait_s: float = 0) -> Moment | None:
@@ -72,7 +67,7 @@ def moment_at_once(index: Index, waits: bool, lock_wait_s: float = 0) -> Moment 
 class IndexSource:
     """The index of one request, and its wait for that index."""
 
-    __slots__ = ("_creates_index", "_has_waited", "_host", "_plan", "_wait_ms", "awaited", "index")
+    __slots__ = ("__weakref__", "_creates_index", "_has_waited", "_host", "_plan", "_wait_ms", "awaited", "index")
 
     def __init__(self, host: IndexHost, plan: Plan, options: QueryRequest) -> None:
         self._host = host
@@ -175,18 +170,23 @@ class IndexSource:
             return True
         if index.indexer is None or not index.indexer.takes_targets:
             await index.wait_moved()
-        elif len(host.awaited) >= AWAITED_SNAPSHOTS_MAX:
+        elif len(host.waiting) >= AWAITED_SNAPSHOTS_MAX:
             await asyncio.sleep(FULL_RETRY_S)
         else:
-            reached = index.catch_up_with(host.snapshot_to_await())
-            try:
-                self.awaited = await asyncio.wrap_future(reached)
-            except asyncio.CancelledError:
-                give_up(reached)
-                raise
-        if self.awaited is not None:
-            host.awaited.add(self.awaited.documents)
+            await self._await_moment(index)
         return self.awaited is not None
+
+    async def _await_moment(self, index: Index) -> None:
+        """Give the index the present documents as a target, and keep the moment that comes of it."""
+        host = self._host
+        reached = index.catch_up_with(host.database.snapshot())
+        host.waiting.add(self)
+        try:
+            self.awaited = await asyncio.wrap_future(reached)
+        finally:
+            if self.awaited is None:
+                give_up(reached)
+                host.waiting.discard(self)
 
     def open(self) -> Moment:
         """Return the moment that the query reads. This blocks, and on the event loop raises WouldBlock instead."""
@@ -215,7 +215,7 @@ class IndexSource:
         if moment is None:
             return None
         self.awaited = None
-        self._host.awaited.discard(moment.documents)
+        self._host.waiting.discard(self)
         index = self.found
         if index.successor is None and index.failure is None and not index.is_deleted:
             return moment

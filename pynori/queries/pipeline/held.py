@@ -106,14 +106,16 @@ class HeldMoments:
         for index in indexes:
             if not index.may_run:
                 await index.wait_non_stale(None, math.inf)
-        if len(host.awaited) >= AWAITED_SNAPSHOTS_MAX or any(index.indexer is None for index in indexes):
+        if len(host.waiting) >= AWAITED_SNAPSHOTS_MAX or any(index.indexer is None for index in indexes):
             raise PreconditionFailed("the indexes cannot be brought up to a snapshot at present")
         is_exact = len(indexes) > 1
         held = HeldMoment(host.database.snapshot(), {}, 0)
         catching_up: dict[Index, Future[Moment | None]] = {}
+        task = asyncio.current_task()
+        host.waiting.add(task)
         try:
             for index in indexes:
-                catching_up[index] = index.catch_up_with(host.snapshot_to_await(held.documents), is_exact)
+                catching_up[index] = index.catch_up_with(host.database.snapshot(held.documents), is_exact)
             for index, reached in catching_up.items():
                 if (moment := await asyncio.wrap_future(reached)) is not None:
                     held.moments[index] = moment
@@ -127,6 +129,8 @@ class HeldMoments:
             for reached in catching_up.values():
                 give_up(reached)
             raise
+        finally:
+            host.waiting.discard(task)
         held.used_ms = self._clock.monotonic_ms()
         return held
 
