@@ -15,6 +15,7 @@ from pynori.errors import PynoriError
 from pynori.indexes import batch, indexer
 from pynori.queries.pipeline.planned import plan_query
 from pynori.queries.request import QueryRequest
+from pynori.queries.results import tables
 from tests.queries.conftest import Desk
 from tests.waiting import WAIT_SECONDS, until
 
@@ -308,12 +309,13 @@ def test_a_query_does_not_wait_out_a_pause_for_what_the_running_batch_has(desk: 
     desk(test)
 
 
-def test_both_runs_of_a_table_read_the_same_moment(desk: Run) -> None:
+@pytest.mark.parametrize("text", ["from Users where name = 'Ada'", "from Users"])
+def test_both_runs_of_a_table_read_the_same_moment(desk: Run, text: str) -> None:
     async def test(desk: Desk) -> None:
         server = desk.api.server
         await desk.put("users/1", "Users", name="Ada")
-        await desk.ask("from Users where name = 'Ada'")
-        request = QueryRequest("from Users where name = 'Ada'", wait_ms=1)
+        await desk.ask(text)
+        request = QueryRequest(text, wait_ms=1)
         planned = await plan_query(server.databases.find("db").pipelines, request)
 
         def results(begin) -> list[bytes]:
@@ -325,6 +327,12 @@ def test_both_runs_of_a_table_read_the_same_moment(desk: Run) -> None:
         assert await server.query_threads.run(partial(results, planned.begin), planned.job) == first != []
 
     desk(test)
+
+
+def test_a_row_with_a_value_that_has_no_column_is_refused() -> None:
+    assert tables.fitting({"due": b"5", "paid": b"null"}, {"due"})
+    with pytest.raises(PynoriError, match="new column 'paid'"):
+        tables.fitting({"paid": b"5"}, {"due"})
 
 
 def test_queries_beyond_the_limit_of_awaited_snapshots_wait_for_one(desk: Run, monkeypatch) -> None:

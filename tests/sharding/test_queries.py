@@ -1,8 +1,10 @@
 """Queries of documents on a sharded database, compared with those on an unsharded one."""
 
+import itertools
 import json
 import random
 import re
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from http.client import IncompleteRead
 from urllib.request import urlopen
@@ -302,6 +304,25 @@ def test_a_single_shard_refuses_to_load_null_for_a_foreign_document(filled):
         for _ in range(3):  # also with a cached pipeline
             with pytest.raises(Refused):
                 shard.query(f"from Things as t {clauses}")
+
+
+def test_a_table_has_every_value_of_its_rows_during_writes(db):
+    states = itertools.cycle([{"due": 5}, {"paid": 5}])
+    db.store({"things/1": next(states)})
+    has_ended = threading.Event()
+
+    def write():
+        while not has_ended.is_set():
+            db.store({"things/1": next(states)})
+
+    with ThreadPoolExecutor(1) as pool:
+        writing = pool.submit(write)
+        try:
+            tables = [db.send("GET", "/streams/queries", query="from Things", format="csv").body for _ in range(40)]
+        finally:
+            has_ended.set()
+        writing.result()
+    assert all(b'"things/1",5,' in table for table in tables)
 
 
 @pytest.mark.parametrize("format", ["json", "jsonl", "csv"])

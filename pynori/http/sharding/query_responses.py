@@ -28,6 +28,8 @@ from pynori.sharding.shards import together
 Pieces = AsyncGenerator[bytes, None]
 Results = AsyncIterator[list[bytes]]  # in batches, of which none is empty
 
+KEPT_RESULTS_SIZE_BYTES_MAX = 1 << 20  # a table of up to so much JSON is written from one run of its query
+
 
 async def open_query(orchestrator: Orchestrator, request: QueryRequest) -> ShardedQuery:
     """Open a query of documents on the shards. The caller must close it."""
@@ -184,6 +186,25 @@ async def columns_of(results: Results, series_names: Sequence[str]) -> list[str]
     async for batch in results:
         columns = await asyncio.to_thread(add, batch)
     return columns
+
+
+async def survey(results: Results, series_names: Sequence[str]) -> tuple[list[str], bytes | None]:
+    """Return the columns of all results, and the whole table if they are few."""
+    kept: list[bytes] = []
+    size_bytes = 0
+
+    async def keeping() -> Results:
+        nonlocal size_bytes
+        async for batch in results:
+            size_bytes += sum(map(len, batch))
+            if size_bytes <= KEPT_RESULTS_SIZE_BYTES_MAX:
+                kept.extend(batch)
+            yield batch
+
+    columns = await columns_of(keeping(), series_names)
+    if size_bytes > KEPT_RESULTS_SIZE_BYTES_MAX:
+        return columns, None
+    return columns, await asyncio.to_thread(b"".join, tables.lines_of(tables.rows_of(kept, series_names), columns))
 
 
 async def table(

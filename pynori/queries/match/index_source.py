@@ -56,8 +56,12 @@ def moment_at_once(index: Index, waits: bool, lock_wait_s: float = 0) -> Moment 
     moment = None
     if waits and index.indexer is not None and not index.is_known_current:
         moment = index.indexer.catch_up_briefly(lock_wait_s)
-    if moment is None:
-        moment = index.moment()
+    try:
+        moment = moment or index.moment()
+    except IndexDoesNotExist:
+        if waits and not index.latest.is_deleted:
+            return None  # its files are being opened again, after a failed write
+        raise
     if index.successor is None and not (waits and moment.is_stale):
         return moment
     moment.close()
@@ -206,16 +210,22 @@ class IndexSource:
 
     def close(self) -> None:
         """Close the moment that was kept for a run which will not come."""
-        if (moment := self._take_awaited()) is not None:
+        if (moment := self.pop_awaited()) is not None:
             moment.close()
+
+    def pop_awaited(self) -> Moment | None:
+        """Return the moment that was kept, if any. It then belongs to the caller."""
+        moment = self.awaited
+        if moment is not None:
+            self.awaited = None
+            self._host.waiting.discard(self)
+        return moment
 
     def _take_awaited(self) -> Moment | None:
         """Return the moment that the query has waited for, unless its index has gone since."""
-        moment = self.awaited
+        moment = self.pop_awaited()
         if moment is None:
             return None
-        self.awaited = None
-        self._host.waiting.discard(self)
         index = self.found
         if index.successor is None and index.failure is None and not index.is_deleted:
             return moment
@@ -225,7 +235,7 @@ class IndexSource:
 
 def _is_current_at_once(index: Index) -> bool:
     """Return whether the index is up to date, after a brief batch if that is enough."""
-    if index.is_known_current:
+    if index.is_known_current and index.indexer is not None and index.indexer.takes_targets:
         return True
     moment = moment_at_once(index, waits=True)
     if moment is not None:

@@ -80,6 +80,7 @@ class PlannedQuery:
         self.time_divisor = 1  # as the last response has shown
         self._pipeline: Pipeline | None = None
         self._running: RunningQuery | None = None
+        self._kept_documents: DocumentSnapshot | None = None  # between two runs of a query without an index
         self._opened_ms = 0.0
         self._matched_ms = 0.0
         self._result_count: int | None = None
@@ -155,7 +156,7 @@ class PlannedQuery:
         """Open the snapshots, which the caller must close. On the event loop, raise WouldBlock instead of waiting."""
         database = self._pipelines.database
         moment = self._open_moment()
-        documents = database.snapshot() if moment is None else moment.documents
+        documents = (self._pop_kept_documents() or database.snapshot()) if moment is None else moment.documents
         try:
             if overrides.reads_other_shards:
                 database.widen(documents)
@@ -244,6 +245,8 @@ class PlannedQuery:
         if job.memory is not None:
             job.memory.close()
         job.close = None if self.source is None else self.source.close
+        if self._kept_documents is not None:
+            job.close = self._kept_documents.close
         self._pipelines.count_python_stages(context.python_stage_count)
         self._matched_ms = context.matched_ms
         self._result_count = context.result_count
@@ -284,8 +287,10 @@ class PlannedQuery:
     def rehearse(self) -> Execution:
         """As `begin`, but its moment stays open for the next run. Without one, the caller ends with `close`."""
         context = self.open()
-        if self.source is not None:
-            context.owns_snapshots = False
+        context.owns_snapshots = False
+        if self.source is None:
+            self._kept_documents = context.documents
+        else:
             self.source.awaited = context.moment
         return self.execute(context, NO_OVERRIDES)
 
@@ -293,6 +298,13 @@ class PlannedQuery:
         """Close the moment that the query has kept for a run which will not come."""
         if self.source is not None:
             self.source.close()
+        elif (documents := self._pop_kept_documents()) is not None:
+            documents.close()
+
+    def _pop_kept_documents(self) -> DocumentSnapshot | None:
+        documents = self._kept_documents
+        self._kept_documents = None
+        return documents
 
     def execute(self, context: QueryContext, overrides: Overrides) -> Execution:
         """As `begin`, in an open context."""

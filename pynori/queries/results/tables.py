@@ -8,13 +8,13 @@ before it.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
 
 import msgspec
 
-from pynori.errors import LimitExceeded
+from pynori.errors import LimitExceeded, OperationFailed
 from pynori.limits import QUERY_CSV_COLUMNS_MAX, QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH
 from pynori.queries.json_text import METADATA, decode, encode, fields_of
 from pynori.runtime.scheduling import jobs
@@ -120,6 +120,14 @@ def chosen(cells: Cells, columns: Sequence[str]) -> Cells:
             below = {name[len(column) + 1 :]: value for name, value in cells.items() if name.startswith(column + ".")}
             if below:
                 cells[column] = encode({name: msgspec.Raw(value) for name, value in below.items()})
+    return cells
+
+
+def fitting(cells: Cells, columns: Container[str]) -> Cells:
+    """Return the cells. Raise OperationFailed if a value has no column, and would be left out."""
+    for name, value in cells.items():
+        if name not in columns and value != b"null":
+            raise OperationFailed(f"a result has got the new column '{name[:100]}' during the export. Try again.")
     return cells
 
 

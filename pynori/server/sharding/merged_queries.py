@@ -137,7 +137,8 @@ class MergedQuery(PlannedQuery):
         return super().execute(context, self._overrides())
 
     def _open_moment(self) -> Moment:
-        moment = self.index.index.moment()
+        kept = None if self.source is None else self.source.pop_awaited()  # by `rehearse`
+        moment = kept or self.index.index.moment()
         moment.is_stale = self.index.is_stale
         return moment
 
