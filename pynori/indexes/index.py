@@ -120,6 +120,7 @@ class Index:
         self.output_permit = output_permit or OutputPermit()
         self.settings = WorkSettings()
         self.broken = broken  # why it is Faulty: it does not compile, or its files cannot be opened
+        self.is_reopening = False  # it is `broken` only until a successor has opened its files again
         self.is_damaged = False  # the reason for `broken` is damage in its files
         self.is_outdated = False  # its terms have an earlier format, so a replacement is built beside it
         self.on_move: Callable[[], None] = lambda: None  # is called after each `move`

@@ -760,6 +760,7 @@ class Indexes:
             if self._closed or not tables:
                 return True
             index.broken = "its files are being reopened after a failed write"
+            index.is_reopening = True
             worker = self._workers.pop(index, None)
             if worker is not None:
                 await worker.stop()

@@ -56,12 +56,8 @@ def moment_at_once(index: Index, waits: bool, lock_wait_s: float = 0) -> Moment 
     moment = None
     if waits and index.indexer is not None and not index.is_known_current:
         moment = index.indexer.catch_up_briefly(lock_wait_s)
-    try:
-        moment = moment or index.moment()
-    except IndexDoesNotExist:
-        if waits and not index.latest.is_deleted:
-            return None  # its files are being opened again, after a failed write
-        raise
+    if moment is None:
+        moment = index.moment()
     if index.successor is None and not (waits and moment.is_stale):
         return moment
     moment.close()
@@ -166,6 +162,9 @@ class IndexSource:
         host = self._host
         if index.is_closed:
             raise DatabaseClosed(f"The database was closed while the query waited for the index '{index.name}'.")
+        if index.is_reopening:
+            await index.wait_moved()
+            return False
         index.check_usable()
         if _is_current_at_once(index):
             return True
@@ -235,7 +234,7 @@ class IndexSource:
 
 def _is_current_at_once(index: Index) -> bool:
     """Return whether the index is up to date, after a brief batch if that is enough."""
-    if index.is_known_current and index.indexer is not None and index.indexer.takes_targets:
+    if index.is_known_current:
         return True
     moment = moment_at_once(index, waits=True)
     if moment is not None:
