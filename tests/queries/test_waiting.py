@@ -324,15 +324,16 @@ def test_both_runs_of_a_table_read_the_same_moment(desk: Run, text: str) -> None
 
         first = await server.query_threads.run(partial(results, planned.rehearse), planned.job)
         await desk.put("users/1", "Users", name="Bob")
-        assert await server.query_threads.run(partial(results, planned.begin), planned.job) == first != []
+        assert planned.needs_thread  # an attempt on the event loop may time out, and would close the moment
+        assert await server.query_threads.answer(planned, partial(results, planned.begin)) == first != []
 
     desk(test)
 
 
 def test_a_row_with_a_value_that_has_no_column_is_refused() -> None:
-    assert tables.fitting({"due": b"5", "paid": b"null"}, {"due"})
+    assert list(tables.lines_of([{"due": b"5", "paid": b"null"}], ["due"]))[1:] == [b"due\r\n", b"5\r\n"]
     with pytest.raises(PynoriError, match="new column 'paid'"):
-        tables.fitting({"paid": b"5"}, {"due"})
+        list(tables.lines_of([{"paid": b"5"}], ["due"]))
 
 
 def test_queries_beyond_the_limit_of_awaited_snapshots_wait_for_one(desk: Run, monkeypatch) -> None:

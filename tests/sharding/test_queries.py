@@ -306,7 +306,8 @@ def test_a_single_shard_refuses_to_load_null_for_a_foreign_document(filled):
                 shard.query(f"from Things as t {clauses}")
 
 
-def test_a_table_has_every_value_of_its_rows_during_writes(db):
+@pytest.mark.parametrize("path", ["/streams/queries", "/collections/export"])
+def test_a_table_has_every_value_of_its_rows_during_writes(db, path):
     states = itertools.cycle([{"due": 5}, {"paid": 5}])
     db.store({"things/1": next(states)})
     has_ended = threading.Event()
@@ -318,7 +319,7 @@ def test_a_table_has_every_value_of_its_rows_during_writes(db):
     with ThreadPoolExecutor(1) as pool:
         writing = pool.submit(write)
         try:
-            tables = [db.send("GET", "/streams/queries", query="from Things", format="csv").body for _ in range(40)]
+            tables = [db.send("GET", path, query="from Things", name="Things", format="csv").body for _ in range(40)]
         finally:
             has_ended.set()
         writing.result()

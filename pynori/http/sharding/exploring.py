@@ -130,7 +130,10 @@ async def export(orchestrator: Orchestrator) -> Answer:
         yield b"]}"
 
     if form == "csv":
-        return await respond(responses.table(read(), (), await responses.columns_of(read(), ())), CSV)
+        columns, whole_table = await responses.survey(read(), ())
+        if whole_table is not None:
+            return Response(200, whole_table, b"", CSV)
+        return await respond(responses.table(read(), (), columns), CSV)
     return await respond(write_json(), JSON)
 
 

@@ -92,21 +92,19 @@ async def _stream_table(orchestrator: Orchestrator, asked: QueryRequest) -> Answ
     If that run has few results, it keeps them. Otherwise the second reads later snapshots, and fails at a new column.
     """
     named = columns = orchestrator.request.texts("field")
-    choose = partial(tables.chosen, columns=named)
     if not named:
         async with aclosing(await open_query(orchestrator, asked)) as first:
             queries.check_table_is_current(asked, first.facts)
             columns, whole_table = await responses.survey(first.results(), first.series_names)
         if whole_table is not None:
             return Response(200, whole_table, CSV_FIELDS, CSV)
-        choose = partial(tables.fitting, columns=frozenset(columns))
     query = await open_query(orchestrator, asked)
     try:
         queries.check_table_is_current(asked, query.facts)
     except RequestTimeout:
         await query.aclose()
         raise
-    pieces = responses.table(query.results(), query.series_names, columns, choose)
+    pieces = responses.table(query.results(), query.series_names, columns, partial(tables.chosen, columns=named))
     return await respond(closing_query(query, pieces), CSV, CSV_FIELDS)
 
 

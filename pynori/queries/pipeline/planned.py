@@ -120,8 +120,8 @@ class PlannedQuery:
         """Whether the event loop must not even try to run it."""
         sent = self._sent
         is_slow = sent.needs_thread if isinstance(sent, Call) else self.request.is_long
-        has_waited = self.source is not None and self.source.awaited is not None  # a second run would wait again
-        return is_slow or has_waited or self.shape.calls_model or self._pipelines.database.cold_reads.are_likely
+        kept = self._kept_documents if self.source is None else self.source.awaited  # a failed attempt would lose it
+        return is_slow or kept is not None or self.shape.calls_model or self._pipelines.database.cold_reads.are_likely
 
     @property
     def may_begin_at_once(self) -> bool:

@@ -104,31 +104,34 @@ def columns_of(rows: Iterable[Cells], metadata_last: bool) -> list[str]:
 
 
 def lines_of(rows: Iterable[Cells], columns: Sequence[str]) -> Iterator[bytes]:
-    """The heading, and a line for each row."""
+    """Yield the heading, and a line for each row. Raise OperationFailed at a value that has no column."""
     yield BYTE_ORDER_MARK
-    if not columns:
-        return
-    yield _line(name if _OWN_COLUMN.fullmatch(name) else _quoted(_escape_formula(name)) for name in columns)
+    if columns:
+        yield _line(name if _OWN_COLUMN.fullmatch(name) else _quoted(_escape_formula(name)) for name in columns)
+    known = frozenset(columns)
     for cells in rows:
-        yield _line(_cell(cells.get(name, b"null")) for name in columns)
+        if not known.issuperset(cells):
+            _check_fits(cells, known)
+        if columns:
+            yield _line(_cell(cells.get(name, b"null")) for name in columns)
 
 
 def chosen(cells: Cells, columns: Sequence[str]) -> Cells:
-    """Add a cell for each requested column that names a whole object, with that object's JSON, and return the cells."""
+    """Return the cells of the requested columns, or all if there are none. One that names an object gets its JSON."""
+    if not columns:
+        return cells
     for column in columns:
         if column not in cells:
             below = {name[len(column) + 1 :]: value for name, value in cells.items() if name.startswith(column + ".")}
             if below:
                 cells[column] = encode({name: msgspec.Raw(value) for name, value in below.items()})
-    return cells
+    return {column: cells[column] for column in columns if column in cells}
 
 
-def fitting(cells: Cells, columns: Container[str]) -> Cells:
-    """Return the cells. Raise OperationFailed if a value has no column, and would be left out."""
+def _check_fits(cells: Cells, columns: Container[str]) -> None:
     for name, value in cells.items():
         if name not in columns and value != b"null":
             raise OperationFailed(f"a result has got the new column '{name[:100]}' during the export. Try again.")
-    return cells
 
 
 def _line(cells: Iterable[str]) -> bytes:
