@@ -13,6 +13,7 @@ simple_scripts  scripts that the engine runs itself
 highlights      tells the engine which words to mark in which fields
 facets          describes plain facets to the engine
 written         completes a response whose results the engine has written
+streams         puts such a response into the formats of a stream
 cache           the shapes of one database, and the indexes that serve them
 planned         one request: waits for its index, opens its moment, and runs its pipeline
 held            moments that stay open for several queries of one client
