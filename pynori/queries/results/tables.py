@@ -131,7 +131,10 @@ def chosen(cells: Cells, columns: Sequence[str]) -> Cells:
 def _check_fits(cells: Cells, columns: Container[str]) -> None:
     for name, value in cells.items():
         if name not in columns and value != b"null":
-            raise OperationFailed(f"a result has got the new column '{name[:100]}' during the export. Try again.")
+            raise OperationFailed(
+                f"a result has got the new column '{name[:100]}' during the export. "
+                "Try again, export JSON, or stream a query whose columns are named with 'field'."
+            )
 
 
 def _line(cells: Iterable[str]) -> bytes:
