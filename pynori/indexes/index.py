@@ -521,6 +521,7 @@ class Index:
                     if index.is_closed:
                         return False
                     if not index.is_stale(cutoff, value_changes):
+                        index.announce()  # a batch's thread may be ahead of the statistics
                         return True
                     if (index.state == "Error" and not index.is_enabled) or index.is_deleted:
                         return False

@@ -78,7 +78,9 @@ class QueryContext(msgspec.Struct):
     def close(self) -> None:
         """Give back the snapshots."""
         if self.owns_snapshots:
-            (self.moment or self.documents).close()
+            self.documents.close()
+            if self.view is not None:
+                self.view.snapshot.close()
         on_close = self.on_close
         self.on_close = None
         if on_close is not None:
