@@ -15,7 +15,6 @@ from pynori.errors import PynoriError
 from pynori.indexes import batch, indexer
 from pynori.queries.pipeline.planned import plan_query
 from pynori.queries.request import QueryRequest
-from pynori.queries.results import tables
 from tests.queries.conftest import Desk
 from tests.waiting import WAIT_SECONDS, until
 
@@ -328,12 +327,6 @@ def test_both_runs_of_a_table_read_the_same_moment(desk: Run, text: str) -> None
         assert await server.query_threads.answer(planned, partial(results, planned.begin)) == first != []
 
     desk(test)
-
-
-def test_a_row_with_a_value_that_has_no_column_is_refused() -> None:
-    assert list(tables.lines_of([{"due": b"5", "paid": b"null"}], ["due"]))[1:] == [b"due\r\n", b"5\r\n"]
-    with pytest.raises(PynoriError, match="new column 'paid'"):
-        list(tables.lines_of([{"paid": b"5"}], ["due"]))
 
 
 def test_queries_beyond_the_limit_of_awaited_snapshots_wait_for_one(desk: Run, monkeypatch) -> None:

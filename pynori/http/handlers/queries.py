@@ -50,6 +50,7 @@ from pynori.http.core.response import (
 from pynori.http.core.shapes import as_pynori_error
 from pynori.http.handlers import compare_exchange
 from pynori.http.handlers.save_waits import Waits
+from pynori.http.handlers.spooled_tables import SpooledTable
 from pynori.queries import by_query
 from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.json_text import fields_of
@@ -560,10 +561,12 @@ def check_table_is_current(query: QueryRequest, facts: Facts) -> None:
 async def stream_table(request: Request, query: QueryRequest) -> Answer:
     """Stream the results as CSV. Unless the URL names the columns, the query runs once before, to find them all.
 
-    If that run has few results, it keeps them, and no second one is needed.
+    If that run has few results, it keeps them, and no second one is needed. Neither is one if it might differ.
     """
     named = request.texts("field")
     planned = await plan_request(request, query)
+    if not named and (planned.shape.is_volatile or request.flag(MERGED)):
+        return await stream_spooled_table(request, planned)
 
     def first_run() -> tuple[list[str], bytes | None]:
         with closing(planned.rehearse()) as first:
@@ -583,6 +586,18 @@ async def stream_table(request: Request, query: QueryRequest) -> Answer:
         return tables.lines_of((tables.chosen(row, named) for row in rows), columns)
 
     return await execute(request, planned, write, CSV, CSV_FIELDS)
+
+
+async def stream_spooled_table(request: Request, planned: PlannedQuery) -> Answer:
+    """Stream the results of a single run as CSV, for a query that reads more than its moment."""
+    table = SpooledTable(request.server, request.database_name)
+
+    def spool() -> None:
+        with closing(planned.begin()) as execution:
+            check_table_is_current(planned.request, execution.facts)
+            table.add(execution.results(), execution.series_names)
+
+    return await table.respond_after(request.server.query_threads.run(spool, planned.job), CSV, CSV_FIELDS)
 
 
 def running(request: Request) -> Response:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from dataclasses import replace
 from typing import Any, Final
@@ -16,10 +17,11 @@ from pynori.http.handlers import studio
 from pynori.http.handlers.collections import PREVIEW_ROWS_MAX
 from pynori.http.handlers.exploring import NEEDS_INDEX
 from pynori.http.handlers.queries import CSV, query_in_body
+from pynori.http.handlers.spooled_tables import SpooledTable
 from pynori.http.sharding import aggregates, by_query, listings
 from pynori.http.sharding import query_responses as responses
 from pynori.http.sharding.orchestrator import Orchestrator, read_whole
-from pynori.http.sharding.query_responses import Pieces, Results, open_query, respond
+from pynori.http.sharding.query_responses import Pieces, open_query, respond
 from pynori.limits import BY_QUERY_BATCH, FREQUENT_VALUES_DOCUMENTS_MAX, QUERY_PIECES_SIZE_BYTES
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest
@@ -109,7 +111,7 @@ async def export(orchestrator: Orchestrator) -> Answer:
     count = request.number("pagesize", PAGE_SIZE_MAX, 0, PAGE_SIZE_MAX)
     form = validate_format(request.text("format", "json").lower())
 
-    async def read() -> Results:
+    async def read() -> AsyncGenerator[list[bytes], None]:
         batch: list[bytes] = []
         size_bytes = 0
         async with aclosing(await listings.newest(orchestrator, request.text("name"), count)) as documents:
@@ -130,10 +132,9 @@ async def export(orchestrator: Orchestrator) -> Answer:
         yield b"]}"
 
     if form == "csv":
-        columns, whole_table = await responses.survey(read(), ())
-        if whole_table is not None:
-            return Response(200, whole_table, b"", CSV)
-        return await respond(responses.table(read(), (), columns), CSV)
+        table = SpooledTable(request.server, orchestrator.map.record_name)
+        async with aclosing(read()) as results:
+            return await table.respond_after(responses.spool(table, results, ()), CSV)
     return await respond(write_json(), JSON)
 
 

@@ -16,6 +16,7 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import JSON, JSON_LINES, Answer, Response, etag_field, json_response, settle
 from pynori.http.handlers import queries
 from pynori.http.handlers.queries import CSV, CSV_FIELDS, NO_CACHE
+from pynori.http.handlers.spooled_tables import SpooledTable
 from pynori.http.sharding import aggregates, by_query, exploring
 from pynori.http.sharding import query_responses as responses
 from pynori.http.sharding.orchestrator import Orchestrator
@@ -25,7 +26,6 @@ from pynori.http.sharding.rules import HERE, Rules, by_id, own, refused
 from pynori.queries.dependencies import is_volatile
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import QueryRequest
-from pynori.queries.results import tables
 from pynori.runtime.scheduling import gil
 from pynori.server.server import Server
 
@@ -87,25 +87,25 @@ async def stream(orchestrator: Orchestrator) -> Answer:
 
 
 async def _stream_table(orchestrator: Orchestrator, asked: QueryRequest) -> Answer:
-    """Stream the results as CSV. Unless the URL names the columns, the query runs once before, to find them all.
-
-    If that run has few results, it keeps them. Otherwise the second reads later snapshots, and fails at a new column.
-    """
-    named = columns = orchestrator.request.texts("field")
-    if not named:
-        async with aclosing(await open_query(orchestrator, asked)) as first:
-            queries.check_table_is_current(asked, first.facts)
-            columns, whole_table = await responses.survey(first.results(), first.series_names)
-        if whole_table is not None:
-            return Response(200, whole_table, CSV_FIELDS, CSV)
+    """Stream the results as CSV. Unless the URL names the columns, all results are read before the first is sent."""
+    columns = orchestrator.request.texts("field")
+    if not columns:
+        table = SpooledTable(orchestrator.request.server, orchestrator.map.record_name)
+        return await table.respond_after(_spool(orchestrator, asked, table), CSV, CSV_FIELDS)
     query = await open_query(orchestrator, asked)
     try:
         queries.check_table_is_current(asked, query.facts)
     except RequestTimeout:
         await query.aclose()
         raise
-    pieces = responses.table(query.results(), query.series_names, columns, partial(tables.chosen, columns=named))
+    pieces = responses.table(query.results(), query.series_names, columns)
     return await respond(closing_query(query, pieces), CSV, CSV_FIELDS)
+
+
+async def _spool(orchestrator: Orchestrator, asked: QueryRequest, table: SpooledTable) -> None:
+    async with aclosing(await open_query(orchestrator, asked)) as query:
+        queries.check_table_is_current(asked, query.facts)
+        await responses.spool(table, query.results(), query.series_names)
 
 
 # ---------------------------------------------------------------- running queries

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing
 from functools import partial
 from itertools import islice
@@ -14,6 +14,7 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Response, StreamResponse, encode_json
 from pynori.http.core.shapes import as_pynori_error
 from pynori.http.handlers.queries import NODE_FAILURE, log
+from pynori.http.handlers.spooled_tables import SpooledTable
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.http.sharding.query_parts import open_on_loop, plan_without_index
 from pynori.limits import QUERY_PIECES_SIZE_BYTES
@@ -27,8 +28,6 @@ from pynori.sharding.shards import together
 
 Pieces = AsyncGenerator[bytes, None]
 Results = AsyncIterator[list[bytes]]  # in batches, of which none is empty
-
-KEPT_RESULTS_SIZE_BYTES_MAX = 1 << 20  # a table of up to so much JSON is written from one run of its query
 
 
 async def open_query(orchestrator: Orchestrator, request: QueryRequest) -> ShardedQuery:
@@ -171,54 +170,19 @@ async def with_failure_for_node(pieces: Pieces, request: Request) -> Pieces:
 # ---------------------------------------------------------------- CSV
 
 
-async def columns_of(results: Results, series_names: Sequence[str]) -> list[str]:
-    """Return the columns of all results."""
-    summary: tables.Cells = {}  # has each column, with a value unless all are null
-
-    def add(batch: list[bytes]) -> list[str]:
-        for cells in tables.rows_of(batch, series_names):
-            summary.update(
-                {name: b"0" if value != b"null" else summary.get(name, value) for name, value in cells.items()}
-            )
-        return tables.columns_of([summary], not series_names)
-
-    columns = []
+async def spool(table: SpooledTable, results: Results, series_names: Sequence[str]) -> None:
+    """Add all results to a table."""
     async for batch in results:
-        columns = await asyncio.to_thread(add, batch)
-    return columns
+        await asyncio.to_thread(table.add, batch, series_names)
 
 
-async def survey(results: Results, series_names: Sequence[str]) -> tuple[list[str], bytes | None]:
-    """Return the columns of all results, and the whole table if they are few."""
-    kept: list[bytes] = []
-    size_bytes = 0
-
-    async def keeping() -> Results:
-        nonlocal size_bytes
-        async for batch in results:
-            size_bytes += sum(map(len, batch))
-            if size_bytes <= KEPT_RESULTS_SIZE_BYTES_MAX:
-                kept.extend(batch)
-            yield batch
-
-    columns = await columns_of(keeping(), series_names)
-    if size_bytes > KEPT_RESULTS_SIZE_BYTES_MAX:
-        return columns, None
-    return columns, await asyncio.to_thread(b"".join, tables.lines_of(tables.rows_of(kept, series_names), columns))
-
-
-async def table(
-    results: Results,
-    series_names: Sequence[str],
-    columns: Sequence[str],
-    choose: Callable[[tables.Cells], tables.Cells] = lambda cells: cells,
-) -> Pieces:
-    """Yield the results as CSV. `choose` gives the cells of a row their columns' names."""
+async def table(results: Results, series_names: Sequence[str], columns: Sequence[str]) -> Pieces:
+    """Yield the results as CSV with the given columns."""
     heading = list(tables.lines_of((), columns))
 
     def write(batch: list[bytes]) -> bytes:
-        lines = tables.lines_of(map(choose, tables.rows_of(batch, series_names)), columns)
-        return b"".join(islice(lines, len(heading), None))
+        rows = (tables.chosen(cells, columns) for cells in tables.rows_of(batch, series_names))
+        return b"".join(islice(tables.lines_of(rows, columns), len(heading), None))
 
     yield b"".join(heading)
     async for batch in results:

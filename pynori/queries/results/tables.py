@@ -8,13 +8,13 @@ before it.
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
 
 import msgspec
 
-from pynori.errors import LimitExceeded, OperationFailed
+from pynori.errors import LimitExceeded
 from pynori.limits import QUERY_CSV_COLUMNS_MAX, QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH
 from pynori.queries.json_text import METADATA, decode, encode, fields_of
 from pynori.runtime.scheduling import jobs
@@ -75,13 +75,18 @@ def _add_cells(cells: Cells, column: str, value: bytes) -> None:
         _add_cells(cells, f"{column}.{name}", bytes(inner))
 
 
+def size_of(cells: Cells) -> int:
+    """Return about how many bytes a row takes, which is never 0."""
+    return sum(map(len, cells)) + sum(map(len, cells.values())) + 1
+
+
 def survey(rows: Iterator[Cells], metadata_last: bool) -> tuple[list[str], bytes | None]:
     """Return the columns of all rows, and the whole table if it is short."""
     first_rows: list[Cells] = []
     size_bytes = 0
     for cells in rows:
         first_rows.append(cells)
-        size_bytes += sum(map(len, cells)) + sum(map(len, cells.values())) + 1
+        size_bytes += size_of(cells)
         if size_bytes > QUERY_PIECES_SIZE_BYTES or len(first_rows) > QUERY_ROWS_BATCH:
             return columns_of(chain(first_rows, rows), metadata_last), None
     columns = columns_of(first_rows, metadata_last)
@@ -104,37 +109,24 @@ def columns_of(rows: Iterable[Cells], metadata_last: bool) -> list[str]:
 
 
 def lines_of(rows: Iterable[Cells], columns: Sequence[str]) -> Iterator[bytes]:
-    """Yield the heading, and a line for each row. Raise OperationFailed at a value that has no column."""
+    """Yield the heading, and a line for each row."""
     yield BYTE_ORDER_MARK
-    if columns:
-        yield _line(name if _OWN_COLUMN.fullmatch(name) else _quoted(_escape_formula(name)) for name in columns)
-    known = frozenset(columns)
+    if not columns:
+        return
+    yield _line(name if _OWN_COLUMN.fullmatch(name) else _quoted(_escape_formula(name)) for name in columns)
     for cells in rows:
-        if not known.issuperset(cells):
-            _check_fits(cells, known)
-        if columns:
-            yield _line(_cell(cells.get(name, b"null")) for name in columns)
+        yield _line(_cell(cells.get(name, b"null")) for name in columns)
 
 
 def chosen(cells: Cells, columns: Sequence[str]) -> Cells:
-    """Return the cells of the requested columns, or all if there are none. One that names an object gets its JSON."""
-    if not columns:
-        return cells
+    """Return the cells together with one for each requested column that names an object, which has its JSON."""
+    objects: Cells = {}
     for column in columns:
         if column not in cells:
             below = {name[len(column) + 1 :]: value for name, value in cells.items() if name.startswith(column + ".")}
             if below:
-                cells[column] = encode({name: msgspec.Raw(value) for name, value in below.items()})
-    return {column: cells[column] for column in columns if column in cells}
-
-
-def _check_fits(cells: Cells, columns: Container[str]) -> None:
-    for name, value in cells.items():
-        if name not in columns and value != b"null":
-            raise OperationFailed(
-                f"a result has got the new column '{name[:100]}' during the export. "
-                "Try again, export JSON, or stream a query whose columns are named with 'field'."
-            )
+                objects[column] = encode({name: msgspec.Raw(value) for name, value in below.items()})
+    return cells | objects if objects else cells
 
 
 def _line(cells: Iterable[str]) -> bytes:
