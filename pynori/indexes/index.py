@@ -1,8 +1,8 @@
 """One index of a database as the rest of the server sees it: its state, its progress, and how to read or wait for it.
 
-An Index belongs to the event loop, but its progress and its errors are set by its `Indexer`. Any thread may call `read`
-and `moment`. An index can be replaced while somebody holds it. Then
-reading and waiting go on with its successor, so that nobody fails because a definition has changed.
+An Index belongs to the event loop, but its progress, its errors and its batches are set by its `Indexer`. Any thread
+may call `read` and `moment`. An index can be replaced while somebody holds it. Then reading and waiting go on with its
+successor, so that nobody fails because a definition has changed.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import math
 import threading
-from collections import deque
 from collections.abc import Callable, Collection, Mapping
 from contextlib import closing
 from dataclasses import dataclass
@@ -136,12 +135,12 @@ class Index:
         self.last_query: datetime | None = None
         self.queried_ms = clock.monotonic_ms()  # When it was last queried, or else created.
         self.mapped_per_second = 0.0
-        self.batches: deque[BatchReport] = deque(maxlen=limits.INDEX_BATCHES_SHOWN)
+        self.batches: tuple[BatchReport, ...] = ()  # the latest ones
         self.is_rolled = False  # the cluster has been told that this node has finished its rolling deployment
         self.hurry = 0  # how many callers wait for the index, which makes its worker skip pauses
         self.retry_at_ms = 0.0
         self.wake: Callable[[], None] = _nobody
-        self.announce: Callable[[], None] = _nobody  # Reports the batches that queries have run.
+        self.announce: Callable[[], None] = _nobody  # Acts on the batches that other threads have run.
         self.tell_broken: Callable[[], object] = _nobody  # Reports damage to the worker. Any thread may call it.
         self._database = database
         self._clock = clock
@@ -521,7 +520,7 @@ class Index:
                     if index.is_closed:
                         return False
                     if not index.is_stale(cutoff, value_changes):
-                        index.announce()  # a batch's thread may be ahead of the statistics
+                        index.announce()  # a replacement takes over then
                         return True
                     if (index.state == "Error" and not index.is_enabled) or index.is_deleted:
                         return False
@@ -577,11 +576,11 @@ class Index:
         new = [IndexingError(now, "", "Reduce", message) for message in messages if message not in recorded_messages]
         self.merge_errors = with_errors(self.merge_errors, new)
 
-    def report_batch(self, document_count: int, duration_ms: float, was_full: bool) -> None:
-        """Add a batch to the statistics."""
+    def report_batch(self, began: str, document_count: int, duration_ms: float, was_full: bool) -> None:
+        """Add a batch to the statistics. Only the indexer calls this, in the thread of the batch."""
         number = self.batches[-1].number + 1 if self.batches else 1
-        began = self.progress.last_indexing or ""
-        self.batches.append(BatchReport(number, began, document_count, duration_ms, was_full))
+        report = BatchReport(number, began, document_count, duration_ms, was_full)
+        self.batches = (*self.batches[1 - limits.INDEX_BATCHES_SHOWN :], report)
         self.mapped_per_second = document_count * 1_000.0 / max(duration_ms, 0.001)
         fields = {"db": self._database.name, "documents": document_count, "ms": round(duration_ms, 1)}
         log.debug("indexes", f"a batch of {self.name}", **fields)

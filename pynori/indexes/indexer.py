@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import math
 import threading
-from collections import deque
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
@@ -50,14 +49,6 @@ BATCH_ERRORS: Final = (EngineError, PynoriError, OSError, MemoryError)  # any ot
 TIME_VALID_MS: Final = 10  # for so long, brief batches state the same time
 
 
-class BatchDone(msgspec.Struct, frozen=True, gc=False):
-    """What the statistics of an index show of a batch."""
-
-    document_count: int
-    duration_ms: float
-    was_full: bool  # it has left more to read
-
-
 class Indexer:
     """The only writer of one index's entries and progress. Any thread may call it.
 
@@ -88,8 +79,7 @@ class Indexer:
         self.announced_count = 0
         # These have locks of their own, because the event loop cannot wait for a batch.
         self._targets = Targets()
-        self._unreported: deque[BatchDone] = deque(maxlen=limits.INDEX_BATCHES_SHOWN)
-        self._unreported_lock = threading.Lock()
+        self._news_lock = threading.Lock()  # makes a batch's progress and its count one change
 
     # ------------------------------------------------------------ for queries
 
@@ -161,8 +151,7 @@ class Indexer:
         progress, change_count = outcome
         if progress is not before:
             index.durable_progress = index.durable_progress or before
-            index.progress = progress
-            self._count(change_count, self._clock.monotonic_ms() - began_ms, False)
+            self._advance(progress, index.values_seen, change_count, self._clock.monotonic_ms() - began_ms, False)
         return True
 
     # ------------------------------------------------------------ for the worker
@@ -243,12 +232,11 @@ class Indexer:
         self._read_etag = documents.counts()[2]
         return self.job.step(partial(self._run_batch, documents, self._settings(), publishes))
 
-    def take_unreported(self) -> list[BatchDone]:
-        """Return the batches that have ended since the last call."""
-        with self._unreported_lock:
-            batches = list(self._unreported)
-            self._unreported.clear()
-        return batches
+    @property
+    def has_news(self) -> bool:
+        """Whether the index shows the progress of a batch that has not been announced."""
+        with self._news_lock:
+            return self.batch_count != self.announced_count
 
     @property
     def is_settled(self) -> bool:
@@ -356,15 +344,19 @@ class Indexer:
             index.durable_progress = None
         if outcome.has_new_errors:
             index.errors = outcome.errors
-        index.values_seen = outcome.values_seen
-        index.progress = outcome.progress
-        self._count(outcome.documents, outcome.duration_ms, outcome.more)
+        self._advance(outcome.progress, outcome.values_seen, outcome.documents, outcome.duration_ms, outcome.more)
 
-    def _count(self, document_count: int, duration_ms: float, was_full: bool) -> None:
+    def _advance(
+        self, progress: IndexProgress, values_seen: int, document_count: int, duration_ms: float, was_full: bool
+    ) -> None:
+        """Set the progress of a batch, last of all: whoever finds the index up to date must find its statistics so."""
+        index = self._index
         if document_count:
-            with self._unreported_lock:
-                self._unreported.append(BatchDone(document_count, duration_ms, was_full))
-        self.batch_count += 1
+            index.report_batch(progress.last_indexing or "", document_count, duration_ms, was_full)
+        with self._news_lock:
+            index.values_seen = values_seen
+            index.progress = progress
+            self.batch_count += 1
 
     def _fails_too_often(self, outcome: BatchOutcome) -> bool:
         """Return whether the index must stop. In a shard, the documents of all shards decide that: see `give_up`."""

@@ -192,7 +192,7 @@ class IndexWorker:
             self._woken.clear()
             self._indexer.try_to_end_waits()
             self._leave_time_for_a_query()
-            while not self._stopping and (self._has_news or self._is_sync_due or self._has_work()):
+            while not self._stopping and (self._indexer.has_news or self._is_sync_due or self._has_work()):
                 await self._wait_for_interval()
                 await self._let_writes_gather()
                 await self._throttle_writes()
@@ -201,11 +201,6 @@ class IndexWorker:
                 self._indexer.try_to_end_waits()  # these need no batch, and so no pause
             await self._settle()
         await self._settle()
-
-    @property
-    def _has_news(self) -> bool:
-        """Whether batches have not been announced yet."""
-        return self._indexer.batch_count != self._indexer.announced_count
 
     def _has_work(self) -> bool:
         try:
@@ -284,7 +279,7 @@ class IndexWorker:
         """Do what is due next, and return whether the worker should go on."""
         if self._is_sync_due:
             return await self._sync()
-        if not self._has_news:
+        if not self._indexer.has_news:
             return await self._batch() if self._has_work() else True
         # While queries run the batches, one of the worker's would only keep them waiting.
         self._last_commit_ms = self._clock.monotonic_ms()
@@ -293,7 +288,7 @@ class IndexWorker:
         return True
 
     def _announce_for_queries(self) -> None:
-        self._was_awaited = self._was_awaited or self._has_news
+        self._was_awaited = self._was_awaited or self._indexer.has_news
         self._announce()
 
     async def _batch(self) -> bool:
@@ -360,11 +355,9 @@ class IndexWorker:
         """Tell the rest of the server of the batches since the last announcement, whoever has run them."""
         index = self._index
         indexer = self._indexer
-        if not self._has_news:
+        if not indexer.has_news:
             return
         indexer.announced_count = indexer.batch_count
-        for batch in indexer.take_unreported():
-            index.report_batch(batch.document_count, batch.duration_ms, batch.was_full)
         index.batch_failure = None
         self._schedule_sync()
         index.move()

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from pynori import limits
-from pynori.indexes import indexer
+from pynori.indexes import indexer, worker
 from tests.indexes.shop import Shop
 
 MAP = "from o in docs.Orders select new { o.Name, o.Text, Count = 1 }"
@@ -42,17 +42,17 @@ def test_writes_and_a_restart_in_the_middle(
         index = await shop.define("Names", KINDS[kind][0], Reduce=KINDS[kind][1], Fields=FIELDS)
         await shop.settle(index)
         monkeypatch.setattr(indexer, "page_budget", lambda: 200 * limits.INDEX_DOCUMENT_BUDGET_BYTES)
-        report_batch, left = type(index).report_batch, asyncio.Queue[int]()
+        announce, left = worker.IndexWorker._announce, asyncio.Queue[int]()
 
-        def report_and_pause(*arguments: Any) -> None:
-            report_batch(*arguments)
+        def announce_and_pause(*arguments: Any) -> None:
+            announce(*arguments)
             backlog = index.indexer._backlog
             if backlog is not None and 0 < backlog.known_count < 1_000:
                 shop.indexes.pause(index)
                 left.put_nowait(backlog.known_count)
 
         with monkeypatch.context() as patch:
-            patch.setattr(type(index), "report_batch", report_and_pause)
+            patch.setattr(worker.IndexWorker, "_announce", announce_and_pause)
             changed = dice.sample(list(orders), 1_500) + [f"new/{number}" for number in range(300)]
             await write(shop, dice.sample(changed, len(changed)))
             await asyncio.wait_for(left.get(), 120)

@@ -14,7 +14,7 @@ from pynori_core.documents import DocumentSnapshot
 from pynori_core.index import IndexStore
 
 from pynori import limits
-from pynori.indexes import indexer, static_feeder
+from pynori.indexes import indexer, static_feeder, worker
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.maps import LinqMaps
 from tests.indexes.shop import Shop
@@ -44,7 +44,7 @@ def test_scattered_changes(
         await shop.put_all("Orders", appended)
         await shop.settle(index)
         assert [each.documents for each in index.batches].count(count) == 1
-        index.batches.clear()
+        index.batches = ()
         changed = {id: {"Name": dice.randbytes(100).hex()} for id in dice.sample(list(orders), count)}
         if deletes:
             batch = shop.database.batch()
@@ -116,15 +116,17 @@ def test_one_change_that_many_documents_load(
         index = await shop.define("Ranks", text, Fields=STORED)
         await shop.settle(index)
         monkeypatch.setattr(indexer, "page_budget", lambda: 500 * limits.INDEX_DOCUMENT_BUDGET_BYTES)
-        report_batch, taken = type(index).report_batch, asyncio.Queue[int]()
+        announce, taken = worker.IndexWorker._announce, asyncio.Queue[int]()
+        index.batches = ()
 
-        def report_and_pause(self: Any, document_count: int, *rest: Any) -> None:
-            report_batch(self, document_count, *rest)
-            shop.indexes.pause(index)
-            taken.put_nowait(document_count)
+        def announce_and_pause(self: Any) -> None:
+            announce(self)
+            if index.batches:
+                shop.indexes.pause(index)
+                taken.put_nowait(index.batches[0].documents)
 
         with monkeypatch.context() as patch:
-            patch.setattr(type(index), "report_batch", report_and_pause)
+            patch.setattr(worker.IndexWorker, "_announce", announce_and_pause)
             await rank(shop, 1)
             assert await taken.get() < 400
         if not restarts:
