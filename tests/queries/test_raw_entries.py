@@ -149,3 +149,15 @@ def test_the_duration_includes_the_wait_for_the_index(desk: Run) -> None:
         assert answer["DurationInMs"] >= int(answer["Timings"]["Timings"]["Wait"]["DurationInMs"])
 
     desk(body)
+
+
+@pytest.mark.parametrize("source", ["index I", "U"])
+@pytest.mark.parametrize("selected", ["facet(n)", "suggest(n, 'ade')"])
+def test_the_entries_of_facets_and_suggestions_are_refused(desk: Run, source: str, selected: str) -> None:
+    async def body(desk: Desk) -> None:
+        await desk.put("u/1", "U", n="ada")
+        await desk.define("I", "from u in docs.U select new { u.n }")
+        answer = await desk.ask(f"from {source} select {selected}", 400, "debug=entries")
+        assert "have no index entries" in answer["Message"]
+
+    desk(body)

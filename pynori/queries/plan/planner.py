@@ -93,6 +93,8 @@ def plan(query: Query, request: QueryRequest, values: Values) -> Plan:
         raise InvalidQuery("(Revisions = true) is allowed only in subscriptions")
     if source.kind is SourceKind.INDEX and query.group_by:
         raise InvalidQuery("group by is allowed only on a collection. To group in an index, give it a reduce.")
+    if request.debug == "entries" and selects_by_terms(query):
+        raise InvalidQuery("facets and suggestions have no index entries. Remove 'debug=entries' or the select clause.")
     query, needs, reasons = _needs_of(query)
     if source.kind is SourceKind.INDEX:
         return Plan(query, Access.INDEX, page, index_name=source.name, reasons=("the query names the index",))
