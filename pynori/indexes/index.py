@@ -522,7 +522,8 @@ class Index:
                     if not index.is_stale(cutoff, value_changes):
                         index.announce()  # a replacement takes over then
                         return True
-                    if (index.state == "Error" and not index.is_enabled) or index.is_deleted:
+                    has_failed = index.state == "Error" and not (index.is_enabled or index.is_reopening)
+                    if has_failed or index.is_deleted:
                         return False
                     await index.wait_moved()
         except TimeoutError:

@@ -375,7 +375,8 @@ class Indexes:
         if names:
             waited = [index for index in map(self.get, names) if index is not None]
         else:
-            waited = [index for index in self._indexes.values() if index.is_enabled and index.concerns(collections)]
+            working = [index for index in self._indexes.values() if index.is_enabled or index.is_reopening]
+            waited = [index for index in working if index.concerns(collections)]
         loop = asyncio.get_running_loop()
         stale_names = []
         end_s = loop.time() + min(timeout_s, limits.INDEX_WAIT_MS_MAX / 1_000)
@@ -759,8 +760,8 @@ class Indexes:
             tables = [table for table in (self._indexes, self._replacements) if table.get(key) is index]
             if self._closed or not tables:
                 return True
+            index.is_reopening = True  # first, since a query in another thread reads it when it meets `broken`
             index.broken = "its files are being reopened after a failed write"
-            index.is_reopening = True
             worker = self._workers.pop(index, None)
             if worker is not None:
                 await worker.stop()
@@ -813,6 +814,8 @@ def _serves(index: Index, need: AutoIndexDefinition) -> bool:
     definition = index.definition
     if not isinstance(definition, AutoIndexDefinition) or not definition.covers(need):
         return False
+    if index.is_reopening:  # its queries wait
+        return True
     return index.store is not None and index.state in ("Normal", "Idle") and index.broken is None
 
 

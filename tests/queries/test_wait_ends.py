@@ -4,11 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
+import uvloop
 
 from pynori.indexes.index import Index
+from tests.http.conftest import opened_api
 from tests.queries.conftest import Desk
 from tests.waiting import WAIT_SECONDS, until
 
@@ -45,3 +51,53 @@ def test_an_index_that_is_not_stale_has_its_last_batch_in_its_statistics(desk: R
             may_go_on.set()
 
     desk(test)
+
+
+@asynccontextmanager
+async def reopening(desk: Desk, index: Index) -> AsyncIterator[None]:
+    """Have the files of an index reopened, which cannot end before the block does."""
+    with index.read():
+        desk.api.server.databases.find("db").indexes._start_reopening(index)
+        await until(lambda: index.is_reopening)
+        yield
+
+
+@pytest.mark.parametrize("source", ["index ByName", "Users"])
+def test_a_query_waits_while_the_files_of_its_index_are_reopened(tmp_path: Path, source: str) -> None:
+    async def test() -> None:
+        async with opened_api(data_dir=tmp_path) as api:
+            desk = Desk(api)
+            await desk.put("users/1", "Users", name="Ada")
+            await built_index(desk)
+            text = f"from {source} where name = 'Ada'"
+            index = api.server.databases.find("db").indexes.find((await desk.ask(text))["IndexName"])
+            hold = partial(api.json, "POST", "/databases/db/queries/snapshots", {"Queries": [{"Query": text}]})
+            await hold()  # this snapshot must not keep the files open
+            options = [{}, {"WaitForNonStaleResults": True}, {"DisableAutoIndexCreation": True}]
+            async with reopening(desk, index):
+                asking = asyncio.gather(*(desk.ids(text, **option) for option in options))
+                holding = asyncio.ensure_future(hold())
+                await until(lambda: index.hurry == len(options) + 1 or asking.done() or holding.done())
+                wait = {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": "00:00:00.01"}
+                assert "being reopened" in (await desk.ask(text, 500, **wait))["Message"]
+            assert await asking == [["users/1"]] * len(options)
+            assert (await holding)["Id"]
+
+    uvloop.run(test())
+
+
+def test_a_save_waits_for_an_index_whose_files_are_reopened(tmp_path: Path) -> None:
+    async def test() -> None:
+        async with opened_api(data_dir=tmp_path) as api:
+            desk = Desk(api)
+            index = await built_index(desk)
+            put = {"Type": "PUT", "Id": "users/1", "Document": {"name": "Ada", "@metadata": {"@collection": "Users"}}}
+            path = "/databases/db/bulk_docs?waitForIndexesTimeout=00:00:30"
+            async with reopening(desk, index):
+                saving = asyncio.ensure_future(api.json("POST", path, {"Commands": [put]}, 201))
+                await until(lambda: index.hurry or saving.done())
+                assert not saving.done()
+            await saving
+            assert not index.latest.is_stale()
+
+    uvloop.run(test())

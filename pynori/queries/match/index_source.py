@@ -1,7 +1,8 @@
 """Finds or creates the index for a query, waits for it if necessary, and opens the moment that the query reads.
 
-A query waits if it asks to, or if its automatic index has never been up to date. It then gets a moment that is not
-stale, and not older than the query. Any other query takes the index as it is, and so does one whose wait has timed out.
+A query waits if it asks to, if its automatic index has never been up to date, or if the files of its index are being
+reopened. It then gets a moment that is not stale, and not older than the query. Any other query takes the index as it
+is, and so does one whose wait has timed out.
 
 A query that cannot get its moment at once opens the documents, and waits without a thread until the index's worker has
 reached them (`indexes/indexer.py`). It keeps that moment until it runs.
@@ -92,19 +93,21 @@ class IndexSource:
     async def find(self) -> Index:
         """Find the index, or create an automatic one. Raises IndexDoesNotExist, or OperationFailed if it has failed."""
         index = self.index = await self._find()
-        index.check_usable()
+        if not index.is_reopening:
+            index.check_usable()
         index.note_query()
         return index
 
     async def wait(self) -> None:
         """Find the index, and wait for its worker. An automatic index is created if needed, also a second time.
 
-        Raises: IndexDoesNotExist; OperationFailed if the index has failed, or if its embedding model keeps failing
-        until the wait is over.
+        Raises: IndexDoesNotExist; OperationFailed if the index has failed, or if the wait is over while its embedding
+        model keeps failing or its files are not reopened.
         """
         while True:
             index = await self.find()
-            if index.is_auto and not index.was_current and self._wait_ms is None and not self._has_waited:
+            is_new = index.is_auto and not index.was_current and not self._has_waited
+            if self._wait_ms is None and (is_new or index.is_reopening):
                 self._wait_ms = QUERY_WAIT_MS_DEFAULT
             if self._wait_ms is None:
                 return
@@ -152,6 +155,8 @@ class IndexSource:
                         return True
         except TimeoutError:
             self._wait_ms = None
+            if index.latest.is_reopening:
+                index.latest.check_usable()
             if index.batch_failure and index.definition.may_embed:
                 raise OperationFailed(f"Index '{index.name}' cannot catch up: {index.batch_failure}") from None
             return True
@@ -198,8 +203,8 @@ class IndexSource:
             index = self.index = self.found.latest
             try:
                 moment = None if index.is_deleted else moment_at_once(index, self._wait_ms is not None)
-            except IndexDoesNotExist:
-                if not index.latest.is_deleted:
+            except (IndexDoesNotExist, OperationFailed):
+                if not (index.latest.is_deleted or index.is_reopening):
                     raise
             if moment is None and index.successor is None:
                 leave_the_loop()

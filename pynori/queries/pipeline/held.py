@@ -57,7 +57,7 @@ class HeldMoment(msgspec.Struct):
     is_in_use: bool = False  # by a query, which closes the moment if it is released meanwhile
 
     def is_obsolete(self, oldest_ms: float) -> bool:
-        """Whether it has been idle since before `oldest_ms`, or keeps the files of an index from being removed."""
+        """Whether it has been idle since before `oldest_ms`, or keeps the files of an index from being closed."""
         return (not self.is_in_use and self.used_ms < oldest_ms) or any(map(_is_gone, self.moments))
 
     def close(self) -> None:
@@ -91,8 +91,12 @@ class HeldMoments:
         indexes = []
         for request in requests:
             source = PlannedQuery(self._pipelines, await find_shape(self._pipelines, request), request).source
-            if source is not None:
-                indexes.append(await source.find())
+            if source is None:
+                continue
+            if (await source.find()).is_reopening:
+                await source.wait()
+                source.close()
+            indexes.append(source.found)
         indexes = list({index.latest: None for index in indexes})
         try:
             async with asyncio.timeout((end_ms - self._clock.monotonic_ms()) / 1_000 if indexes else None):
@@ -244,7 +248,7 @@ class _HeldQuery(PlannedQuery):
 
 
 def _is_gone(index: Index) -> bool:
-    return index.is_deleted or index.successor is not None
+    return index.is_deleted or index.is_reopening or index.successor is not None
 
 
 def _still_stale(index: Index) -> RequestTimeout:
