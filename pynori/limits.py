@@ -276,6 +276,7 @@ QUERY_TIME_MS_DEFAULT: Final = 300_000  # until the answer begins, and from one 
 QUERY_SNAPSHOTS_MAX: Final = 256  # that one database holds for reads with several queries; further reads try again
 QUERY_SNAPSHOT_IDLE_MS_MAX: Final = 60_000  # without a query for this long, one is released and its read begins again
 QUERY_SNAPSHOT_QUERIES_MAX: Final = 256  # queries whose indexes one such snapshot has
+AWAITED_SNAPSHOTS_MAX: Final = 1_024  # of one database's waiting queries: a quarter of the engine's readers
 QUERY_LOOP_MS_MAX: Final = 5  # a query that was thought short begins again in a thread after this time
 LOOP_EXTENSIONS_MAX: Final = 256  # ranges of time series, or revisions, in a response; a thread takes more
 LOOP_ITEMS_MAX: Final = 2_048  # ids, values or skipped documents of a request; a thread takes more

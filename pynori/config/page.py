@@ -142,6 +142,11 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("RQL_DEPTH_MAX", "nesting of conditions", "Use `in` instead of many `or`."),
         Limit("RQL_IN_TERMS_MAX", "values of one `in (...)`", "Pass the values as one parameter."),
         Limit("QUERY_WAIT_MS_MAX", "the wait for an index", "Retry the query."),
+        Limit(
+            "AWAITED_SNAPSHOTS_MAX",
+            "snapshots of one database's queries that wait for indexes",
+            "Nothing: further queries queue, within their timeout.",
+        ),
         Limit("QUERY_SNAPSHOTS_MAX", "snapshots held for reads from Python", "Run fewer long reads at once."),
         Limit("QUERY_INCLUDED_DOCUMENTS_MAX", "included documents", "Ask for smaller pages."),
         Limit("QUERY_SORT_VALUES_MAX", "values for a custom sorter", "Index the sort key."),

@@ -138,6 +138,7 @@ class Index:
         self.batches: tuple[BatchReport, ...] = ()  # the latest ones
         self.is_rolled = False  # the cluster has been told that this node has finished its rolling deployment
         self.hurry = 0  # how many callers wait for the index, which makes its worker skip pauses
+        self.admission = asyncio.Lock()  # keeps queries in order while their database has too many awaited snapshots
         self.retry_at_ms = 0.0
         self.wake: Callable[[], None] = _nobody
         self.announce: Callable[[], None] = _nobody  # Acts on the batches that other threads have run.

@@ -14,6 +14,8 @@ import pytest
 import uvloop
 
 from pynori.indexes.index import Index
+from pynori.queries.pipeline.planned import PlannedQuery, plan_query
+from pynori.queries.request import QueryRequest
 from tests.http.conftest import opened_api
 from tests.queries.conftest import Desk
 from tests.waiting import WAIT_SECONDS, until
@@ -101,3 +103,50 @@ def test_a_save_waits_for_an_index_whose_files_are_reopened(tmp_path: Path) -> N
             assert not index.latest.is_stale()
 
     uvloop.run(test())
+
+
+def waiting_query(desk: Desk, name: str) -> asyncio.Future[PlannedQuery]:
+    pipelines = desk.api.server.databases.find("db").pipelines
+    return asyncio.ensure_future(plan_query(pipelines, QueryRequest(f"from index {name}", wait_ms=30_000)))
+
+
+def test_no_query_overtakes_one_that_waits_for_a_snapshot(desk: Run, monkeypatch) -> None:
+    monkeypatch.setattr("pynori.queries.match.index_source.AWAITED_SNAPSHOTS_MAX", 1)
+
+    async def test(desk: Desk) -> None:
+        index = await built_index(desk)
+        with index.indexer._lock:
+            await desk.put("users/1", "Users", name="Ada")
+            first, second = (waiting_query(desk, "ByName") for _ in range(2))
+            await until(lambda: index.hurry)
+            first.cancel()
+            third = waiting_query(desk, "ByName")
+            await asyncio.wait([first])
+            await until(lambda: index.hurry and index.indexer.has_targets)
+        await asyncio.wait([second, third], return_when=asyncio.FIRST_COMPLETED)
+        assert second.done() and not third.done()
+        for query in (second, third):
+            planned = await query
+            assert not planned.source.awaited.is_stale
+            planned.close()
+
+    desk(test)
+
+
+def test_the_queries_of_a_slow_index_do_not_take_all_snapshots(desk: Run, monkeypatch) -> None:
+    monkeypatch.setattr("pynori.queries.match.index_source.AWAITED_SNAPSHOTS_MAX", 1)
+
+    async def test(desk: Desk) -> None:
+        slow, other = await built_index(desk, "Slow"), await built_index(desk, "Other")
+        ask = partial(desk.ids, WaitForNonStaleResults=True)
+        with slow.indexer._lock:
+            with other.indexer._lock:
+                await desk.put("users/1", "Users", name="Ada")
+                asking_slow = asyncio.ensure_future(ask("from index Slow"))
+                await until(lambda: slow.hurry)
+                asking_other = asyncio.ensure_future(ask("from index Other"))
+                await until(lambda: other.hurry)
+            assert await asking_other == ["users/1"]
+        assert await asking_slow == ["users/1"]
+
+    desk(test)

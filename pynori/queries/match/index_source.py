@@ -17,7 +17,7 @@ from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationFailed
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.entries import analyzer_of
 from pynori.indexes.targets import give_up
-from pynori.limits import INDEX_WAIT_MS_MAX, QUERY_WAIT_MS_DEFAULT
+from pynori.limits import AWAITED_SNAPSHOTS_MAX, INDEX_WAIT_MS_MAX, QUERY_WAIT_MS_DEFAULT
 from pynori.queries.match.view import IndexView
 from pynori.queries.plan.planner import Access, Plan
 from pynori.queries.threads import leave_the_loop
@@ -37,8 +37,7 @@ if TYPE_CHECKING:
     from pynori.runtime.time.clock import Clock
     from pynori.spatial.options import SpatialOptions
 
-AWAITED_SNAPSHOTS_MAX: Final = 1_024  # of a database: a quarter of the engine's readers. Further queries wait for one.
-FULL_RETRY_S: Final = 0.02
+FULL_RETRY_S: Final = 0.02  # how often the first query in an index's queue looks for room
 
 
 class IndexHost(NamedTuple):
@@ -50,6 +49,12 @@ class IndexHost(NamedTuple):
     block_on: OnLoop
     # The queries that have a snapshot and have not begun to run. Each leaves when it gives that snapshot up or uses it.
     waiting: SharedWeakSet[object]
+
+    def has_room_for(self, index: Index) -> bool:
+        """Return whether a query may join `waiting`. One of each index always may, so a slow index blocks no other."""
+        if len(self.waiting) < AWAITED_SNAPSHOTS_MAX:
+            return True
+        return not any(isinstance(query, IndexSource) and query.index is index for query in self.waiting.members())
 
 
 def moment_at_once(index: Index, waits: bool, lock_wait_s: float = 0) -> Moment | None:
@@ -164,7 +169,6 @@ class IndexSource:
 
     async def _try_to_catch_up(self, index: Index) -> bool:
         """Return whether the wait is over. If it is not, something about the index has changed."""
-        host = self._host
         if index.is_closed:
             raise DatabaseClosed(f"The database was closed while the query waited for the index '{index.name}'.")
         if index.is_reopening:
@@ -178,8 +182,6 @@ class IndexSource:
             return True
         if index.indexer is None or not index.indexer.takes_targets:
             await index.wait_moved()
-        elif len(host.waiting) >= AWAITED_SNAPSHOTS_MAX:
-            await asyncio.sleep(FULL_RETRY_S)
         else:
             await self._await_moment(index)
         return self.awaited is not None
@@ -187,6 +189,9 @@ class IndexSource:
     async def _await_moment(self, index: Index) -> None:
         """Give the index the present documents as a target, and keep the moment that comes of it."""
         host = self._host
+        async with index.admission:
+            while not host.has_room_for(index):
+                await asyncio.sleep(FULL_RETRY_S)
         reached = index.catch_up_with(host.database.snapshot())
         host.waiting.add(self)
         try:

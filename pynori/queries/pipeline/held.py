@@ -19,7 +19,6 @@ import msgspec
 from pynori import limits
 from pynori.errors import DatabaseClosed, PreconditionFailed, RequestTimeout
 from pynori.indexes.targets import give_up
-from pynori.queries.match.index_source import AWAITED_SNAPSHOTS_MAX
 from pynori.queries.pipeline.planned import PlannedQuery, find_shape
 from pynori.queries.pipeline.stages import NO_OVERRIDES, Overrides
 from pynori.runtime.system.rand import SystemRand
@@ -110,7 +109,7 @@ class HeldMoments:
         for index in indexes:
             if not index.may_run:
                 await index.wait_non_stale(None, math.inf)
-        if len(host.waiting) >= AWAITED_SNAPSHOTS_MAX or any(index.indexer is None for index in indexes):
+        if len(host.waiting) >= limits.AWAITED_SNAPSHOTS_MAX or any(index.indexer is None for index in indexes):
             raise PreconditionFailed("the indexes cannot be brought up to a snapshot at present")
         is_exact = len(indexes) > 1
         held = HeldMoment(host.database.snapshot(), {}, 0)
