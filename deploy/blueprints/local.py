@@ -17,6 +17,7 @@ from pynori.errors import PynoriError
 
 PYNORI = [sys.executable, "-m", "pynori"]
 PATIENCE_S = 120
+_port_holders: list[socket.socket] = []
 
 
 def run(*arguments: object) -> str:
@@ -38,8 +39,12 @@ def wait_until(what: str, holds: Callable[[], object]) -> None:
 
 
 def free_address() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return f"127.0.0.1:{probe.getsockname()[1]}"
+    """Returns an address on which a server can listen. The system gives its port to no other program meanwhile."""
+    holder = socket.socket()
+    holder.bind(("127.0.0.1", 0))
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    _port_holders.append(holder)
+    return f"127.0.0.1:{holder.getsockname()[1]}"
 
 
 class Node:
