@@ -398,6 +398,57 @@ async def add_empty_instances(cluster, promoted="BC"):
     return a, b, c
 
 
+def is_open_member(node):
+    is_open = node.server.databases.look_up("db")[0] is not None
+    return is_open and node.state.node_tag in node.state.records.topology("db").members
+
+
+async def promote_while_down(api):
+    await api.json("PUT", "/admin/databases/node?name=db&node=B&mentor=A", None, 201)
+    await api.json("POST", "/admin/databases/promote?name=db&node=B")
+
+
+async def name_as_member(api):
+    await api.json("POST", "/admin/databases/topology/modify?name=db", {"Members": ["A", "B"]})
+
+
+@pytest.mark.parametrize("add_member", [promote_while_down, name_as_member])
+def test_an_added_member_checks_nothing_until_it_has_the_ordinary_writes(tmp_path, add_member):
+    async def steps(cluster):
+        a, b, _ = await cluster.of(3)
+        await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A"]}}, 1)
+        await put(a, "users/1", by="first")
+        await a.state.decisions.suspend(True)
+        api = Api(a.server, a.listener)
+        await api.json("POST", "/databases/db/admin/replication/pause?node=A")
+        await b.stop()
+        await add_member(api)
+        for _ in range(2):  # The wait outlasts a restart.
+            await b.start()
+            await until(lambda: is_open_member(b))
+            await let_the_wait_end(b)
+            await assert_checks_nothing(b)
+            await b.stop()
+        await b.start()
+        await until(lambda: is_open_member(b))
+        await api.json("POST", "/databases/db/admin/replication/pause?value=false&node=A")
+        await assert_checks_with_the_document(b)
+
+    run(tmp_path, steps)
+
+
+def test_founders_check_writes_while_another_founder_has_never_started(tmp_path):
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        await c.stop()
+        await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A", "B", "C"]}}, 3)
+        await write_at(a, lambda db: db.collection("Users").put({"by": "first"}, id="users/1"))
+        await assert_checks_with_the_document(b)
+        await c.start()
+
+    run(tmp_path, steps)
+
+
 async def remove_source(a, witness):
     """Remove the instance on node A by force, and wait until the instance on `witness` has followed."""
     removal = {"DatabaseNames": ["db"], "HardDelete": True, "FromNodes": ["A"], "Force": True}
@@ -463,11 +514,11 @@ def test_a_late_instance_that_has_stayed_empty_does_not_wait_again(tmp_path):
     async def steps(cluster):
         a, _ = await pair(cluster)
         arguments = (database(a), replication_of(a).lineage, a.state, lambda: None)
-        completeness = Completeness(*arguments, has_missed=True)
+        completeness = Completeness(*arguments, joins_late=True)
         assert completeness.is_waiting
         completeness.follow(groups.with_members(a.state.records.topology("db"), ["A"]))
         await until(lambda: not completeness.is_waiting)
-        assert not Completeness(*arguments, has_missed=True).is_waiting
+        assert not Completeness(*arguments, joins_late=True).is_waiting
 
     run(tmp_path, steps)
 

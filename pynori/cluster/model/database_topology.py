@@ -10,10 +10,11 @@ knows the names in that JSON: all other code reads the attributes of `Topology`,
 - A *retired* instance is about to go: it refuses requests, and only sends what it has. A *drained* Rehab is fed and
   sends, and stays a Rehab.
 
-Four fields exist only while they are in use. `Moves` has, by the tag of an instance, that of the Promotable which is
-to replace it. `PausedReplication` lists the nodes whose links are paused, or ALL_NODES. `Leaving` has, by the tag
-of a surplus Promotable or a retired instance that an operator removes, how it is to go: {KeepsFiles, Shrinks}. `Silent`
-lists the Members whose tasks other Members run, because their nodes have stopped responding.
+Five fields exist only while they are in use. `Added` lists the instances that were added after the group's creation,
+whatever their role is now. `Moves` has, by the tag of an instance, that of the Promotable which is to replace it.
+`PausedReplication` lists the nodes whose links are paused, or ALL_NODES. `Leaving` has, by the tag of a surplus
+Promotable or a retired instance that an operator removes, how it is to go: {KeepsFiles, Shrinks}. `Silent` lists the
+Members whose tasks other Members run, because their nodes have stopped responding.
 
 `Stamp.Index`, the raft index of the last change, tells which of two topologies of a group is the newer one.
 
@@ -75,6 +76,7 @@ class Topology:
         self.rehabs: Final[list[str]] = as_list(stored.get("Rehabs"))
         self.priority_order: Final[list[str]] = as_list(stored.get("PriorityOrder"))  # empty: no order is fixed
         self.paused: Final[list[str]] = as_list(stored.get("PausedReplication"))
+        self.added: Final[list[str]] = as_list(stored.get("Added"))  # some may have left the group since
         self.silent: Final[list[str]] = as_list(stored.get("Silent"))  # some may have ceased to be Members
 
         # These tables are by the tag of an instance.
@@ -124,6 +126,10 @@ class Topology:
     def role(self, tag: str) -> str | None:
         """Return `Member`, `Promotable` or `Rehab`, or None when the node has no instance."""
         return next((role for role, tags in self.by_role.items() if tag in tags), None)
+
+    def is_founder(self, tag: str) -> bool:
+        """Return whether the instance is a Member, and has been in the group since its creation."""
+        return tag in self.members and tag not in self.added
 
     def is_retired(self, tag: str) -> bool:
         """Return whether the instance only hands over what it has, and goes then."""
@@ -255,6 +261,15 @@ def with_paused(topology: Topology, tags: Sequence[str]) -> Topology:
 
 def with_silent(topology: Topology, tags: Sequence[str]) -> Topology:
     return _with_optional(topology, "Silent", list(tags))
+
+
+def with_additions(before: Topology, changed: Topology) -> Topology:
+    """Return `changed` with the instances that `before` lacks listed in `Added`.
+
+    The proposer of a change calls this. A command must not, because nodes below level 5 would store something else.
+    """
+    added = [tag for tag in changed.instances if tag in before.added or tag not in before.instances]
+    return _with_optional(changed, "Added", added)
 
 
 def of_orchestrators(like: Topology, nodes: Sequence[str], id: str, replication_factor: int, stamp: int) -> Topology:

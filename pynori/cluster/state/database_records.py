@@ -175,6 +175,7 @@ class DatabaseRecords:
         """Store a topology, and return the raft index. Raises RaftConcurrency if `before` is not the current one."""
         if self.is_encrypted(name):
             database_topology.check_stays(changed)
+        changed = database_topology.with_additions(before, changed)
         fields = {"name": name, "topology": changed.stored, "expected_index": before.stamp}
         index, _ = await self._replica.driver.propose("database.topology", fields)
         return index

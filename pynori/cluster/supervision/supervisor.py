@@ -427,7 +427,7 @@ class _Group:
         if free_nodes:
             lost = ", ".join(tag for tag in instances if tag not in present) or "nobody"
             chosen = groups.place(1, [], free_nodes, [], self.topologies.values())[0]
-            added = groups.add(self.topology, chosen, grows=False)
+            added = groups.with_additions(self.topology, groups.add(self.topology, chosen, grows=False))
             self.done(added, "Add", chosen, f"it replaces {lost}, which has not responded for too long")
 
     def is_gone(self, tag: str) -> bool:

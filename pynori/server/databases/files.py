@@ -97,7 +97,10 @@ class DatabaseFiles:
 
     async def _open(self, name: str, path: Path) -> Database:
         if not path.exists():
-            raise DatabaseLoadFailure(f"the files of database '{name}' are missing: there is no folder {path}")
+            raise DatabaseLoadFailure(
+                f"the files of database '{name}' are missing: there is no folder {path}. "
+                "If they are lost, copy them from another member with `pynori database repair`, or restore a backup."
+            )
         return await Database.open(path, name, self._options_now(name), clock=self._clock)
 
     async def make(self, name: str, fill: Callable[[DocumentStore], Awaitable[None]] | None = None) -> Database:

@@ -3,8 +3,8 @@
 Only a complete instance may check a cluster-wide write. Being a Member proves nothing here, because an operator can
 promote an empty instance. There are two ways to become incomplete, and both are stored in the database:
 
-- An instance *joins late* if it is added after the cluster's state has dropped transactions. It gets their documents
-  only by replication.
+- An instance *joins late* if it is added to an existing group, or is first opened after the cluster's state has dropped
+  transactions. It gets the earlier documents only by replication.
 - An instance is *recovering* if its files may be an old copy, or were lost (`replication/lineage.py`).
 
 Both wait in the same way, until one of these holds:
@@ -60,9 +60,9 @@ class Completeness:
         lineage: Lineage,
         state: ClusterState,
         tell_again: Callable[[], None],
-        has_missed: bool,
+        joins_late: bool,
     ) -> None:
-        """Set `has_missed` if the instance is empty, and the cluster has dropped transactions that it has not applied.
+        """Set `joins_late` if the instance is new, and its group may have documents that only replication can bring.
 
         `tell_again` ends the links to the other instances, so that new hellos are sent.
         """
@@ -78,7 +78,7 @@ class Completeness:
         self._is_closed = False
         position = database.position(_JOINED_LATE)
         self._is_late = position == _WAITING
-        if has_missed and position == _NEVER_WAITED:
+        if joins_late and (position == _NEVER_WAITED or state.files.is_unmade(database.name)):
             self._is_late = True
             self._writes.start(f"late start of {database.name}", self._store(_WAITING))
         self._was_late = self._is_late

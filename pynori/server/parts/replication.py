@@ -82,9 +82,17 @@ class DatabaseReplication(Replication, Part):
         self._purge_limit = PurgeLimit(database)
         database.tombstones.settle = self._settle_tombstones
         self._topology = Topology.of_record(record)
-        is_new = not database.last_etag and not transactions.last_applied and state.records.has(database.name)
-        has_missed = is_new and len(self._topology.instances) > 1 and transactions.first_command > 1
-        self.completeness = Completeness(database, self.lineage, state, self._introduce_again, has_missed)
+        self.completeness = Completeness(database, self.lineage, state, self._introduce_again, self._joins_late())
+
+    def _joins_late(self) -> bool:
+        """Return whether this instance is new, and its group may have documents that only replication can bring."""
+        name = self._database.name
+        if not self._state.records.has(name) or len(self._topology.instances) == 1:
+            return False
+        is_empty = not self._database.last_etag and not self._transactions.last_applied
+        if not self._topology.is_founder(self._state.node_tag):
+            return is_empty or self._state.files.is_unmade(name)  # It may have the files of a deleted instance.
+        return is_empty and self._transactions.first_command > 1
 
     async def _settle_tombstones(self) -> int:
         """Return the etag up to which neither a cluster-wide transaction nor another Member needs the tombstones."""
