@@ -90,6 +90,20 @@ def test_vectors_chance_time_and_suggestions_give_the_results_of_python_stages(d
     desk(body)
 
 
+@pytest.mark.parametrize("operator", ["=", "!="])
+def test_an_id_equals_an_array_that_contains_it_in_both_forms(desk: Run, operator: str) -> None:
+    async def body(desk: Desk) -> None:
+        await fill(desk)
+        text = f"from Users where id() {operator} $ids and Age >= 0"
+        await desk.ask(text, p={"ids": "users/1"})
+        await settled(desk)
+        for ids, count in ([], 0), (["users/1", "USERS/2", "users/none"], 2), ([["users/1"], 7, None], 1):
+            response = await run_in_both_forms(desk, text, python_stages=1, ids=ids)
+            assert len(response["Results"]) == (count if operator == "=" else 20 - count)
+
+    desk(body)
+
+
 def test_a_native_plan_finds_the_vectors_that_python_finds(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     dice = random.Random(12)
     vectors = [[dice.randrange(-3, 4) for _ in range(16)] for _ in range(150)] + [[0] * 16]

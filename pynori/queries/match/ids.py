@@ -11,18 +11,22 @@ from pynori_core.index import Matches
 from pynori.indexes.entries import term_text
 from pynori.limits import QUERY_PATTERN_TERMS_STEP
 from pynori.queries.match.entries import NOTHING
-from pynori.queries.values import Scalar
+from pynori.queries.values import Scalar, Values
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
     from pynori_core.index import IndexSnapshot
 
+    from pynori.rql.ast import Comparison
 
-def compared(snapshot: IndexSnapshot, operator: str, value: Scalar) -> Matches:
-    """Return the entries for which `id() <operator> value` holds."""
+
+def compared(snapshot: IndexSnapshot, comparison: Comparison, values: Values) -> Matches:
+    """Return the entries for which a comparison of `id()` holds. An id equals an array if it is among its items."""
+    operator = comparison.operator
     if operator in ("=", "!="):
-        equal = among(snapshot, [value])
+        equal = among(snapshot, values.scalars([comparison.right]))
         return equal if operator == "=" else snapshot.all().minus(equal)
+    value = values.scalar(comparison.right)
     if value is None:
         return NOTHING
     if operator in (">", ">="):

@@ -220,9 +220,9 @@ class Matcher:
         return self._digits.corrected(matches, node, numbers, field.number, left.without(self._names.alias), within)
 
     def _comparison(self, node: Comparison, within: Matches | None, exact: bool) -> Matches:
-        value = self._values.scalar(node.right)
         if is_id(node.left):
-            return _within(ids.compared(self._snapshot, node.operator, value), within)
+            return _within(ids.compared(self._snapshot, node, self._values), within)
+        value = self._values.scalar(node.right)
         field = self._field(node.left, exact)
         if node.operator == "!=":
             # An entry without the field is unequal to every value.
