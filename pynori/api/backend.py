@@ -22,7 +22,7 @@ import threading
 import warnings
 import weakref
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
@@ -387,13 +387,6 @@ class Backend(ABC):
 
     @abstractmethod
     def release_moment(self, moment_id: str) -> None: ...
-
-    def stream_from_shards(self, query: Query, is_latest: bool) -> Generator[msgspec.Raw, None, None] | None:
-        """Return the results of a query as they arrive, or None if the database is not sharded.
-
-        The iteration raises NodesNotReachable if the stream is cut.
-        """
-        return None
 
     def ask_for_session(self, questions: Sequence[Question]) -> list[bytes]:
         """As `ask`, but confirmed as `read_latest` is.

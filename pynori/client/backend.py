@@ -40,7 +40,7 @@ from pynori.api.document import WRITE_ID, Document
 from pynori.api.names import folded, quoted
 from pynori.api.options import Keywords, Options
 from pynori.api.records import ReceivedDocument, ReceivedResult, Stored, Written
-from pynori.api.results import fresh_answer, read_answer, received
+from pynori.api.results import read_answer, received
 from pynori.api.snapshot import Scan, check_scan
 from pynori.client import writes
 from pynori.client.cache import Cache
@@ -224,26 +224,6 @@ class ServerBackend(Backend):
             self._explain_embed(error)
             raise
         return _body_of(reply), reply.fields.get(STAMP_FIELD.lower(), "")
-
-    def stream_from_shards(self, query: Query, is_latest: bool) -> Generator[msgspec.Raw, None, None] | None:
-        if not self.router.is_sharded:
-            return None
-        from pynori.client.streams import streamed_query  # it loads the engine, which most clients never need
-
-        path = database_path(self.name, "/streams/queries")
-        call = Call("POST", path, query.body, self._options.timeout_ms, streams=True)
-        reply, _ = self.router.send(call, fields=self._confirming_for(is_latest))
-        pieces = reply.pieces
-        if pieces is None:
-            raise reply.error()
-
-        def results() -> Generator[msgspec.Raw, None, None]:
-            with closing(pieces):
-                head, texts = streamed_query(pieces)
-                fresh_answer(head, self._options)
-                yield from texts
-
-        return results()
 
     # The next three requests are never balanced, so they reach the same node unless it fails.
 

@@ -35,7 +35,7 @@ def streamed_results(pieces: Iterator[bytes]) -> Iterator[msgspec.Raw]:
     framer = ArrayFramer()
     unread: list[bytes] = []  # what has arrived after the last complete result
     try:
-        for piece in chain([_split_at_results(pieces)[1]], pieces):
+        for piece in chain([_skip_to_results(pieces)], pieces):
             end = framer.scan(piece)
             if end:
                 elements = b"".join([*unread, piece[:end]]).lstrip(_BEFORE_ELEMENT)
@@ -49,17 +49,11 @@ def streamed_results(pieces: Iterator[bytes]) -> Iterator[msgspec.Raw]:
         raise OperationFailed(f"the scan was interrupted: {ending.error}")
 
 
-def streamed_query(pieces: Iterator[bytes]) -> tuple[bytes, Iterator[msgspec.Raw]]:
-    """Return the response to a streamed query as JSON without results, and the results as `streamed_results` does."""
-    head, rest = _split_at_results(pieces)
-    return head + b"[]}", streamed_results(chain([head + rest], pieces))
-
-
-def _split_at_results(pieces: Iterator[bytes]) -> tuple[bytes, bytes]:
-    """Read up to the opening bracket of the results. Return what precedes it, and what has arrived from there on."""
+def _skip_to_results(pieces: Iterator[bytes]) -> bytes:
+    """Read up to the opening bracket of the results, and return what has arrived from there on."""
     beginning = b""
     for piece in pieces:
         beginning += piece
         if name := _RESULTS_NAME.search(beginning):
-            return beginning[: name.end()], beginning[name.end() :]
+            return beginning[name.end() :]
     raise NodesNotReachable("the stream was interrupted before its first result")

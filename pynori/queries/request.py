@@ -57,6 +57,8 @@ class QueryRequest:
     creates_index: bool = True  # False: raise IndexDoesNotExist instead of creating an automatic index
     native_stages: bool = True  # False: every stage runs in its Python form
     trace_id: str = ""  # of the caller, for the slow-query log
+    moment_id: str = ""  # On shards: the held moment that each of them reads.
+    wants_stamp: bool = False  # On shards: each of them says which documents it has read.
 
     @property
     def exact_parameters(self) -> Mapping[str, Any]:

@@ -135,14 +135,11 @@ class Matching(Generic[T]):
         """Query the collection with `clause` as the condition. `rest` has the further clauses, such as `order by`."""
         if clause is NEVER:
             return Answer([])
-        return self._answer_to(*self._query_for(clause, rest, take, skip))
-
-    def _query_for(self, clause: Clause, rest: str, take: int = EVERYTHING, skip: int = 0) -> tuple[str, Query]:
-        """Return the RQL and the request of a query."""
         text, names = _query_text(self.documents.name, clause.text, len(clause.values), rest)
         parameters = dict(zip(names, clause.values, strict=False))
         build = queries.request if self._rql_parts else queries.unchecked_request
-        return text, build(text, parameters, self._options, None if take == EVERYTHING else take, skip)
+        request = build(text, parameters, self._options, None if take == EVERYTHING else take, skip)
+        return self._answer_to(text, request)
 
     def _answer_to(self, text: str, query: Query) -> Answer:
         response = self._send(query) if self._moment is None else self._moment.ask(text, query)
@@ -247,19 +244,8 @@ class Matching(Generic[T]):
         take = wanted or limits.BY_QUERY_BATCH
         rows = self.rows_in(clause, order, take)
         is_only_page = self.answer.total_results <= take
-        if not is_only_page and wanted is None and self._moment is not None and not self._includes:
-            texts = self._moment.stream_from_shards(self._query_for(clause, order)[1])
-            if texts is not None:
-                return self._matches_of_stream(texts)
         matches = self.matches_among(rows)
         return iter(matches) if is_only_page else chain(matches, self._later(clause, order, wanted, rows))
-
-    def _matches_of_stream(self, texts: Iterator[msgspec.Raw]) -> Iterator[Row[T]]:
-        """Test streamed candidates in chunks, and yield those that match."""
-        count = LOAD_DOCUMENTS_MIN
-        while rows := [Row(self.documents, text) for text in islice(texts, count)]:
-            yield from self.matches_among(rows)
-            count = next_count(count, rows)
 
     def _later(self, clause: Clause, order: str, wanted: int | None, first_page: list[Row[T]]) -> Iterator[Row[T]]:
         """Yield the matches after the first page. Each query asks for more ids from the start, and skips those already

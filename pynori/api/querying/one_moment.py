@@ -7,21 +7,19 @@ At the first stamp that differs, the call begins again on a moment that the data
 (`queries/pipeline/held.py`). Writes cannot disturb that, so a steady writer cannot starve the call. It begins once more
 only if it turns out to need another index, or if the moment is lost, as in a failover.
 
-A sharded database and version 0.3.0 send no stamps. Each query then has a moment of its own. On shards, a
-long read is therefore one streamed query, which sees one moment of each shard.
+A sharded database has a moment for each shard. Its stamp is a list, with spaces between those of the shards that the
+query has read. Version 0.3.0 sends no stamps and holds no moments, so each query then has a moment of its own.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator
-from contextlib import closing, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from typing import TypeVar
-
-import msgspec
 
 from pynori import limits
 from pynori.api.backend import Backend, Query, pause_ms
-from pynori.errors import NodesNotReachable, OperationFailed, PreconditionFailed, PynoriError
+from pynori.errors import OperationFailed, PreconditionFailed, PynoriError
 from pynori.runtime.scheduling.threads import sleep
 
 T = TypeVar("T")
@@ -65,7 +63,7 @@ class OneMoment:
         raise OperationFailed(f"the read could not keep a snapshot in {limits.UPDATE_TRIES_MAX} attempts: {reason}")
 
     def _run_on_held_moment(self, read: Callable[[], T]) -> T:
-        self._stamp = None
+        self._stamp = ""  # in case the database holds no moments
         try:
             self._held_id = self._backend.hold_moment(list(self._queries.values()), self._is_latest)
         except PreconditionFailed as error:
@@ -89,20 +87,11 @@ class OneMoment:
         self._queries[text] = query
         if self._stamp is None:
             self._stamp = stamp
-        elif stamp != self._stamp:
+        elif self._stamp and not _is_part_of(stamp, self._stamp):
             raise _OtherMoment("the documents have changed")
         return response
 
-    def stream_from_shards(self, query: Query) -> Iterator[msgspec.Raw] | None:
-        """Return the results of a query as they arrive, or None if the database is not sharded."""
-        results = self._backend.stream_from_shards(query, self._is_latest)
-        return None if results is None else _until_cut(results)
 
-
-def _until_cut(results: Generator[msgspec.Raw, None, None]) -> Iterator[msgspec.Raw]:
-    """Yield the results of a stream. If a node fails meanwhile, make the call begin again."""
-    with closing(results):
-        try:
-            yield from results
-        except NodesNotReachable as error:
-            raise _OtherMoment(error.message) from error
+def _is_part_of(stamp: str, first_stamp: str) -> bool:
+    """Return whether a query has read the same documents as the first, though perhaps only in some of the shards."""
+    return stamp == first_stamp or set(stamp.split(" ")) <= set(first_stamp.split(" "))

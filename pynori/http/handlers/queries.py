@@ -70,7 +70,7 @@ from pynori.runtime.time.clock import wire_time
 from pynori.runtime.time.durations import timespan_ms
 
 if TYPE_CHECKING:
-    from pynori.documents.database import Database
+    from pynori.queries.context import QueryContext
     from pynori.queries.facts import Facts
     from pynori.server.databases.open_database import OpenDatabase
     from pynori.server.server import Server
@@ -184,13 +184,21 @@ def finished_response(request: Request, pipelines: Pipelines, form: str, finishe
     if finished.is_volatile:
         response.fields += NO_CACHE
     if STAMP_KEY in request.fields:
-        response.fields += stamp_field(pipelines.database, finished.last_etag)
+        response.fields += stamp_field(stamp_of(pipelines.database, finished.last_etag))
     return response
 
 
-def stamp_field(database: Database, last_etag: int) -> bytes:
+def stamp_of_query(request: Request, planned: PlannedQuery, context: QueryContext) -> str:
+    if not is_merged(request):
+        return stamp_of(context.database, context.facts.last_etag)
+    from pynori.server.sharding.merged_queries import MergedQuery  # slow to import
+
+    assert isinstance(planned, MergedQuery)
+    return planned.index.stamp
+
+
+def stamp_field(stamp: str) -> bytes:
     """Return the header field that says which documents a query has read."""
-    stamp = stamp_of(database, last_etag)
     return f"{STAMP_FIELD}: {stamp}\r\n".encode() if stamp else b""
 
 
@@ -265,7 +273,7 @@ def begin_response(request: Request, planned: PlannedQuery, form: str, is_checke
     etag = str(context.facts.result_etag)
     fields = etag_field(etag) + (NO_CACHE if planned.shape.is_volatile else b"")
     if STAMP_KEY in request.fields:
-        fields += stamp_field(context.database, context.facts.last_etag)
+        fields += stamp_field(stamp_of_query(request, planned, context))
     if request.has_cached(etag):
         context.close()
         return Begun(b"", fields, 304)
@@ -385,11 +393,16 @@ async def plan_request_now(request: Request, query: QueryRequest) -> PlannedQuer
         await server.databases.catch_up("")  # the client may have written a value through another node
     opened = request.open_database()
     pipelines = pipelines_of(server, opened)
-    if opened.database.neighbours is not None and request.flag(MERGED):
+    if is_merged(request):
         from pynori.server.sharding.merged_queries import plan_merged_query  # slow to import
 
         return await plan_merged_query(server, opened, query)
     return await plan_query(pipelines, query)
+
+
+def is_merged(request: Request) -> bool:
+    """Return whether an orchestrator has asked this shard to run a query over all shards."""
+    return request.flag(MERGED) and request.open_database().database.neighbours is not None
 
 
 def chain(first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
@@ -565,7 +578,7 @@ async def stream_table(request: Request, query: QueryRequest) -> Answer:
     """
     named = request.texts("field")
     planned = await plan_request(request, query)
-    if not named and (planned.shape.is_volatile or request.flag(MERGED)):
+    if not named and (planned.shape.is_volatile or is_merged(request)):
         return await stream_spooled_table(request, planned)
 
     def first_run() -> tuple[list[str], bytes | None]:

@@ -17,12 +17,12 @@ from pynori.http.core.response import JSON, JSON_LINES, Answer, Response, etag_f
 from pynori.http.handlers import queries
 from pynori.http.handlers.queries import CSV, CSV_FIELDS, NO_CACHE
 from pynori.http.handlers.spooled_tables import SpooledTable
-from pynori.http.sharding import aggregates, by_query, exploring
+from pynori.http.sharding import aggregates, by_query, exploring, held_moments
 from pynori.http.sharding import query_responses as responses
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.http.sharding.query_parts import QueryParts
 from pynori.http.sharding.query_responses import closing_query, open_query, respond
-from pynori.http.sharding.rules import HERE, Rules, by_id, own, refused
+from pynori.http.sharding.rules import HERE, Rules, by_id, own
 from pynori.queries.dependencies import is_volatile
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import QueryRequest
@@ -40,11 +40,17 @@ async def _query_of(request: Request, **changes: Any) -> QueryRequest:
     return query
 
 
-async def run_query(orchestrator: Orchestrator) -> Answer:
+async def run_held_query(orchestrator: Orchestrator) -> Answer:
+    return await run_query(orchestrator, moment_id=orchestrator.request.required("id"))
+
+
+async def run_query(orchestrator: Orchestrator, **changes: Any) -> Answer:
     request = orchestrator.request
     clock = request.server.clock
     began_ms = clock.monotonic_ms()
-    query_request = await _query_of(request)
+    if queries.STAMP_KEY in request.fields:
+        changes["wants_stamp"] = True
+    query_request = await _query_of(request, **changes)
     if query_request.debug == "explain":
         return await settle(orchestrator.forward(orchestrator.any_shard()))
     if aggregates.handles(orchestrator, query_request):
@@ -52,6 +58,8 @@ async def run_query(orchestrator: Orchestrator) -> Answer:
     query = await open_query(orchestrator, query_request)
     etag = str(query.facts.result_etag)
     fields = etag_field(etag) + (NO_CACHE if is_volatile(query.plan.query) else b"")
+    if query_request.wants_stamp:
+        fields += queries.stamp_field(query.stamp)
     if request.has_cached(etag):
         await query.aclose()
         return Response(304, fields=fields)
@@ -139,12 +147,12 @@ def register(server: Server) -> None:
     QueryParts(server).register()
     by_query.register(server)
     exploring.register(server)
+    held_moments.register(server)
 
 
 _QUERY = own(run_query, "each shard")
 _STREAM = own(stream, "each shard")
 
-_NO_SNAPSHOT = refused("has no snapshot of all its shards")
 RULES: Rules = {
     "GET /collections/export": own(exploring.export, "each shard"),
     "POST /debug/queries/kill": own(kill, "the shard that runs it"),
@@ -156,9 +164,9 @@ RULES: Rules = {
     "POST /queries/check": HERE,
     "POST /queries/page": own(exploring.page, "each shard"),
     "POST /queries/preview": own(exploring.preview, "each shard"),
-    "POST /queries/snapshots": _NO_SNAPSHOT,
-    "POST /queries/snapshots/query": _NO_SNAPSHOT,
-    "POST /queries/snapshots/release": _NO_SNAPSHOT,
+    "POST /queries/snapshots": own(held_moments.hold, "each shard"),
+    "POST /queries/snapshots/query": own(run_held_query, "each shard"),
+    "POST /queries/snapshots/release": own(held_moments.release, "each shard"),
     "POST /queries/try": by_id("id"),
     "POST /queries/values": own(exploring.values, "each shard"),
     "GET /streams/queries": _STREAM,

@@ -74,6 +74,11 @@ def open_on_loop(server: Server, request: QueryRequest, shards: Sequence[Shard])
     return open_natively([pipelines_of(server, opened) for opened in instances], request)
 
 
+def _as_sent(opening: Opening, request: QueryRequest) -> Sequence[Any]:
+    """Leave out the stamp unless it is wanted, because an orchestrator of version 0.3.0 refuses a further field."""
+    return opening if request.wants_stamp else opening[:-1]
+
+
 class QueryParts:
     """The open parts of queries on one node. Belongs to its event loop."""
 
@@ -104,16 +109,16 @@ class QueryParts:
         wants_ids: bool,
         new_index: int,
         may_run_natively: bool,
-    ) -> Opening | Awaitable[Opening | Streamed]:
+    ) -> Sequence[Any] | Awaitable[Sequence[Any] | Streamed]:
         """Open a part. If it stays open, its opening comes with its id and its lease."""
         request = decode_request(request_json)
         if may_run_natively and (openings := open_natively([pipelines_of(self._server, opened)], request)):
-            return openings[0]
+            return _as_sent(openings[0], request)
         return self._open_part(opened, request, known, wants_ids, NewIndex(new_index))
 
     async def _open_part(
         self, opened: OpenDatabase, request: QueryRequest, known: Shares, wants_ids: bool, new_index: NewIndex
-    ) -> Opening | Streamed:
+    ) -> Sequence[Any] | Streamed:
         planned = await self._plan(opened, request, new_index)
         instance = opened.shard.instance
         assert instance is not None
@@ -122,14 +127,16 @@ class QueryParts:
         part = Part(planned, instance, Totals(known, instance.shard.number), wants_ids, run_series)
         opening, execution = await self._server.query_threads.answer(planned, part.open, part.may_block)
         if execution is None:
-            return opening
+            return _as_sent(opening, request)
         id = int.from_bytes(self._server.rand.random_bytes(7))  # unlike those of an earlier process
         self._open[id] = (planned.job, execution)
-        return Streamed((id, opening), _Lease(partial(self._close, id)))
+        return Streamed((id, _as_sent(opening, request)), _Lease(partial(self._close, id)))
 
     async def _plan(self, opened: OpenDatabase, request: QueryRequest, new_index: NewIndex) -> PlannedQuery:
         """Plan a query. This node may have yet to hear of an index that another one has just created."""
         await catch_up_for(self._server, request)
+        if request.moment_id:
+            return await opened.held_moments.plan(request.moment_id, request)
         if new_index is NewIndex.REFUSE:
             with suppress(IndexDoesNotExist):
                 return await self._plan_now(opened, request, creates_index=False)

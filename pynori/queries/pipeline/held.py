@@ -40,11 +40,17 @@ ID_SIZE_BYTES: Final = 16
 
 
 def stamp_of(database: Database, last_etag: int) -> str:
-    """Return a string that is equal for two queries only if they have read the same documents.
+    """Return a string that is equal for two queries only if they have read the same documents."""
+    return f"{database.id}/{last_etag}"
 
-    It is empty for a shard, whose response is only a part of what the client gets.
-    """
-    return f"{database.id}/{last_etag}" if database.options.buckets is None else ""
+
+def joint_stamp(stamps: Sequence[str]) -> str:
+    """Return the stamp of a query over some shards. It is empty if that of a shard is, as in version 0.3.0."""
+    return " ".join(stamps) if all(stamps) else ""
+
+
+def new_moment_id() -> str:
+    return SystemRand().random_bytes(ID_SIZE_BYTES).hex()
 
 
 class HeldMoment(msgspec.Struct):
@@ -79,11 +85,11 @@ class HeldMoments:
 
     # ---- on the event loop
 
-    async def hold(self, requests: Sequence[QueryRequest]) -> str:
+    async def hold(self, requests: Sequence[QueryRequest], id: str = "") -> str:
         """Open a moment with the indexes of some queries, not older than this call, and return its id.
 
-        Raises RequestTimeout if an index is still stale at the end of the wait, and PreconditionFailed if another
-        attempt may succeed.
+        A shard is given the `id` that it shares with the others. Raises RequestTimeout if an index is still stale at
+        the end of the wait, and PreconditionFailed if another attempt may succeed.
         """
         wait_ms = max((request.wait_ms or limits.QUERY_WAIT_MS_DEFAULT for request in requests), default=0)
         end_ms = self._clock.monotonic_ms() + min(wait_ms, limits.INDEX_WAIT_MS_MAX)
@@ -99,7 +105,7 @@ class HeldMoments:
         indexes = list({index.latest: None for index in indexes})
         try:
             async with asyncio.timeout((end_ms - self._clock.monotonic_ms()) / 1_000 if indexes else None):
-                return self._keep(await self._open(indexes))
+                return self._keep(await self._open(indexes), id or new_moment_id())
         except TimeoutError:
             raise _still_stale(max(indexes, key=lambda index: index.latest.is_stale())) from None
 
@@ -137,9 +143,8 @@ class HeldMoments:
         held.used_ms = self._clock.monotonic_ms()
         return held
 
-    def _keep(self, moment: HeldMoment) -> str:
+    def _keep(self, moment: HeldMoment, id: str) -> str:
         """Give a moment its id, or close it and raise if it cannot be held."""
-        id = SystemRand().random_bytes(ID_SIZE_BYTES).hex()
         with self._lock:
             is_closed = self._is_closed
             is_kept = not is_closed and len(self._moments) < limits.QUERY_SNAPSHOTS_MAX
@@ -233,6 +238,8 @@ class _HeldQuery(PlannedQuery):
     def open(self, overrides: Overrides = NO_OVERRIDES) -> QueryContext:
         held = self._held = self.moments.take(self.moment_id)
         try:
+            if overrides.reads_other_shards:
+                self._pipelines.database.widen(held.documents)
             moment = None if self.source is None else held.moments[self.source.found]
             context = self._context(held.documents, moment, overrides)
         except BaseException:

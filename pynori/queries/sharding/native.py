@@ -24,6 +24,7 @@ from pynori.indexes.entries import BOOST
 from pynori.limits import QUERY_LOOP_MS_MAX, QUERY_ROWS_BATCH
 from pynori.queries.match.native import DECLINED, Compiler, require
 from pynori.queries.match.order import is_sorted_by_index
+from pynori.queries.pipeline.held import stamp_of
 from pynori.queries.pipeline.planned import MATCHING_TIME_DIVISOR, PlannedQuery
 from pynori.queries.results.selection import selected_fields
 from pynori.queries.results.whole import END_MARK
@@ -91,7 +92,7 @@ def open_natively(shards: Sequence[Pipelines], request: QueryRequest) -> list[Op
     """Return each shard's Opening with all that the page needs, or None if the Python forms or a thread are needed."""
     if not request.native_stages or request.metadata_only or request.debug or request.written or request.exact_numbers:
         return None
-    if request.is_long:
+    if request.is_long or request.moment_id:
         return None
     try:
         queries = [_planned(pipelines, request) for pipelines in shards]
@@ -190,6 +191,7 @@ def _match(query: PlannedQuery, depth: int, contexts: ExitStack) -> _Matched:
         compiled.shares,
         batch,
         query.map_counts,
+        stamp_of(context.database, facts.last_etag),
     )
     return _Matched(context, entries, compiled.selection, opening)
 

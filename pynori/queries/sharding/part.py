@@ -27,6 +27,7 @@ from pynori.queries.json_text import decode, encode
 from pynori.queries.match.candidates import RowCandidates, passed_rows
 from pynori.queries.match.loads import load_documents
 from pynori.queries.match.rows import Row
+from pynori.queries.pipeline.held import stamp_of
 from pynori.queries.pipeline.planned import PlannedQuery
 from pynori.queries.pipeline.stages import Overrides
 from pynori.queries.plan.planner import Access, Page
@@ -84,6 +85,7 @@ class Opening(NamedTuple):
     shares: Shares
     batch: Batch
     maps: Sequence[int]  # as `IndexSource.map_counts`
+    stamp: str = ""  # as `stamp_of` gives it
 
 
 class Members(NamedTuple):
@@ -184,6 +186,7 @@ class Part:
             self._totals.shares,
             Batch(keys, execution.has_more, outcomes),
             self.planned.map_counts,
+            execution.stamp,
         )
         if self._is_eager and len(outcomes) == len(keys) and (len(keys) == self._depth or not execution.has_more):
             execution.close()
@@ -255,6 +258,7 @@ class PartExecution(Execution):
     ) -> None:
         super().__init__(context, found, stages)
         self._streams = True  # so that the results before one that fails are kept
+        self.stamp = stamp_of(context.database, context.facts.last_etag)
         self.match_count = self._found.total
         self.has_more = self.match_count > 0
         self._keys_of = keys_of

@@ -40,6 +40,7 @@ from pynori.queries.json_text import encode
 from pynori.queries.match.found import Found
 from pynori.queries.match.index_source import OpenIndex
 from pynori.queries.match.indexed import IndexedQuery
+from pynori.queries.pipeline.held import joint_stamp
 from pynori.queries.pipeline.planned import PlannedQuery, find_shape
 from pynori.queries.pipeline.stages import NO_OVERRIDES, Overrides, Pipeline
 from pynori.queries.plan.key_conditions import key_condition
@@ -95,6 +96,10 @@ class MergedIndex(OpenIndex):
     @property
     def etag(self) -> tuple[object, ...]:
         return tuple((source.version, source.last_etag, source.is_stale) for source in self._sources)
+
+    @property
+    def stamp(self) -> str:
+        return joint_stamp([source.stamp for source in self._sources])
 
 
 class _MergedExecution(Execution):

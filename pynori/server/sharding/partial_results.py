@@ -27,6 +27,7 @@ from pynori.limits import MIB
 from pynori.queries.match.index_source import IndexSource, OpenIndex
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.view import IndexView
+from pynori.queries.pipeline.held import stamp_of
 from pynori.queries.plan.key_conditions import key_condition
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.plan.planner import Access, Plan, plan
@@ -46,6 +47,8 @@ from pynori.server.databases.open_database import OpenDatabase
 
 CALL: Final = "partial result"
 BATCH_SIZE_BYTES: Final = MIB // 2
+
+Batch = tuple[int, bytes]  # the number of some rows, and an array of them
 
 
 class Host(Protocol):
@@ -81,6 +84,7 @@ class Source(msgspec.Struct, array_like=True):
     # groups.
     needs_all_groups: bool
     maps: tuple[int, int]  # as `IndexSource.map_counts`
+    stamp: str = ""  # as `stamp_of` gives it
 
 
 async def plan_of(request: QueryRequest, values: Values) -> Plan:
@@ -90,6 +94,8 @@ async def plan_of(request: QueryRequest, values: Values) -> Plan:
 async def serve(server: Host, opened: OpenDatabase, question: Question, values: Values) -> Streamed:
     """Wait for the index of a query. Return its `Source`, followed by batches of rows in MessagePack."""
     query_plan = await plan_of(question.request, values)
+    if question.request.moment_id:
+        return await _serve_held(server, opened, query_plan, question, values)
     try:
         index_source = await _find(opened, query_plan, question)
     except IndexDoesNotExist:
@@ -102,6 +108,40 @@ async def serve(server: Host, opened: OpenDatabase, question: Question, values: 
         moment = index_source.open()
     except WouldBlock:
         moment = await server.query_threads.run(index_source.open, job)
+    source, batches = _partial_result(opened, query_plan, question, values, index_source, moment)
+    return Streamed(source, _from_threads(server, job, _then_close(batches, moment)))
+
+
+async def _serve_held(
+    server: Host, opened: OpenDatabase, query_plan: Plan, question: Question, values: Values
+) -> Streamed:
+    """Serve from a held moment. All rows are read at once, so that a stream which nobody pulls does not occupy it."""
+    planned = await opened.held_moments.plan(question.request.moment_id, question.request)
+
+    def read() -> tuple[Source, list[Batch]]:
+        with closing(planned.open()) as context:
+            assert planned.source is not None and context.moment is not None, "only an index gives partial results"
+            source, batches = _partial_result(opened, query_plan, question, values, planned.source, context.moment)
+            return source, list(batches)
+
+    source, batches = await server.query_threads.run(read, planned.job)
+    return Streamed(source, _from_threads(server, Job(opened.database.id), iter(batches)))
+
+
+def _then_close(batches: Iterator[Batch], moment: Moment) -> Iterator[Batch]:
+    with closing(moment):
+        yield from batches
+
+
+def _partial_result(
+    opened: OpenDatabase,
+    query_plan: Plan,
+    question: Question,
+    values: Values,
+    index_source: IndexSource,
+    moment: Moment,
+) -> tuple[Source, Iterator[Batch]]:
+    """Return the source of a moment, and its rows, which are read as they are taken."""
     index = OpenIndex(index_source.found)
     view = index.view(moment.entries)
     definition = index.index.definition
@@ -115,9 +155,9 @@ async def serve(server: Host, opened: OpenDatabase, question: Question, values: 
         moment.is_stale,
         definition.is_map_reduce and _has_strings_for_times(view, query_plan, values),
         index_source.map_counts,
+        stamp_of(opened.database, moment.last_etag),
     )
-    batches = _batches(_rows(opened, query_plan, values, definition, view, moment, question))
-    return Streamed(source, _from_threads(server, job, batches))
+    return source, _batches(_rows(opened, query_plan, values, definition, view, moment, question))
 
 
 async def _find(opened: OpenDatabase, query_plan: Plan, question: Question) -> IndexSource:
@@ -153,24 +193,21 @@ def _rows(
     database = opened.database
     query = query_plan.query
     documents = moment.documents
-    with closing(moment):
-        if (job := jobs.current()) is not None:
-            job.brake_with(view.snapshot.stop_after)
-        scripts = QueryScripts(
-            query, values.parameters, documents, database.scripts, {}, database.value_of, database.id
-        )
-        totals = Totals(question.known, 0)
-        reading = AskingQuery(totals, query_plan, view, documents, values, scripts.find, once=False)
-        if definition.is_map_reduce:
-            condition = None if question.wants_all_groups else key_condition(query, definition)
-            entries = reading.matcher.where(condition)
-            yield from (auto_results if view.auto else static_parts)(view.snapshot, entries)
-        else:
-            yield from tallies.tally(reading, tallies.subjects_of(query, values, question.setups.get))
-            yield totals.shares
+    if (job := jobs.current()) is not None:
+        job.brake_with(view.snapshot.stop_after)
+    scripts = QueryScripts(query, values.parameters, documents, database.scripts, {}, database.value_of, database.id)
+    totals = Totals(question.known, 0)
+    reading = AskingQuery(totals, query_plan, view, documents, values, scripts.find, once=False)
+    if definition.is_map_reduce:
+        condition = None if question.wants_all_groups else key_condition(query, definition)
+        entries = reading.matcher.where(condition)
+        yield from (auto_results if view.auto else static_parts)(view.snapshot, entries)
+    else:
+        yield from tallies.tally(reading, tallies.subjects_of(query, values, question.setups.get))
+        yield totals.shares
 
 
-def _batches(rows: Iterator[Any]) -> Iterator[tuple[int, bytes]]:
+def _batches(rows: Iterator[Any]) -> Iterator[Batch]:
     """Yield the number of rows in each batch, and an array of them."""
     batch: list[msgspec.Raw] = []
     size_bytes = 0

@@ -25,6 +25,7 @@ from pynori.errors import IndexDoesNotExist
 from pynori.indexes.progress import check_shards
 from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.facts import Facts, etag_number
+from pynori.queries.pipeline.held import joint_stamp
 from pynori.queries.plan.planner import Access, Plan
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest
 from pynori.queries.results.execution import Distinct
@@ -171,6 +172,11 @@ class ShardedQuery:
         if openings[0].series_names is not None:
             facts.more["TimeSeriesFields"] = openings[0].series_names
         return facts
+
+    @property
+    def stamp(self) -> str:
+        """Says which documents the query reads, in the shards that it needs."""
+        return joint_stamp([cursor.opening.stamp for cursor in self.cursors])
 
     @property
     def finds_groups(self) -> bool:
