@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from typing import Any
 
 import pytest
 
@@ -39,5 +40,28 @@ def test_a_query_is_listed_and_ended(desk: Run) -> None:
         await asyncio.sleep(0)
         assert await desk.api.json("GET", f"{PLACE}/running") == {}
         assert len(await desk.ids("from Users")) == 600 and await desk.api.json("GET", f"{PLACE}/running") == {}
+
+    desk(test)
+
+
+async def slow_queries(desk: Desk) -> list[dict[str, Any]]:
+    return (await desk.api.json("GET", "/admin/monitoring/slow-queries"))["Entries"]
+
+
+def test_the_native_parts_of_shards_reach_the_slow_query_log(desk: Run, monkeypatch) -> None:
+    monkeypatch.setattr("pynori.queries.sharding.native.QUERY_LOOP_MS_MAX", 60_000)
+    monkeypatch.setattr("pynori.queries.pipeline.shape.slow_ms", lambda: 60_000)
+
+    async def test(desk: Desk) -> None:
+        record = {"DatabaseName": "split", "Sharding": {"Shards": {"0": {}, "1": {}}}}
+        await desk.api.json("PUT", "/admin/databases?name=split&replicationFactor=1", record, 201)
+        desk.api.server.monitor.slow_queries.threshold_ms = 0
+        for id in ("users/1", "users/2", "users/3", "users/4"):
+            user = {"name": "Ada", "@metadata": {"@collection": "Users"}}
+            await desk.api.json("PUT", f"/databases/split/docs?id={id}", user, 201)
+        for name in ("Ada", "Bob"):  # the first query builds the index
+            body = {"Query": "from Users where name = $name limit 5", "QueryParameters": {"name": name}}
+            await desk.api.json("POST", "/databases/split/queries", body)
+        assert sum("Bob" in entry["Parameters"] for entry in await slow_queries(desk)) == 2
 
     desk(test)

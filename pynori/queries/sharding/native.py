@@ -110,6 +110,8 @@ def open_natively(shards: Sequence[Pipelines], request: QueryRequest) -> list[Op
         return None
     for shape, began_ms in zip(shapes, timing_starts, strict=True):
         shape.end_timing(began_ms, MATCHING_TIME_DIVISOR * len(shapes))
+    for query in queries:
+        query.report_if_notable()
     return openings
 
 
