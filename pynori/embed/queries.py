@@ -1,20 +1,20 @@
 """Runs the queries and the indexes of an embedded database, with the server's code but without a socket.
 
 A query runs in the caller's thread, because the switch to the database's event loop and back costs more than a small
-query. Only what belongs to the loop goes there: finding the index, and waiting for its worker.
+query. Only what belongs to the loop goes there: creating an index, and waiting for its worker.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
-from pynori_core.plans import Binding, Finished
+from pynori_core.plans import Finished
 
 from pynori import limits
 from pynori.api.cancellation import CANCELLED, on_cancel
@@ -28,7 +28,6 @@ from pynori.parts.part import Part
 from pynori.queries.pipeline.cache import NO_FLAGS, Pipelines
 from pynori.queries.pipeline.held import HeldMoments, stamp_of
 from pynori.queries.pipeline.planned import PlannedQuery, plan_query
-from pynori.queries.pipeline.shape import Shape
 from pynori.queries.request import QueryRequest, from_body
 from pynori.queries.running import RunningQueries
 from pynori.queries.threads import timed
@@ -53,14 +52,6 @@ class _PipelinesForAnyThread(Pipelines):
 
     def block_on(self, work: Callable[[], Awaitable[T]]) -> T:
         return self._on_loop(work)
-
-    def bind(self, shape: Shape, parameters: Mapping[str, Any]) -> Binding | None:
-        bind = super().bind
-
-        async def bind_on_loop() -> Binding | None:
-            return bind(shape, parameters)
-
-        return self._on_loop(bind_on_loop)
 
 
 class EmbeddedQueries(Part):

@@ -134,6 +134,7 @@ class Index:
         self.is_closed = False  # It was closed together with its database.
         self.last_query: datetime | None = None
         self.queried_ms = clock.monotonic_ms()  # When it was last queried, or else created.
+        self._query_lock = threading.Lock()  # guards those two and `_covered`, which queries set in any thread
         self.mapped_per_second = 0.0
         self.batches: tuple[BatchReport, ...] = ()  # the latest ones
         self.is_rolled = False  # the cluster has been told that this node has finished its rolling deployment
@@ -376,9 +377,16 @@ class Index:
             raise OperationFailed(f"Index '{self.name}' is in error state and cannot be queried: {why}")
 
     def note_query(self) -> None:
-        """Remember that a query has asked the index."""
-        self.last_query = self._clock.now()
-        self.queried_ms = self._clock.monotonic_ms()
+        """Remember that a query has asked the index. Any thread may call this."""
+        with self._query_lock:
+            self.last_query = self._clock.now()
+            self.queried_ms = self._clock.monotonic_ms()
+
+    def take_last_query_of(self, predecessor: Index) -> None:
+        """Count the last query of the index whose place this one takes as its own."""
+        with self._query_lock:
+            self.last_query = predecessor.last_query
+            self.queried_ms = predecessor.queried_ms
 
     # ------------------------------------------------------------ how far it has come
 
@@ -423,7 +431,8 @@ class Index:
         covered = self._covered
         if covered is None or covered[0] != last_etag or covered[1] is not progress:
             etag = min((reached for *_, reached in self._lags(progress)), default=math.inf)
-            self._covered = covered = last_etag, progress, etag
+            with self._query_lock:
+                self._covered = covered = last_etag, progress, etag
         return covered[2]
 
     def staleness_reasons(self, cutoff_etag: int | None = None) -> list[str]:

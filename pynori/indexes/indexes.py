@@ -113,7 +113,8 @@ class Indexes:
         return sorted([*self._indexes.values(), *self._replacements.values()], key=lambda index: index.name.lower())
 
     def automatic(self) -> list[Index]:
-        return [index for index in self._indexes.values() if index.is_auto]
+        """Return the automatic indexes. Any thread may call this: the keys are strings, so the copy is atomic."""
+        return [index for index in self._indexes.copy().values() if index.is_auto]
 
     def all_covering(self, need: AutoIndexDefinition) -> list[Index]:
         """Return the automatic indexes that cover a need."""
@@ -592,7 +593,7 @@ class Indexes:
             self._indexes[key] = fresh
             if fresh not in self._workers:
                 self._start(fresh)
-            fresh.last_query, fresh.queried_ms = old.last_query, old.queried_ms
+            fresh.take_last_query_of(old)
         old.retire(fresh or successor)
         self._dispose(old)
 
@@ -774,7 +775,7 @@ class Indexes:
             fresh.is_outdated = index.is_outdated
             if index.output_permit.is_revoked:
                 await fresh.output_permit.revoke()
-            fresh.last_query, fresh.queried_ms = index.last_query, index.queried_ms
+            fresh.take_last_query_of(index)
             tables[0][key] = fresh
             self._start(fresh)
             index.retire(fresh)

@@ -5,6 +5,7 @@ import threading
 import pytest
 
 import pynori
+from pynori.indexes.index import Index
 from pynori.queries.pipeline.stages import Pipeline
 
 
@@ -38,3 +39,21 @@ def test_a_query_runs_in_the_calling_thread_and_in_the_engine_if_it_can(monkeypa
         for _ in range(5):
             assert [user["Name"] for user in db.query(text)] == ["Ann"]
     assert python_threads == ([] if is_native else [threading.current_thread()] * 5)
+
+
+@pytest.mark.parametrize("source", ["Users", "index 'Users/ByName'"])
+def test_the_first_call_of_a_query_on_an_existing_index_does_not_wait_for_the_event_loop(monkeypatch, source):
+    finding_threads = []
+    note_query = Index.note_query
+
+    def note_thread(index):
+        finding_threads.append(threading.current_thread())
+        note_query(index)
+
+    with pynori.open("mem://") as db:
+        db.put("users/1", {"Name": "Ann"}, collection="Users")
+        db.put_index("Users/ByName", "map('Users', u => ({ Name: u.Name }))")
+        assert len(db.query(f"from {source} where Name = 'Ann'")) == 1
+        monkeypatch.setattr(Index, "note_query", note_thread)
+        assert len(db.query(f"from {source} where Name != 'Bob'")) == 1
+    assert set(finding_threads) == {threading.current_thread()}

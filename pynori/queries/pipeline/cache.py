@@ -109,10 +109,7 @@ NO_CLUSTER_VALUES: Final = ClusterValues(lambda key: None, lambda: 0)
 
 
 class Pipelines(QueryRequests):
-    """The pipelines of one database. It must be created on the database's event loop, and any thread may then use it.
-
-    `try_run` and `read_call` belong to that loop, unless a subclass forwards `bind` to it.
-    """
+    """The pipelines of one database. It must be created on the database's event loop, and any thread may then use it."""
 
     decoding_errors = (msgspec.DecodeError, UnicodeDecodeError, RecursionError, OverflowError)
     declining_errors = DECLINING_ERRORS
@@ -135,7 +132,7 @@ class Pipelines(QueryRequests):
         self.running = running
         self.index_host = IndexHost(indexes, database, clock, self.block_on, SharedWeakSet())
         self._loop = asyncio.get_running_loop()
-        self._lock = threading.Lock()  # guards changes of `cache`, and the pipelines of its shapes
+        self._lock = threading.Lock()  # guards changes of `cache`, and the pipelines and bindings of its shapes
 
     def block_on(self, work: Callable[[], Awaitable[T]]) -> T:
         """Run some work on the event loop, and wait for it. Only a step of a job in another thread may call this."""
@@ -220,9 +217,8 @@ class Pipelines(QueryRequests):
 
     def bind(self, shape: Shape, parameters: Mapping[str, Any]) -> Binding | None:
         """Find the index that serves a shape now. Return None if the query has to create one, or to wait for it."""
-        self.database.owner.check()
         binding = Binding()
-        binding.index_changes = self.indexes.changes
+        binding.index_changes = self.indexes.changes  # first, so that a change during the search outdates the binding
         binding.valid_until_ms = self.clock.monotonic_ms() + BINDING_VALID_MS
         try:
             index = self._find_index(shape) if shape.has_index else None
@@ -230,7 +226,8 @@ class Pipelines(QueryRequests):
             if self._may_run_without_job(pipeline):
                 binding.stages = pipeline.native_stages(self.values_of(parameters))
         except DECLINING_ERRORS:
-            shape.binding = None
+            with self._lock:
+                shape.binding = None
             return None
         binding.pipeline = pipeline
         if pipeline.members.stage_count:
@@ -247,7 +244,8 @@ class Pipelines(QueryRequests):
         binding.is_volatile = shape.is_volatile
         binding.counts_results = pipeline.counts_results
         binding.response_fields = self._response_fields(pipeline)
-        shape.binding = binding
+        with self._lock:
+            shape.binding = binding
         return binding
 
     def _find_index(self, shape: Shape) -> Index:
@@ -257,7 +255,8 @@ class Pipelines(QueryRequests):
         else:
             assert plan.requirements is not None
             index = self.indexes.covering(plan.requirements)
-        if index is None or (index.is_auto and not index.was_current):
+        # An index is listed a moment before it has its settings and its indexer.
+        if index is None or index.indexer is None or (index.is_auto and not index.was_current):
             raise NotNative
         index.check_usable()
         index.note_query()
