@@ -70,5 +70,5 @@ class _Span:
         self.parts: dict[str, _Span] = {}
 
     def as_json(self) -> dict[str, Any]:
-        parts = {name: span.as_json() for name, span in self.parts.items()}
-        return {"DurationInMs": round(self.total_ms, 3), "Timings": parts or None}
+        parts = {name: span.as_json() for name, span in self.parts.items()} if self.parts else None
+        return {"DurationInMs": round(self.total_ms * 1_000) / 1_000, "Timings": parts}

@@ -683,3 +683,65 @@ def test_only_parameters_that_a_function_can_get_keep_their_digits(desk, select)
             assert pipelines.try_run(body.replace(short, long), NO_FLAGS).written
 
     desk(test)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "from Users as u select getMetadata(u)",
+        "from Users as u where u.Age > 0 select u.Age, getMetadata(u) as Metadata",
+        "from Users as u where search(u.Name, 'ann') select getMetadata(u) as Metadata, id() as Id",
+        "from Users as u select distinct getMetadata(u) as Metadata",
+        "from Users as u load u.Friend as f select getMetadata(u) as Metadata, f.Age",
+        "from Users as u filter u.Age > 1 select getMetadata(u) as Metadata include u.Friend",
+    ],
+)
+def test_the_engine_selects_the_metadata_of_a_document(desk, text):
+    async def test(desk):
+        await desk.put("users/1", "Users", Name="Ann", Age=1, Friend="users/2")
+        await desk.put("users/2", "Users", Name="Ann Lee", Age=2, Friend="users/1")
+        response = await run_in_both_forms(desk, text)
+        assert response["Results"]
+
+    desk(test)
+
+
+def test_the_engine_times_a_query_unless_it_waits(desk):
+    async def test(desk):
+        await desk.put("users/1", "Users", Age=1)
+        text = "from Users where Age = 1 include timings()"
+        await desk.ask(text)
+        await settled(desk)
+        timings = run_natively(desk, text)["Timings"]
+        assert list(timings["Timings"]) == ["Plan", "Wait", "Match", "Retrieve", "Project"]
+        assert timings["DurationInMs"] >= timings["Timings"]["Match"]["DurationInMs"] > 0
+        waiting = json.dumps({"Query": text, "WaitForNonStaleResults": True}).encode()
+        assert pipelines_of(desk).try_run(waiting, NO_FLAGS).binding.stages is None
+
+    desk(test)
+
+
+def test_the_engine_matches_an_intersection_until_a_document_has_several_entries(desk):
+    conditions = [
+        "Q = 1, N = 'ada'",
+        "Q > 0, true and not Q = 2",
+        "boost(Q = 1, 2), N = 'ada'",
+        "Q = 1 or Q = 2, N = 'ada'",
+    ]
+    texts = [f"from index F where intersect({each})" for each in conditions]
+
+    async def test(desk):
+        await desk.define("F", "map('Users', u => u.Qs.map(q => ({ Q: q, N: u.Name })))")
+        await desk.put("users/1", "Users", Name="ada", Qs=[1])
+        await desk.put("users/2", "Users", Name="ada", Qs=[2])
+        await settled(desk)
+        for text in texts:
+            assert (await run_in_both_forms(desk, text))["Results"]
+        text = "from index F where intersect(Q = $a, Q = $b) select Name"
+        assert (await run_in_both_forms(desk, text, a=1, b=2))["Results"] == []
+        await desk.put("users/3", "Users", Name="bob", Qs=[1, 2])
+        await settled(desk)
+        (result,) = (await run_in_both_forms(desk, text, python_stages=1, a=1, b=2))["Results"]
+        assert result["Name"] == "bob"
+
+    desk(test)

@@ -24,7 +24,9 @@ class ComputedParameters:
 
     def __init__(self, query: Query) -> None:
         self._calls: dict[str, Call] = {}  # by the name of the parameter
-        where = None if query.where is None else self._replace_calls(query.where, is_compared=False)
+        where = query.where
+        if where is not None and not query.called_names.isdisjoint(FUNCTIONS):
+            where = self._replace_calls(where, is_compared=False)
         self.query = replace(query, where=where) if self._calls else query
         self._needs_seed = any(is_call(order.expression, "random") for order in query.order_by)
         self._needs_documents = "moreLikeThis" in query.called_names

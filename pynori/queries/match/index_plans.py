@@ -2,7 +2,8 @@
 
 A plan names fields by their numbers in the index, and an index gains fields as it meets new documents. The query is
 compiled again when that has happened. The sort key of an order such as `as long` also depends on the kinds of values in
-its field, so such a query has a plan for each commit of the index.
+its field, so such a query has a plan for each commit of the index. So does `intersect()`, which is native only
+while each document has one entry.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from pynori.queries.match.computed import ComputedParameters
 from pynori.queries.match.names import IndexNames
-from pynori.queries.match.native import DECLINED, Compiler
+from pynori.queries.match.native import DECLINED, Compiler, is_intersection
 from pynori.queries.plan.grouping import order_of
 from pynori.rql.ast import OrderKind, walk
 from pynori.runtime.threadsafe.locking import Locked
@@ -50,7 +51,8 @@ class IndexPlans(Locked):
         self._computed = computed
         self._query = computed.query
         self.index = index
-        self.is_per_commit = any(order.kind in _DEPEND_ON_VALUES for order in order_of(self._query))
+        sorts_by_kinds = any(order.kind in _DEPEND_ON_VALUES for order in order_of(self._query))
+        self.is_per_commit = sorts_by_kinds or is_intersection(self._query)
         self.plain_facets_for: Callable[[Compiler], tuple[PlainFacet, ...]] | None = None
         self._last: _Planned | None = None  # one tuple, so that a thread replaces all its parts at once
 

@@ -260,6 +260,7 @@ class OpenIndex(Locked):
         self._index = index
         self._settled = (index.is_replacement, index.definition, index.settings.always_scores)
         self._analyzers: dict[str, tuple[object, Analyzer]] = {}  # by field, with the definition that has named each
+        self._spatial_options: dict[str, tuple[object, SpatialOptions]] = {}  # likewise
 
     def describes(self, index: Index | None) -> bool:
         """Return whether what was planned with this object holds for an index as it is now."""
@@ -340,10 +341,17 @@ class OpenIndex(Locked):
         return cached[1]
 
     def _spatial(self, field: str) -> SpatialOptions:
-        from pynori.spatial.options import options_from
+        """Return the options of a spatial field. They are cached like the analyzers."""
+        definition = self._index.definition
+        cached = self._spatial_options.get(field)
+        if cached is None or cached[0] is not definition:
+            from pynori.spatial.options import options_from
 
-        options = self._index.options_of(field).spatial
-        return options_from(None if options is None else options.to_json())
+            options = self._index.options_of(field).spatial
+            cached = (definition, options_from(None if options is None else options.to_json()))
+            with self._lock:
+                self._spatial_options[field] = cached
+        return cached[1]
 
 
 def _declared(index: Index) -> frozenset[str] | None:

@@ -27,7 +27,7 @@ from pynori.queries.match.found import Found
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.matcher import Matcher
 from pynori.queries.match.names import IndexNames
-from pynori.queries.match.native import DECLINED, Compiler, require
+from pynori.queries.match.native import DECLINED, Compiler, is_intersection, require
 from pynori.queries.match.order import Orderer, Sort, no_sorters, place_order
 from pynori.queries.match.patterns import Finder, RegularExpressions
 from pynori.queries.match.rows import Row
@@ -37,7 +37,7 @@ from pynori.queries.plan.grouping import order_of
 from pynori.queries.plan.planner import Page, Plan
 from pynori.queries.threads import TooLongForTheLoop
 from pynori.queries.values import Values
-from pynori.rql.ast import Call, Expression, Query, included, is_call
+from pynori.rql.ast import Call, Expression, included
 from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
@@ -49,11 +49,6 @@ if TYPE_CHECKING:
 
 # Sorting cannot be interrupted by a deadline, so more matches than these are sorted in a thread, not on the event loop.
 LOOP_MATCHES_MAX: Final = 100_000
-
-
-def is_intersection(query: Query) -> bool:
-    """Whether the condition is `intersect()`, which finds documents, not entries."""
-    return query.where is not None and is_call(query.where, "intersect")
 
 
 class IndexedQuery:

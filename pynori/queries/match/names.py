@@ -37,6 +37,9 @@ class IndexNames:
         self._boosts: dict[int, IndexField | None] = {}  # what `boosts_of` has found
         self._declared = declared
 
+    def all(self) -> Collection[IndexField]:
+        return self._fields.values()
+
     def has(self, name: str) -> bool:
         """Whether there is a field of exactly this name."""
         return name in self._fields
@@ -69,7 +72,9 @@ class IndexNames:
     def find(self, path: Path, *, exact: bool = False, search: bool = False) -> IndexField | None:
         """The field, or None when no entry has it. Raises InvalidQuery when the index cannot have it."""
         path = path.without(self.alias)
-        text = path.auto_name if self._auto and path.auto_name in (self._declared or ()) else path.text
+        text = path.text
+        if self._auto and (path.quoted or path.written) and path.auto_name in (self._declared or ()):
+            text = path.auto_name
         if self._auto and (exact or search):
             wrapped_field = self._fields.get(f"{'exact' if exact else 'search'}({text})")
             if wrapped_field is not None:

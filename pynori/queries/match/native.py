@@ -5,8 +5,8 @@ parameter, or a literal in a tuple. The plan can thus be reused with other param
 
 A plan supports any tree of `and`, `or`, `not` and `boost` over values, ranges, lists, prefixes, suffixes, ids,
 `exists`, `regex`, `search`, `fuzzy`, `proximity`, `lucene` and circles. It also supports one vector search or one
-`moreLikeThis` among the matches of such a tree. Any other query is declined, and handled by matcher.py and order.py.
-Both ways must give the same results and scores.
+`moreLikeThis` among the matches of such a tree, and `intersect` while it means the same as `and`. Any other query is
+declined, and handled by matcher.py and order.py. Both ways must give the same results and scores.
 """
 
 from __future__ import annotations
@@ -68,6 +68,11 @@ DOCUMENTS_PARAMETER: Final = "snapshot of the documents"  # likewise, for `moreL
 _WORD_CONDITIONS: Final = ("search", "fuzzy", "proximity", "lucene")
 
 
+def is_intersection(query: Query) -> bool:
+    """Whether the condition is `intersect()`, which finds documents, not entries."""
+    return query.where is not None and is_call(query.where, "intersect")
+
+
 def require(condition: object) -> None:
     """Decline the query, by raising NotNative, unless the condition is true."""
     if not condition:
@@ -109,7 +114,11 @@ class Compiler:
         self._spatial = view.spatial
         self._is_reduced = view.reduced
         self._orders = order_of(query)
-        where, self._values_first = (None, 0) if query.where is None else self._in_scoring_order(query.where)
+        where = query.where
+        self._is_intersection = is_intersection(query)
+        if where is not None and is_call(where, "intersect"):
+            where = And(where.arguments)  # which `plan` takes only while each document has one entry
+        where, self._values_first = (None, 0) if where is None else self._in_scoring_order(where)
         self._where = where  # in the order of scores
         self._condition = None if where is None else self._compile_where(where)
 
@@ -119,6 +128,7 @@ class Compiler:
 
     def plan(self, snapshot: IndexSnapshot) -> Plan:
         """Return the plan for one commit of the index. Its sort keys depend on the kinds of values in each field."""
+        require(not self._is_intersection or snapshot.entry_count == snapshot.document_count)
         orders = self._orders
         if not orders or (is_call(orders[0].expression, "score") and not orders[0].descending):
             keys = keys_of(orders[1:], self._names, snapshot)
@@ -211,7 +221,8 @@ class Compiler:
         if isinstance(node, In) and is_id(node.value):
             return self._id_condition("ids", tuple(map(slot_of, node.options)))
         if isinstance(node, In):
-            return "all in" if node.every else "in", self._plain(node.value, exact), tuple(map(slot_of, node.options))
+            field = self._plain(self._field(node.value, exact))
+            return "all in" if node.every else "in", field, tuple(map(slot_of, node.options))
         if isinstance(node, Call):
             return self._call(node, exact)
         if isinstance(node, Literal) and isinstance(node.value, bool):
@@ -299,9 +310,7 @@ class Compiler:
 
     def _value_condition(self, kind: str, path: Expression, value: Slot, exact: bool) -> Condition:
         field = self._field(path, exact)
-        return (
-            self._word_condition(kind, field, value, False) if field.text else (kind, self._plain(path, exact), value)
-        )
+        return self._word_condition(kind, field, value, False) if field.text else (kind, self._plain(field), value)
 
     def _word_condition(self, kind: str, field: IndexField, value: Slot, every: bool) -> Condition:
         return "search", field.number, self._native_analyzer(field), value, every, kind
@@ -320,9 +329,8 @@ class Compiler:
             raise NotNative
         return field
 
-    def _plain(self, path: Expression, exact: bool) -> int:
+    def _plain(self, field: IndexField) -> int:
         """Return the number of a field that is neither full-text nor boosted, and decline any other."""
-        field = self._field(path, exact)
         require(not field.text and not self._names.has(field.name + BOOST))
         return field.number
 

@@ -36,6 +36,7 @@ from pynori.queries.match.index_source import IndexHost, OpenIndex, moment_at_on
 from pynori.queries.match.native import DECLINED, require
 from pynori.queries.pipeline.shape import Shape, options_of, slow_ms
 from pynori.queries.pipeline.stages import Pipeline
+from pynori.queries.pipeline.written import timings_after
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.plan.planner import Access
 from pynori.queries.request import QueryRequest, from_body
@@ -55,7 +56,6 @@ if TYPE_CHECKING:
     from pynori.documents.database import Database
     from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
-    from pynori.queries.pipeline.written import Members
     from pynori.queries.running import RunningQueries
     from pynori.rql.ast import Query
     from pynori.runtime.scheduling.turns import Turns
@@ -109,7 +109,7 @@ NO_CLUSTER_VALUES: Final = ClusterValues(lambda key: None, lambda: 0)
 
 
 class Pipelines(QueryRequests):
-    """The pipelines of one database. It must be created on the database's event loop, and any thread may then use it."""
+    """The pipelines of one database. It must be created on its event loop, and any thread may then use it."""
 
     decoding_errors = (msgspec.DecodeError, UnicodeDecodeError, RecursionError, OverflowError)
     declining_errors = DECLINING_ERRORS
@@ -160,7 +160,9 @@ class Pipelines(QueryRequests):
 
     def add_shape(self, key: Hashable, body: QueryBody, flags: Flags) -> CacheEntry:
         """Plan the shape of a body whose literals have become parameters. Raises one of `declining_errors`."""
-        request = replace(from_body(msgspec.to_builtins(body)), **flags._asdict())
+        request = from_body(msgspec.to_builtins(body))
+        if flags != NO_FLAGS:
+            request = replace(request, **flags._asdict())
         # A script that reads all parameters would see the literals among them.
         require("$__" not in request.text or not script_facts(parsed(request)).reads_all_parameters)
         return self._add_entry(key, request, self.values_of(request.parameters))
@@ -230,8 +232,8 @@ class Pipelines(QueryRequests):
                 shape.binding = None
             return None
         binding.pipeline = pipeline
-        if pipeline.members.stage_count:
-            binding.add_members = partial(self._members_json, pipeline.members)
+        if pipeline.members.stage_count or shape.is_timed:
+            binding.add_members = partial(self._members_json, pipeline)
         if index is not None:
             binding.index = index
             binding.store = index.store
@@ -265,18 +267,24 @@ class Pipelines(QueryRequests):
     def _may_run_without_job(self, pipeline: Pipeline) -> bool:
         """Return whether the native stages of a pipeline, if it has any, need nothing that a job provides."""
         shape = pipeline.shape
-        if shape.calls_model or shape.is_timed:
+        if shape.calls_model or (shape.is_timed and shape.options.wait_ms is not None):  # the engine times no wait
             return False
         may_need_much_memory = shape.selects_by_terms or shape.is_distinct or pipeline.members.stage_count > 0
         return not (may_need_much_memory and self.database.query_memory.size_bytes_max)  # only a job counts it
 
     def _members_json(
-        self, members: Members, written: Written, documents: DocumentSnapshot, parameters: dict[str, Any]
+        self, pipeline: Pipeline, written: Written, documents: DocumentSnapshot, parameters: dict[str, Any]
     ) -> bytes:
         """Return the members that Python adds to native results, after a comma. Raise WouldBlock if that takes long."""
-        compute = partial(members.of, written, documents, self.values_of(parameters))
-        found = jobs.Job().step(compute, self.loop_ms_max, WouldBlock)
-        self.count_python_stages(members.stage_count)
+        members = pipeline.members
+        timings = timings_after(written, self.clock, pipeline.shape.has_index) if pipeline.shape.is_timed else None
+        found: dict[str, Any] = {}
+        if members.stage_count:
+            compute = partial(members.of, written, documents, self.values_of(parameters))
+            found = jobs.Job().step(compute, self.loop_ms_max, WouldBlock)
+            self.count_python_stages(members.stage_count)
+        if timings is not None:
+            found["Timings"] = timings.as_json()
         return b"," + encode(found)[1:-1] if found else b""
 
     def _native_parameters(

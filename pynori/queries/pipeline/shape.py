@@ -68,7 +68,7 @@ class Shape(CacheEntry):
         self.reads_series = request.reads_series
         self.uses_sorters = any(is_call(order.expression, "custom") for order in query.order_by)
         self.reads_outside = self.reads_time or self.reads_cluster_state or self.reads_series or self.uses_sorters
-        conditions = () if query.where is None else walk(query.where)
+        conditions = walk(query.where) if query.where is not None and "embedding.text" in query.called_names else ()
         self.calls_model = any(is_call(node, "embedding.text") for node in conditions)  # which may take any time
         if request.exact_numbers or self.script_parameters != frozenset():
             self.written_digits = self._written_digits

@@ -18,8 +18,8 @@ from pynori.limits import QUERY_LOOP_MS_MAX
 from pynori.queries import memory
 from pynori.queries.facts import etag_number
 from pynori.queries.match.index_plans import IndexPlans
-from pynori.queries.match.indexed import IndexedQuery, is_intersection
-from pynori.queries.match.native import DECLINED
+from pynori.queries.match.indexed import IndexedQuery
+from pynori.queries.match.native import DECLINED, is_intersection
 from pynori.queries.match.without_index import without_index
 from pynori.queries.pipeline.native import NativePlanner
 from pynori.queries.pipeline.projection import Projection
@@ -241,7 +241,7 @@ class Pipeline(Locked):
             match = indexed.found if finished is None else None
             context.python_stage_count += not indexed.has_matched_natively
             if context.options.debug == "entries":
-                projector = RawEntries(indexed.view.snapshot)
+                projector = RawEntries(indexed.view.snapshot, indexed.names.all())
             if self._is_highlighted:
                 from pynori.queries.results.highlights import highlightings_of
 

@@ -17,6 +17,7 @@ from pynori.queries.match.rows import Row
 from pynori.queries.pipeline.streams import as_lines, as_object
 from pynori.queries.results.execution import NOTHING_INCLUDED, explanations_of
 from pynori.queries.results.includes import IncludeClause, Includes
+from pynori.queries.timings import Timings
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from pynori.queries.context import QueryContext
     from pynori.queries.values import Values
     from pynori.rql.ast import Query
+    from pynori.runtime.time.clock import Clock
 
 _decode_ids = msgspec.json.Decoder(list[str]).decode
 _decode_rows = msgspec.json.Decoder(list[tuple[str, float | None, float | None]]).decode
@@ -64,12 +66,22 @@ class Members:
             members = includes.members(documents)
         if self.clause.is_explained and (explanations := explanations_of(self._query, values)):
             for id, score, distance in _decode_rows(written.rows):
-                row = Row(documents, id)
-                row.score = self._unranked_score if score is None else score
-                row.distance = distance
-                explanations.add(row)
+                key = explanations.key_of(Row(documents, id)) if explanations.is_grouped else id
+                explanations.add_under(key, self._unranked_score if score is None else score, distance)
             members["Explanations"] = explanations.found
         return members
+
+
+def timings_after(written: Written, clock: Clock, has_index: bool) -> Timings:
+    """Return the running timings of a request that the engine has run at once, with a plan that it had."""
+    timings = Timings(clock)
+    timings.add("Plan", 0)
+    if has_index:
+        timings.add("Wait", 0)
+    timings.add_earlier("Match", written.matched_ms)
+    timings.add_earlier("Retrieve", written.retrieved_ms)
+    timings.add("Project", 0)
+    return timings
 
 
 class WrittenResponse:

@@ -7,7 +7,7 @@ that `include` can load the documents whose ids those terms are.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -22,7 +22,7 @@ from pynori.runtime.scheduling import gil
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
-    from pynori_core.index import IndexSnapshot
+    from pynori_core.index import IndexField, IndexSnapshot
 
     from pynori.queries.results.facets import Facet, Facets
 
@@ -116,18 +116,21 @@ def named_terms(path: Path | None, answered: Mapping[str, Any]) -> dict[str, Any
 class RawEntries:
     """A projector for `debug=entries`: each field of an entry with its terms, and its document or its group."""
 
-    def __init__(self, index: IndexSnapshot) -> None:
+    def __init__(self, index: IndexSnapshot, fields: Collection[IndexField]) -> None:
         self._index = index
+        self._fields = fields
 
     def render(self, rows: Sequence[Row]) -> list[bytes | None]:
         groups = [row.json if row.is_group else None for row in rows]
-        return [*entries_json(self._index, [row.entry for row in rows], groups)]
+        return [*entries_json(self._index, self._fields, [row.entry for row in rows], groups)]
 
 
-def entries_json(index: IndexSnapshot, entries: list[int], groups: Sequence[bytes | None]) -> list[bytes]:
+def entries_json(
+    index: IndexSnapshot, fields: Collection[IndexField], entries: list[int], groups: Sequence[bytes | None]
+) -> list[bytes]:
     """Return the JSON of each entry with its terms. `groups` has the JSON of its group, or None for a document."""
     ids = Ordered.of(entries)
-    columns = [(field.name, index.values(ids, field.number)) for field in index.fields()]
+    columns = [(field.name, index.values(ids, field.number)) for field in fields]
     results = []
     for position, owner_id in enumerate(index.documents(ids)):
         entry: dict[str, Any] = {

@@ -50,19 +50,23 @@ if TYPE_CHECKING:
 class Explanations:
     """Collects the explanation of each result's rank, as `{id or group key: [strings]}`."""
 
-    __slots__ = ("_group_key", "found")
+    __slots__ = ("_group_key", "found", "is_grouped")
 
     def __init__(self, group_key: str | None) -> None:
         self._group_key = group_key
+        self.is_grouped = group_key is not None  # otherwise the key of each result is its id
         self.found: dict[str, list[str]] = {}
 
     def add(self, row: Row) -> None:
-        key = row.id
-        if self._group_key is not None:
-            values = row.values_at(self._group_key)
-            key = str(values[0]) if values else key
+        self.add_under(self.key_of(row), row.score, row.distance)
+
+    def key_of(self, row: Row) -> str:
+        values = () if self._group_key is None else row.values_at(self._group_key)
+        return str(values[0]) if values else row.id
+
+    def add_under(self, key: str, score: float | None, distance: float | None) -> None:
         memory.hold(3 * memory.VALUE_SIZE_BYTES)  # key, list and reason
-        self.found.setdefault(key, []).append(reason_for(row.score, row.distance))
+        self.found.setdefault(key, []).append(reason_for(score, distance))
 
 
 def reason_for(score: float | None, distance: float | None) -> str:
@@ -80,7 +84,7 @@ def explanations_of(query: Query, values: Values) -> Explanations | None:
     if not calls:
         return None
     arguments = calls[0].arguments
-    return Explanations(Options(values.of(arguments[0]) if arguments else None, "explanations()").text("GroupKey"))
+    return Explanations(Options(values.of(arguments[0]), "explanations()").text("GroupKey") if arguments else None)
 
 
 class Distinct:

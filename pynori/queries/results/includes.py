@@ -31,7 +31,7 @@ from pynori.queries.results.extensions import (
     read_series_includes,
 )
 from pynori.queries.values import FUNCTIONS, Values
-from pynori.rql.ast import Call, Expression, Parameter, Path, Query, as_path, children, included, split_path, walk
+from pynori.rql.ast import Call, Expression, Parameter, Path, Query, as_path, children, split_path, walk
 from pynori.runtime.scheduling import jobs
 from pynori.runtime.threadsafe.locking import Locked
 from pynori.text.filters import lower
@@ -83,10 +83,14 @@ class IncludeClause(Locked):
         super().__init__()
         self.query = query
         self.paths = tuple(item.without(query.source.alias) for item in query.includes if isinstance(item, Path))
-        self._value_arguments = [argument for (argument,) in (call.arguments for call in included(query, "cmpxchg"))]
-        self._extension_calls = {name: calls for name in EXTENSION_INCLUDES if (calls := included(query, name))}
+        calls: dict[str, list[Call]] = {}  # by the name of the function
+        for item in query.includes:
+            if isinstance(item, Call):
+                calls.setdefault(item.name, []).append(item)
+        self._value_arguments = [argument for (argument,) in (call.arguments for call in calls.get("cmpxchg", ()))]
+        self._extension_calls = {name: calls[name] for name in EXTENSION_INCLUDES if name in calls}
         self.has_members = bool(self._value_arguments or self._extension_calls)  # whether it adds some to a response
-        self.is_explained = bool(included(query, "explanations"))
+        self.is_explained = "explanations" in calls
         arguments = [argument for item in query.includes for argument in children(item)]
         self._is_constant = not any(_may_vary(node) for argument in arguments for node in walk(argument))
         self._constant_arguments: IncludeArguments | None = None

@@ -65,7 +65,7 @@ def selected_fields(query: Query, index: OpenIndex | None, reads_stored: bool) -
     for name, field in zip(names_of(select.fields, query), select.fields, strict=True):
         (result_name,) = json_keys(name)
         group_path = grouped_path(field.expression, query) if query.group_by else None
-        expression = group_path or field.expression
+        expression = group_path or _metadata_path(field.expression, query) or field.expression
         if (loaded_path := _loaded_path(expression, query)) is not None:
             require(len(loaded_path) > 1 or len(select.fields) > 1)  # a loaded document alone is the whole result
             selected.append((result_name, (), loaded_path, True))
@@ -98,6 +98,16 @@ def loaded_documents(query: Query) -> tuple[tuple[bytes, tuple[bytes, ...]], ...
         require(earlier_alias is None)
         loads.append((_loaded_key(load.alias), tuple(name.encode() for name in names)))
     return tuple(loads)
+
+
+def _metadata_path(expression: Expression, query: Query) -> Path | None:
+    """Return the path that `getMetadata()` of the source's alias stands for, or None for any other field."""
+    if not is_call(expression, "getMetadata") or query.group_by or query.declarations:
+        return None
+    argument = expression.arguments[0]
+    if not isinstance(argument, Path) or argument.parts != (query.source.alias,):
+        return None
+    return Path((*argument.parts, METADATA))
 
 
 def _loaded_path(expression: Expression, query: Query) -> tuple[bytes, ...] | None:
