@@ -53,7 +53,10 @@ if TYPE_CHECKING:
 
 
 class Indexes:
-    """All indexes of one database. Belongs to its event loop; `open` before use, `close` before the database."""
+    """All indexes of one database. Belongs to its event loop; `open` before use, `close` before the database.
+
+    Other threads may call `find` and `covering`. These can miss an index at the moment that it is exchanged.
+    """
 
     def __init__(
         self, database: Database, definitions: Definitions, directory: Path | None, threads: IndexThreads, clock: Clock
