@@ -657,7 +657,7 @@ class Indexes:
         has_caught_up = self._replacements.get(key) is index and (
             has_failed or not (index.is_paused or index.is_stale())
         )
-        if has_caught_up and self._may_take_over(index):
+        if has_caught_up and not self._must_await_reopening(index, key) and self._may_take_over(index):
             del self._replacements[key]
             self._exchange(key, index)
         if self._has_rollout_to_report(index) and self._indexes.get(key) is index and not index.is_stale():
@@ -672,6 +672,10 @@ class Indexes:
                     other.is_superseded = True
                 self._tell_watcher()
                 self._housekeeper.start(f"replacing what {index.name} covers", self._replace_covered(index, covered))
+
+    def _must_await_reopening(self, replacement: Index, key: str) -> bool:
+        """Return whether `_renew` may be about to put one of the two indexes back into its present place."""
+        return replacement.is_reopening or (self._turn.locked() and self._indexes[key].is_reopening)
 
     def _may_take_over(self, index: Index) -> bool:
         """Return whether an index that has caught up may replace others now.
@@ -749,7 +753,12 @@ class Indexes:
         It is unknown how much of that write reached the disk. Until the files are reopened, the index serves what it
         has.
         """
-        while not await self._opener.takes_writes(path) or not await self._renew(index, path):
+        while True:
+            is_done = await self._opener.takes_writes(path) and await self._renew(index, path)
+            if (replacement := self._replacements.get(index.definition.name.lower())) is not None:
+                self._moved(replacement)  # it could not take over during the attempt
+            if is_done:
+                return
             try:
                 async with asyncio.timeout(limits.INDEX_RETRY_MS / 1_000):
                     await self._closing.wait()

@@ -150,3 +150,31 @@ def test_the_queries_of_a_slow_index_do_not_take_all_snapshots(desk: Run, monkey
         assert await asking_slow == ["users/1"]
 
     desk(test)
+
+
+def test_reopening_an_index_does_not_undo_its_replacement(tmp_path: Path, monkeypatch) -> None:
+    """The replacement catches up when the old files have just been opened again."""
+
+    async def test() -> None:
+        async with opened_api(data_dir=tmp_path) as api:
+            desk = Desk(api)
+            await desk.put("users/1", "Users", name="Ada")
+            old = await built_index(desk)
+            indexes = api.server.databases.find("db").indexes
+            await api.json("POST", "/databases/db/admin/indexes/stop", None, 204)
+            await desk.define("ByName", "from u in docs.Users select new { title = u.name }")
+            replacement = indexes.find("ReplacementOf/ByName")
+            open_again = indexes._opener.open_again
+
+            async def open_and_catch_up(index: Index, path: Path) -> Index | None:
+                reopened = await open_again(index, path)
+                indexes.resume(replacement)
+                assert await replacement.wait_non_stale(timeout_s=WAIT_SECONDS)
+                return reopened
+
+            monkeypatch.setattr(indexes._opener, "open_again", open_and_catch_up)
+            await indexes._reopen(old, old.path)
+            assert indexes.all() == [replacement] and old.latest is replacement
+            assert await desk.ids("from index ByName where title = 'Ada'") == ["users/1"]
+
+    uvloop.run(test())
