@@ -1,22 +1,26 @@
 """Tracks the queries that a database is running, so that clients can list and cancel them.
 
-A query is listed while it holds its snapshots. Any thread may use this module.
+A query is listed while it waits for its index, and while it holds its snapshots. Any thread may use this module, except
+that `waiting` and `kill` belong to the event loop.
 """
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import threading
+from contextlib import asynccontextmanager
+from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
 from pynori.errors import OperationCanceled
 from pynori.runtime.scheduling.jobs import Job
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from datetime import datetime
+    from collections.abc import AsyncIterator, Callable
 
     from pynori.queries.request import QueryRequest
+    from pynori.runtime.time.clock import Clock
 
 
 class RunningQuery:
@@ -24,7 +28,7 @@ class RunningQuery:
 
     __slots__ = (
         "asked_ms", "began_ms", "id", "index_name", "is_streaming", "job", "matched_ms", "request", "results",
-        "started",
+        "started", "wait",
     )  # fmt: skip
 
     def __init__(
@@ -41,6 +45,7 @@ class RunningQuery:
         self.results: int | None = None  # The number of results in its response, if known.
         self.is_streaming = is_streaming
         self.job = job or Job()
+        self.wait: asyncio.Timeout | None = None  # Ends its wait for an index, if it is listed for that.
 
     def check(self) -> None:
         """Raise OperationCanceled if a client has cancelled the query, or whichever other error ends its job."""
@@ -48,6 +53,10 @@ class RunningQuery:
 
 
 _numbers = itertools.count(1)  # shared by all databases, so that no two shards of one have a query of the same id
+
+
+def new_query_id() -> int:
+    return next(_numbers)
 
 
 class RunningQueries:
@@ -61,9 +70,16 @@ class RunningQueries:
         self._running: dict[int, RunningQuery] = {}
 
     def begin(
-        self, index_name: str, request: QueryRequest, started: datetime, began_ms: float, job: Job | None = None
+        self,
+        index_name: str,
+        request: QueryRequest,
+        started: datetime,
+        began_ms: float,
+        job: Job | None = None,
+        id: int | None = None,
     ) -> RunningQuery:
-        query = RunningQuery(next(_numbers), index_name, request, started, began_ms, request.streams, job)
+        """List a query. It has an `id` already if it has waited for its index."""
+        query = RunningQuery(id or new_query_id(), index_name, request, started, began_ms, request.streams, job)
         with self._lock:
             self._running[query.id] = query
         return query
@@ -73,6 +89,25 @@ class RunningQueries:
             was_running = self._running.pop(query.id, None) is not None
         if was_running and self.on_end is not None:
             self.on_end(query)
+
+    @asynccontextmanager
+    async def waiting(
+        self, id: int, request: QueryRequest, clock: Clock, asked_ms: float, index_name: str
+    ) -> AsyncIterator[None]:
+        """List a query while the block waits for its index. `kill` ends the block with OperationCanceled."""
+        started = clock.now() - timedelta(milliseconds=clock.monotonic_ms() - asked_ms)
+        query = self.begin(index_name, request, started, asked_ms, id=id)
+        try:
+            async with asyncio.timeout(None) as query.wait:
+                yield
+        finally:
+            if query.wait is None:  # it was killed, so this is its end
+                query.began_ms = clock.monotonic_ms()
+                self.end(query)
+            else:
+                with self._lock:
+                    self._running.pop(id, None)
+            query.check()
 
     def all(self) -> list[RunningQuery]:
         """Return the running queries, the oldest first."""
@@ -85,6 +120,9 @@ class RunningQueries:
         if query is None or query.index_name.lower() != index_name.lower():
             return False
         query.job.cancel(OperationCanceled(f"query {id} on '{query.index_name}' was cancelled on request"))
+        if query.wait is not None:
+            query.wait.reschedule(0)
+            query.wait = None
         return True
 
 

@@ -12,6 +12,7 @@ from pynori.errors import OperationCanceled
 from pynori.queries.pipeline.planned import plan_query
 from pynori.queries.request import QueryRequest
 from tests.queries.conftest import Desk
+from tests.waiting import until
 
 Run = Callable[[Callable[[Desk], Awaitable[None]]], None]
 PLACE = "/databases/db/debug/queries"
@@ -63,5 +64,57 @@ def test_the_native_parts_of_shards_reach_the_slow_query_log(desk: Run, monkeypa
             body = {"Query": "from Users where name = $name limit 5", "QueryParameters": {"name": name}}
             await desk.api.json("POST", "/databases/split/queries", body)
         assert sum("Bob" in entry["Parameters"] for entry in await slow_queries(desk)) == 2
+
+    desk(test)
+
+
+@pytest.mark.parametrize("route", ["queries", "streams/queries", "streams/queries?format=csv"])
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_a_query_is_listed_and_killed_while_it_waits_for_its_index(desk: Run, route: str, is_paused: bool) -> None:
+    async def test(desk: Desk) -> None:
+        await desk.define("ByName", "from u in docs.Users select new { u.name }")
+        await desk.ask("from index ByName", WaitForNonStaleResults=True)
+        opened = desk.api.server.databases.find("db")
+        index = opened.indexes.find("ByName")
+        if is_paused:
+            opened.indexes.pause(index)
+        body = {"Query": "from index ByName where name = 'Ada'", "WaitForNonStaleResults": True}
+        with index.indexer._lock:
+            await desk.put("users/1", "Users", name="Ada")
+            asking = asyncio.ensure_future(desk.api.call("POST", f"/databases/db/{route}", body))
+            await until(lambda: index.hurry)
+            (shown,) = (await desk.api.json("GET", f"{PLACE}/running"))["ByName"]
+            assert shown["QueryInfo"]["Query"] == body["Query"]
+            desk.api.server.monitor.slow_queries.threshold_ms = 0
+            await desk.api.json("POST", f"{PLACE}/kill?indexName=ByName&id={shown['QueryId']}", None, 204)
+            assert b"cancelled on request" in (await asking).body
+            assert await desk.api.json("GET", f"{PLACE}/running") == {}
+            assert not index.indexer.has_targets and len(opened.pipelines.index_host.waiting) == 0
+        (entry,) = await slow_queries(desk)
+        assert entry["Stages"]["Wait"] > 0
+
+    desk(test)
+
+
+def test_a_query_that_has_waited_is_logged_once(desk: Run) -> None:
+    async def test(desk: Desk) -> None:
+        desk.compares_stages = False
+        desk.api.server.monitor.slow_queries.threshold_ms = 0
+        await desk.put("users/1", "Users", name="Ada")
+        await desk.ask("from Users where name = 'Ada'")
+        assert [entry["Results"] for entry in await slow_queries(desk)] == [1]
+        assert await desk.api.json("GET", f"{PLACE}/running") == {}
+
+    desk(test)
+
+
+def test_a_query_that_fails_on_the_event_loop_reaches_the_slow_query_log(desk: Run, monkeypatch) -> None:
+    monkeypatch.setattr("pynori.queries.threads.QUERY_LOOP_MS_MAX", 60_000)
+
+    async def test(desk: Desk) -> None:
+        await desk.define("ByName", "from u in docs.Users select new { u.name }")
+        desk.api.server.monitor.slow_queries.threshold_ms = 0
+        await desk.ask("from index ByName where age = $age", 400, p={"age": 1})
+        assert [entry["Index"] for entry in await slow_queries(desk)] == ["ByName"]
 
     desk(test)

@@ -223,10 +223,11 @@ def run_call(request: Request, pipelines: Pipelines, call: Call, form: str) -> R
         begun = request.server.query_threads.run_on_loop(planned, partial(begin_response, request, planned, form))
     except TooLongForTheLoop as error:
         return wait_and_run(request, planned, form, needs_thread=not isinstance(error, WouldBlock))
-    except InvalidQuery:
-        if not planned.has_lifted_literals:
-            raise
-        return run_as_sent(request, form)
+    except Exception as error:
+        if isinstance(error, InvalidQuery) and planned.has_lifted_literals:
+            return run_as_sent(request, form)
+        planned.report_if_notable()
+        raise
     if begun.rest is None:
         planned.report_if_notable()
     else:

@@ -11,9 +11,12 @@ reached them (`indexes/indexer.py`). It keeps that moment until it runs.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, nullcontext
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationFailed
+from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationCanceled, OperationFailed
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.entries import analyzer_of
 from pynori.indexes.targets import give_up
@@ -38,6 +41,9 @@ if TYPE_CHECKING:
     from pynori.spatial.options import SpatialOptions
 
 FULL_RETRY_S: Final = 0.02  # how often the first query in an index's queue looks for room
+
+# Takes the name of an index, and shows a query among the running ones while it waits for that.
+Listing = Callable[[str], AbstractAsyncContextManager[object]]
 
 
 class IndexHost(NamedTuple):
@@ -103,11 +109,11 @@ class IndexSource:
         index.note_query()
         return index
 
-    async def wait(self) -> None:
+    async def wait(self, listing: Listing = nullcontext) -> None:
         """Find the index, and wait for its worker. An automatic index is created if needed, also a second time.
 
         Raises: IndexDoesNotExist; OperationFailed if the index has failed, or if the wait is over while its embedding
-        model keeps failing or its files are not reopened.
+        model keeps failing or its files are not reopened; OperationCanceled if the listed query is killed.
         """
         while True:
             index = await self.find()
@@ -118,7 +124,7 @@ class IndexSource:
                 return
             self._has_waited = True
             began_ms = self._host.clock.monotonic_ms()
-            is_over = await self._wait_for(index, self._wait_ms)
+            is_over = await self._wait_for(index, self._wait_ms, listing)
             if self._wait_ms is not None:  # only waiting counts, since the query may have to wait again much later
                 self._wait_ms = max(0.0, self._wait_ms - (self._host.clock.monotonic_ms() - began_ms))
             if is_over:
@@ -148,13 +154,13 @@ class IndexSource:
             )
         return await indexes.for_need(needed)
 
-    async def _wait_for(self, index: Index, wait_ms: float) -> bool:
+    async def _wait_for(self, index: Index, wait_ms: float, listing: Listing) -> bool:
         """Wait until the query can open its moment, or its time is over. Return False if the index is deleted first."""
         try:
             async with asyncio.timeout(min(wait_ms, INDEX_WAIT_MS_MAX) / 1_000):
                 while not (index := index.latest).is_deleted:
                     self.index = index
-                    if await self._try_to_catch_up(index):
+                    if await self._try_to_catch_up(index, listing):
                         index.announce()  # whether errors stop the index of a shard is decided then
                         index.was_current = index.was_current or index.is_auto
                         return True
@@ -167,12 +173,13 @@ class IndexSource:
             return True
         return False
 
-    async def _try_to_catch_up(self, index: Index) -> bool:
+    async def _try_to_catch_up(self, index: Index, listing: Listing) -> bool:
         """Return whether the wait is over. If it is not, something about the index has changed."""
         if index.is_closed:
             raise DatabaseClosed(f"The database was closed while the query waited for the index '{index.name}'.")
         if index.is_reopening:
-            await index.wait_moved()
+            async with listing(index.name):
+                await index.wait_moved()
             return False
         index.check_usable()
         if _is_current_at_once(index):
@@ -180,10 +187,15 @@ class IndexSource:
         if index.state == "Error" and not index.is_enabled:
             self._wait_ms = None
             return True
-        if index.indexer is None or not index.indexer.takes_targets:
-            await index.wait_moved()
-        else:
-            await self._await_moment(index)
+        try:
+            async with listing(index.name):
+                if index.indexer is None or not index.indexer.takes_targets:
+                    await index.wait_moved()
+                else:
+                    await self._await_moment(index)
+        except OperationCanceled:
+            self.close()  # its moment may have come at the same time
+            raise
         return self.awaited is not None
 
     async def _await_moment(self, index: Index) -> None:
@@ -201,7 +213,7 @@ class IndexSource:
                 give_up(reached)
                 host.waiting.discard(self)
 
-    def open(self) -> Moment:
+    def open(self, listing: Listing = nullcontext) -> Moment:
         """Return the moment that the query reads. This blocks, and on the event loop raises WouldBlock instead."""
         moment = self._take_awaited()
         while moment is None:
@@ -213,7 +225,7 @@ class IndexSource:
                     raise
             if moment is None and index.successor is None:
                 leave_the_loop()
-                self._host.block_on(self.wait)
+                self._host.block_on(partial(self.wait, listing))
                 moment = self._take_awaited()
         return moment
 

@@ -22,12 +22,15 @@ from pynori.queries.pipeline.stages import NO_OVERRIDES, Overrides, Pipeline, Qu
 from pynori.queries.plan.planner import Plan, for_request
 from pynori.queries.request import QueryRequest
 from pynori.queries.results.execution import Execution
+from pynori.queries.running import new_query_id
 from pynori.queries.timings import Timings, span
 from pynori.queries.values import Values
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.jobs import Job
 
 if TYPE_CHECKING:
+    from contextlib import AbstractAsyncContextManager
+
     from pynori_core.documents import DocumentSnapshot
 
     from pynori.indexes.moment import Moment
@@ -80,6 +83,7 @@ class PlannedQuery:
         self.time_divisor = 1  # as the last response has shown
         self._pipeline: Pipeline | None = None
         self._running: RunningQuery | None = None
+        self._id: int | None = None  # under which it was listed during a wait
         self._kept_documents: DocumentSnapshot | None = None  # between two runs of a query without an index
         self._opened_ms = 0.0
         self._matched_ms = 0.0
@@ -147,7 +151,7 @@ class PlannedQuery:
         """Find or create the index, and wait as `IndexSource.wait` does."""
         if self.source is not None:
             with span(self.timings, "Wait"):
-                await self.source.wait()
+                await self.source.wait(self._list_as_waiting)
             self.job.close = self.source.close
 
     # ---- running
@@ -184,7 +188,7 @@ class PlannedQuery:
         if self.source is None:
             return None
         with span(self.timings, "Wait"):
-            return self.source.open()
+            return self.source.open(self._list_as_waiting)
 
     def _find_pipeline(self) -> Pipeline:
         """Return the pipeline for the index that was just opened."""
@@ -238,7 +242,13 @@ class PlannedQuery:
         if self._running is None:
             name = self.pipeline.index_name
             started = self._pipelines.clock.now()
-            self._running = self._pipelines.running.begin(name, self.request, started, self._opened_ms, self.job)
+            running = self._pipelines.running
+            self._running = running.begin(name, self.request, started, self._opened_ms, self.job, self._id)
+
+    def _list_as_waiting(self, index_name: str) -> AbstractAsyncContextManager[None]:
+        pipelines = self._pipelines
+        self._id = self._id or new_query_id()
+        return pipelines.running.waiting(self._id, self.request, pipelines.clock, self.began_ms, index_name)
 
     def _end(self, context: QueryContext) -> None:
         job = self.job
@@ -264,7 +274,7 @@ class PlannedQuery:
     def report_if_notable(self) -> None:
         """Tell the log of slow queries of a query that has ended without being listed, if it wants to know."""
         taken_ms = self._pipelines.clock.monotonic_ms() - self.began_ms
-        if self._pipelines.running.is_notable(taken_ms, self._result_count):
+        if self._pipeline is not None and self._pipelines.running.is_notable(taken_ms, self._result_count):
             self.list_as_running()
             self._end_listing()
 

@@ -33,6 +33,7 @@ from pynori.queries.plan.parsing import parsed
 from pynori.queries.plan.planner import Access, Plan, plan
 from pynori.queries.request import QueryRequest
 from pynori.queries.results import tallies
+from pynori.queries.running import new_query_id
 from pynori.queries.scripts import QueryScripts
 from pynori.queries.sharding.facts import AskingQuery, has_strings, ranges_in, time_ranges
 from pynori.queries.sharding.totals import Shares, Totals
@@ -168,7 +169,9 @@ async def _find(opened: OpenDatabase, query_plan: Plan, question: Question) -> I
         if indexes.get(replacement := REPLACEMENT_PREFIX + query_plan.index_name) is not None:
             query_plan = msgspec.structs.replace(query_plan, index_name=replacement)
     index_source = IndexSource(opened.pipelines.index_host, query_plan, question.request)
-    await index_source.wait()
+    clock = opened.pipelines.clock
+    listing = partial(opened.running_queries.waiting, new_query_id(), question.request, clock, clock.monotonic_ms())
+    await index_source.wait(listing)
     return index_source
 
 
