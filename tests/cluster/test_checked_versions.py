@@ -450,9 +450,8 @@ def test_founders_check_writes_while_another_founder_has_never_started(tmp_path)
 
 
 async def remove_source(a, witness):
-    """Remove the instance on node A by force, and wait until the instance on `witness` has followed."""
-    removal = {"DatabaseNames": ["db"], "HardDelete": True, "FromNodes": ["A"], "Force": True}
-    await Api(a.server, a.listener).json("DELETE", "/admin/databases?force=true", removal)
+    """Remove the instance on node A without a hand-over, as if it were lost, and wait until `witness` has followed."""
+    await a.state.records.delete("db", hard=True, nodes=["A"])
     await until(lambda: "A" not in replication_of(witness).accepted_etags())
 
 

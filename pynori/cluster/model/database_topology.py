@@ -10,8 +10,8 @@ knows the names in that JSON: all other code reads the attributes of `Topology`,
 - A *retired* instance is about to go: it refuses requests, and only sends what it has. A *drained* Rehab is fed and
   sends, and stays a Rehab.
 
-Five fields exist only while they are in use. `Added` lists the instances that were added after the group's creation,
-whatever their role is now. `Moves` has, by the tag of an instance, that of the Promotable which is to replace it.
+Five fields exist only while they are in use. `Added` lists the instances, of any role, that began when others may
+have had documents already. `Moves` has, by the tag of an instance, that of the Promotable which is to replace it.
 `PausedReplication` lists the nodes whose links are paused, or ALL_NODES. `Leaving` has, by the tag of a surplus
 Promotable or a retired instance that an operator removes, how it is to go: {KeepsFiles, Shrinks}. `Silent` lists the
 Members whose tasks other Members run, because their nodes have stopped responding.
@@ -76,7 +76,7 @@ class Topology:
         self.rehabs: Final[list[str]] = as_list(stored.get("Rehabs"))
         self.priority_order: Final[list[str]] = as_list(stored.get("PriorityOrder"))  # empty: no order is fixed
         self.paused: Final[list[str]] = as_list(stored.get("PausedReplication"))
-        self.added: Final[list[str]] = as_list(stored.get("Added"))  # some may have left the group since
+        self.added: Final[list[str]] = as_list(stored.get("Added"))  # some may have no instance
         self.silent: Final[list[str]] = as_list(stored.get("Silent"))  # some may have ceased to be Members
 
         # These tables are by the tag of an instance.
@@ -128,7 +128,7 @@ class Topology:
         return next((role for role, tags in self.by_role.items() if tag in tags), None)
 
     def is_founder(self, tag: str) -> bool:
-        """Return whether the instance is a Member, and has been in the group since its creation."""
+        """Return whether the instance is a Member that began before any other one had documents."""
         return tag in self.members and tag not in self.added
 
     def is_retired(self, tag: str) -> bool:
@@ -263,13 +263,16 @@ def with_silent(topology: Topology, tags: Sequence[str]) -> Topology:
     return _with_optional(topology, "Silent", list(tags))
 
 
+def with_added(topology: Topology, tags: Sequence[str]) -> Topology:
+    return _with_optional(topology, "Added", list(tags))
+
+
 def with_additions(before: Topology, changed: Topology) -> Topology:
     """Return `changed` with the instances that `before` lacks listed in `Added`.
 
     The proposer of a change calls this. A command must not, because nodes below level 5 would store something else.
     """
-    added = [tag for tag in changed.instances if tag in before.added or tag not in before.instances]
-    return _with_optional(changed, "Added", added)
+    return with_added(changed, [tag for tag in changed.instances if tag in before.added or tag not in before.instances])
 
 
 def of_orchestrators(like: Topology, nodes: Sequence[str], id: str, replication_factor: int, stamp: int) -> Topology:

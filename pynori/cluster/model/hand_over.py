@@ -37,7 +37,7 @@ class CopyReport(msgspec.Struct, frozen=True):
     is_sealed: bool = False  # it is retired, and no write of a client can follow `vector`
     is_damaged: bool = False
     last_vectors: dict[str, str] = {}  # of the leader: what each instance had at its last report, by tag
-    is_recovering: bool = False  # its files may be an old copy, and it has not been fed since
+    is_recovering: bool = False  # it has joined late or may be an old copy, and has not been fed since
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,7 +155,7 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
         return Delete(covering[0], None if report.is_damaged else survey.vector(covering[0]))
     complete = covering or [keeper for keeper in keepers if survey.is_complete(keeper)]
     if not complete:
-        return _beside_old_copies(survey, tag, keepers, standstill)
+        return _beside_incomplete_copies(survey, tag, keepers, standstill)
     if terms.force and (standstill or (is_late and is_retired)):
         return Delete(complete[0], None, f"the writes to {survey.title} that only node {tag} has")
     unsent = f"node {tag} has writes to {survey.title} that no other member has"
@@ -172,14 +172,14 @@ def _staying(tags: list[str], tag: str, terms: Terms) -> list[str]:
     return [other for other in tags if other != tag and other not in terms.with_others]
 
 
-def _beside_old_copies(survey: Survey, tag: str, keepers: list[str], standstill: str) -> Wait:
-    """Wait or refuse, because all members that stay are old copies that have not caught up.
+def _beside_incomplete_copies(survey: Survey, tag: str, keepers: list[str], standstill: str) -> Wait:
+    """Wait or refuse, because all members that stay are new or old copies, and have not caught up.
 
     They may lack any amount of what the instance has, so not even `force` removes it.
     """
     refusal = (
         f"node {tag} has the only complete copy of {survey.title}, "
-        f"because node {', '.join(keepers)} was started from an old copy and has not caught up"
+        f"because node {', '.join(keepers)} is new or was started from an old copy, and has not caught up"
     )
     if standstill:
         raise LastCopy(f"{refusal}, and {standstill}")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -112,10 +112,13 @@ class DatabaseRecords:
 
     # ------------------------------------------------------------ changing
 
-    async def create(self, given: dict[str, Any], replication_factor: int) -> tuple[int, Record]:
+    async def create(
+        self, given: dict[str, Any], replication_factor: int, added: Sequence[str] = ()
+    ) -> tuple[int, Record]:
         """Create a database on the nodes that `given` names, and on others up to the replication factor.
 
-        Returns the raft index and the complete record. Each node creates its own files afterwards.
+        Returns the raft index and the complete record. Each node creates its own files afterwards. An instance on one
+        of the nodes `added` is not a founder.
 
         Raises: AlreadyExists; InvalidArgument if the cluster has too few nodes.
         """
@@ -129,6 +132,7 @@ class DatabaseRecords:
         # Nodes that are still catching up come last. Among equals this node comes first, since the client knows it.
         candidates = sorted(nodes, key=lambda tag: (nodes[tag]["role"] == topology.PROMOTABLE, tag != own_tag))
         record = records.new_record(given, named, ids)
+        record = database_topology.in_record(record, database_topology.with_added(Topology.of_record(record), added))
         fields = {"record": record, "factor": replication_factor, "candidates": candidates, "away": replica.away()}
         index, _ = await replica.driver.propose("database.create", fields, 2)
         return index, records.complete(replica.record(record["DatabaseName"]))

@@ -187,7 +187,7 @@ def _outdated_too_often() -> ConcurrencyError:
 
 async def _refuse_deleted(opened: OpenDatabase, seen: Mapping[str, str]) -> int:
     """Return a raft index as of which no transaction has deleted one of the documents."""
-    since = await opened.holds.apply_agreed()
+    since = await opened.holds.catch_up(0)
     deleted = await gil.run(len(seen) > limits.GIL_STEP_ITEMS, partial(opened.holds.deleted_among, seen))
     if deleted:
         raise ClusterTransactionConcurrency(

@@ -46,7 +46,7 @@ from pynori.http.core.response import JSON, SERVER_VERSION, Answer, Reply, settl
 from pynori.http.core.router import Router
 from pynori.http.core.shapes import error_response
 from pynori.http.core.stopping import StoredWaits
-from pynori.http.handlers.confirmed_reads import catch_up_with_cluster
+from pynori.http.handlers.confirmed_reads import run_confirmed
 from pynori.http.routes import ROUTES
 from pynori.http.sharding.table import register_calls
 from pynori.limits import (
@@ -432,15 +432,11 @@ class Listener:
         """Run the request as soon as this node has applied the raft index that the client has seen elsewhere."""
         known = request.etag(b"known-raft-index")
         if known == LATEST_INDEX:
-            return self._run_confirmed(request)
+            return run_confirmed(request)
         wanted = number(known)
         if wanted is None or wanted <= self.server.state.raft_index:
             return request.route.call(request)
         return self._run_after(request, wanted)
-
-    async def _run_confirmed(self, request: Request) -> Answer:
-        await catch_up_with_cluster(request)
-        return await settle(request.route.call(request))
 
     async def _run_after(self, request: Request, raft_index: int) -> Answer:
         await self.server.state.wait_for_index(raft_index)

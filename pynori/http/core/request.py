@@ -433,6 +433,12 @@ class Request(RequestBase):
         """Return how far this node has followed the cluster, as far as the request's database is concerned."""
         return self.server.databases.followed(self.database_name)
 
+    @property
+    def is_write(self) -> bool:
+        """Whether it must not be sent twice."""
+        is_read = self.method in ("GET", "HEAD") or self.route.permission <= Permission.READ
+        return not is_read or self.stream is not None
+
     def open_database(self) -> OpenDatabase:
         """The database that the path names. Raises DatabaseDoesNotExist or DatabaseDisabled."""
         server = self.listener.server

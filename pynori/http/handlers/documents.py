@@ -133,7 +133,12 @@ def load(request: Request, database: Database, ids: list[str], is_fetched: bool 
 
 def has_orphaned_guards(request: Request, ids: Sequence[str]) -> bool:
     """Return whether a load of a cluster-wide session has to include the atomic guard of a missing document."""
-    return request.text("txmode") == "ClusterWide" and bool(request.open_database().transactions.orphaned_guards(ids))
+    return includes_guards(request) and bool(request.open_database().transactions.orphaned_guards(ids))
+
+
+def includes_guards(request: Request) -> bool:
+    """Return whether a load gives the guards of missing documents. A document may only seem to be missing otherwise."""
+    return request.text("txmode") == "ClusterWide" and request.open_database().holds.has_all_documents
 
 
 def load_fetched(request: Request, database: Database, ids: list[str], _: None) -> Reply:
@@ -159,7 +164,7 @@ def with_extensions(request: Request, database: Database, ids: list[str], loaded
 async def load_large(request: Request, database: Database, ids: list[str]) -> Answer:
     """Stream the response to a load that is too large for the event loop."""
     guards: Guards = {}
-    if request.text("txmode") == "ClusterWide":
+    if includes_guards(request):
         guards = await asyncio.to_thread(request.open_database().transactions.orphaned_guards, ids)
     snapshot = database.snapshot()
     try:

@@ -22,7 +22,6 @@ import msgspec
 from pynori.cluster.model.sharding import SEPARATOR, Shard, ShardMap
 from pynori.documents.wire import PREFERRED_FIELD
 from pynori.errors import DatabaseDisabled, InvalidArgument, ShardMoved, Unavailable
-from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Deferred, Reply, Response, StreamResponse, as_async, close_chunks, settle
 from pynori.http.sharding import forwarding
@@ -110,9 +109,9 @@ class Orchestrator:
             return await self._send_to(inner, instance)
 
         try:
-            if not may_fail_over(error, failed, _writes(inner)):
+            if not may_fail_over(error, failed, inner.is_write):
                 raise error
-            _, answer = await self.shards.reach(shard, send, _writes(inner))
+            _, answer = await self.shards.reach(shard, send, inner.is_write)
         except ShardMoved:
             if self._is_repeated:
                 raise
@@ -129,7 +128,7 @@ class Orchestrator:
         if "fields" not in changes:
             changes["fields"] = {name: value for name, value in self.request.fields.items() if name not in CONDITIONS}
         inner = shard_request(self.request, **changes)
-        _, answer = await self.shards.reach(shard, partial(self._send_to, inner), _writes(inner))
+        _, answer = await self.shards.reach(shard, partial(self._send_to, inner), inner.is_write)
         return answer
 
     async def whole(self, shard: Shard, **changes: Any) -> Response:
@@ -177,12 +176,6 @@ async def read_whole(answer: Answer) -> Response:
     finally:
         await close_chunks(answer.chunks)
     return Response(answer.status, body, answer.fields, answer.content_type)
-
-
-def _writes(inner: Request) -> bool:
-    """Return whether a request must not be sent twice."""
-    is_read = inner.method in ("GET", "HEAD") or inner.route.permission <= Permission.READ
-    return not is_read or inner.stream is not None
 
 
 ShardedHandler = Callable[[Orchestrator], Reply]

@@ -124,8 +124,7 @@ class CopyReports:
         is_sealed = is_opening = is_recovering = False
         if opened is not None and opened.group_id == group and not is_replaced:
             is_sealed = opened.has_final_vector
-            lineage = opened.replication.lineage
-            is_recovering = lineage.is_recovering or lineage.is_set_back
+            is_recovering = opened.replication.completeness.is_waiting or opened.replication.lineage.is_set_back
             vector = None if opened.database.failure is not None else opened.database.change_vector
         elif record["Disabled"] and not databases.has_turn(key) and not databases.is_closing and not is_replaced:
             is_sealed = group_topology.is_retired(self._state.node_tag)

@@ -29,6 +29,7 @@ from pynori.runtime.time.clock import Clock
 from pynori.security.key_ring import KeyRing, is_encrypted
 from pynori.security.keys import Key
 from pynori.server.databases.old_copies import OldCopies, begin_recovery
+from pynori.server.parts.completeness import has_joined_late
 
 _UNSENT = "unsent"  # An empty file that marks the folder of a deleted instance with writes that the members lack.
 
@@ -170,7 +171,7 @@ class DatabaseFiles:
         return vector
 
     async def read_standing(self, name: str) -> tuple[str | None, bool]:
-        """Return the change vector as `read_vector` does, and whether the files are an old copy yet to catch up."""
+        """Return the change vector as `read_vector` does, and whether the files are incomplete (`completeness.py`)."""
         if (path := self.path(name)) is None or not path.exists():
             return "", False
         try:
@@ -178,7 +179,7 @@ class DatabaseFiles:
             try:
                 vector = database.change_vector
                 last_etag = database.last_etag
-                is_recovering = Lineage(database).is_recovering
+                is_recovering = Lineage(database).is_recovering or has_joined_late(database)
             finally:
                 await database.close()
         except (EngineError, PynoriError, OSError) as error:

@@ -1,10 +1,12 @@
 """Knows whether an instance is *complete*, which means that it has had all documents of its group at some time.
 
-Only a complete instance may check a cluster-wide write. Being a Member proves nothing here, because an operator can
-promote an empty instance. There are two ways to become incomplete, and both are stored in the database:
+Only a complete instance may check a cluster-wide write, serve a read on which one depends, or stand in for an instance
+that is removed. Being a Member proves nothing here, because an operator can promote an empty instance.
 
-- An instance *joins late* if it is added to an existing group, or is first opened after the cluster's state has dropped
-  transactions. It gets the earlier documents only by replication.
+There are two ways to become incomplete, and both are stored in the database:
+
+- An instance *joins late* if it is added beside others that may have documents, or is first opened after the cluster's
+  state has dropped transactions. It gets the earlier documents only by replication.
 - An instance is *recovering* if its files may be an old copy, or were lost (`replication/lineage.py`).
 
 Both wait in the same way, until one of these holds:
@@ -39,6 +41,11 @@ _JOINED_LATE: Final = "joined late"  # a position of the database, with one of t
 _NEVER_WAITED: Final = 0
 _WAITING: Final = 1
 _FINISHED: Final = 2
+
+
+def has_joined_late(database: Database) -> bool:
+    """Return whether the files of an instance say that it has joined late, and has not caught up yet."""
+    return database.position(_JOINED_LATE) == _WAITING
 
 
 @dataclass(frozen=True, slots=True)

@@ -106,15 +106,19 @@ class Holds(Part):
         self._database.locks.release(lock)
         self._erase_note_later()
 
+    @property
+    def has_all_documents(self) -> bool:
+        """Whether cluster-wide work may rely on this instance's documents: it is complete, or the only one."""
+        return self._is_complete() or len(self._state.records.instances(self._database.name)) <= 1
+
     async def catch_up(self, index: int) -> int:
         """Apply all transactions up to a raft index at least, and return the index up to which they are applied."""
         await self._state.wait_for_index(index)
-        has_others = len(self._state.records.instances(self._database.name)) > 1
-        if has_others and not self._is_complete():
+        if not self.has_all_documents:
             raise Unavailable(f"node {self._state.node_tag} does not have all documents of '{self._database.name}' yet")
-        return await self.apply_agreed()
+        return await self._apply_agreed()
 
-    async def apply_agreed(self) -> int:
+    async def _apply_agreed(self) -> int:
         """Apply the transactions that this node knows of, and return the raft index up to which they are applied."""
         index = self._state.raft_index
         await asyncio.shield(self._transactions.catch_up())  # one that is cancelled midway would be applied again
@@ -160,7 +164,7 @@ class Holds(Part):
         """
         if id in self._held and index > self._transactions.last_applied:
             await self._state.wait_for_index(index)
-            await self.apply_agreed()
+            await self._apply_agreed()
         self.release(id)
 
     def release(self, id: str) -> None:
@@ -217,9 +221,9 @@ class Holds(Part):
         """
         reported = 0
         while reported <= since:  # each report raises the raft index
-            reported = await self.apply_agreed()
+            reported = await self._apply_agreed()
             await self._state.transactions.applied(self._database.name, reported)
-        await self.apply_agreed()
+        await self._apply_agreed()
 
     @with_our_errors
     def deleted_among(self, seen: Mapping[str, str]) -> list[str]:

@@ -1,16 +1,18 @@
-"""Finds the folders that a soft deletion of a sharded database has left on the nodes.
+"""Finds the folders that a soft deletion of a database has left on the nodes.
 
 A new database of the same name takes over these folders. It must get those of all shards or of none, because it would
-otherwise silently lack a part of the documents.
+otherwise silently lack a part of the documents. Its instances on other nodes have yet to be filled.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
 from itertools import compress
 from typing import Any, Final
 
+from pynori import limits
 from pynori.cluster.model import sharding, topology
 from pynori.cluster.model.records import check_name
 from pynori.cluster.state import ClusterState
@@ -51,19 +53,31 @@ async def kept_shards(state: ClusterState, network: Network, name: str) -> list[
 
 async def refuse_unsharded_folder(state: ClusterState, network: Network, name: str) -> None:
     """Raise OperationFailed if a deleted unsharded database has left its folder, which shards would not use."""
-    check_name(name)
-
-    async def has_folder(node: str) -> bool:
-        with suppress(Unavailable):
-            return bool(await network.send(Instance(node, name, ""), CALL, ()))
-        return False
-
-    nodes = list(filter(network.is_reachable, topology.nodes(state.topology)))
-    if holders := list(compress(nodes, await together(map(has_folder, nodes)))):
+    if holders := await _nodes_with_folder(state, network, name):
         raise OperationFailed(
             f"a deleted database '{name}' has left its folder on node {', '.join(holders)}. To use it, create the "
             "database on that node without shards, and divide it. Otherwise move the folder away."
         )
+
+
+async def nodes_to_fill(state: ClusterState, network: Network, name: str) -> list[str]:
+    """Return the nodes on which an instance of a new database would lack the documents that other nodes have kept."""
+    holders = await _nodes_with_folder(state, network, name)
+    return [node for node in topology.nodes(state.topology) if node not in holders] if holders else []
+
+
+async def _nodes_with_folder(state: ClusterState, network: Network, name: str) -> list[str]:
+    """Return those of the responding nodes that have the folder of an unsharded database."""
+    check_name(name)
+
+    async def has_folder(node: str) -> bool:
+        with suppress(Unavailable, TimeoutError):
+            async with asyncio.timeout(limits.DATABASE_MADE_WAIT_MS / 1_000):
+                return bool(await network.send(Instance(node, name, ""), CALL, ()))
+        return False
+
+    nodes = list(filter(network.is_reachable, topology.nodes(state.topology)))
+    return list(compress(nodes, await together(map(has_folder, nodes))))
 
 
 async def _with_holders(state: ClusterState, network: Network, name: str, shard: Mapping[str, Any]) -> dict[str, Any]:

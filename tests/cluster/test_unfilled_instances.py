@@ -1,0 +1,137 @@
+"""Nothing that is cluster-wide, and no removal, relies on an instance that has yet to be filled."""
+
+import pytest
+
+from pynori import errors, limits
+from pynori.cluster.model.hand_over import Terms
+from pynori.http.handlers import confirmed_reads
+from tests.cluster.cluster_of_nodes import run
+from tests.cluster.test_checked_versions import (
+    USERS,
+    assert_checks_nothing,
+    assert_checks_with_the_document,
+    let_the_wait_end,
+    write_at,
+)
+from tests.http.conftest import Api
+from tests.replication.test_links import put
+from tests.waiting import until
+
+LATEST = {"Known-Raft-Index": "latest"}
+
+
+def api_of(node):
+    return Api(node.server, node.listener)
+
+
+def opened_on(node, name="db"):
+    return node.server.databases.look_up(name)[0]
+
+
+async def add_unfilled_member(source, node, name="db"):
+    api = api_of(source)
+    await source.state.decisions.suspend(True)
+    await api.json("POST", f"/databases/{name}/admin/replication/pause?node=A")
+    await api.json("PUT", f"/admin/databases/node?name={name}&node=B&mentor=A", None, 201)
+    await api.json("POST", f"/admin/databases/promote?name={name}&node=B")
+    await until(lambda: opened_on(node, name) and "B" in node.state.records.topology(name).members)
+
+
+async def start_with_a_document(cluster):
+    a, b, c = await cluster.of(3)
+    await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A"]}}, 1)
+    await put(a, "users/1", by="first")
+    return a, b, c
+
+
+@pytest.mark.parametrize("is_during_the_read", [False, True], ids=["before", "during"])
+def test_a_shard_that_fails_over_to_an_unfilled_member_refuses_cluster_wide_reads(
+    tmp_path, monkeypatch, is_during_the_read
+):
+    monkeypatch.setattr(limits, "SHARD_MOVE_WAIT_MS_MAX", 1_000)
+    catch_up_shards = confirmed_reads._catch_up_shards
+
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        record = {"DatabaseName": "db", "Sharding": {"Shards": {"0": {"Members": ["A"]}}}}
+        await api_of(a).json("PUT", "/admin/databases?name=db", record, 201)
+        await api_of(a).json("PUT", "/databases/db/docs?id=users/1", USERS, 201)
+        await add_unfilled_member(a, b, "db$0")
+        await api_of(c).json("GET", "/databases/db/docs?id=users/1", **LATEST)
+
+        async def stop_source_afterwards(shards, index):
+            monkeypatch.setattr(confirmed_reads, "_catch_up_shards", catch_up_shards)
+            confirmed = await catch_up_shards(shards, index)
+            await a.stop()
+            return confirmed
+
+        if is_during_the_read:
+            monkeypatch.setattr(confirmed_reads, "_catch_up_shards", stop_source_afterwards)
+        else:
+            await a.stop()
+        refusal = await api_of(c).json("GET", "/databases/db/docs?id=users/1", None, 500, **LATEST)
+        assert "does not have all documents" in refusal["Message"]
+        await a.start()
+
+    run(tmp_path, steps)
+
+
+def test_an_unfilled_instance_gives_no_guard_for_a_document_that_it_lacks(tmp_path):
+    """With the guard, a session could create the document again."""
+
+    async def steps(cluster):
+        a, b, _ = await cluster.of(3)
+        await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A"]}}, 1)
+        await write_at(a, lambda db: db.collection("Users").put({"by": "first"}, id="users/1"))
+        await a.state.transactions.applied("db", a.state.raft_index)
+        await write_at(a, lambda db: db.collection("Users").put({"by": "later"}, id="users/2"))
+        await add_unfilled_member(a, b)
+        await until(lambda: opened_on(b).transactions.orphaned_guards(["users/1"]))
+        loaded = await api_of(b).json("GET", "/databases/db/docs?id=users/1&id=users/2&txMode=ClusterWide")
+        assert loaded["Results"][0] is None and not loaded.get("CompareExchangeValueIncludes")
+
+    run(tmp_path, steps)
+
+
+def test_force_does_not_give_up_the_only_filled_instance(tmp_path):
+    async def steps(cluster):
+        a, b, _ = await start_with_a_document(cluster)
+        await add_unfilled_member(a, b)
+        with pytest.raises(errors.OperationFailed, match="only complete copy"):
+            await a.server.databases.remove_instances("db", ["A"], Terms(force=True))
+        assert a.state.records.instances("db") == ["A", "B"]
+
+    run(tmp_path, steps)
+
+
+def test_a_database_that_is_created_over_kept_files_fills_its_other_members_first(tmp_path):
+    async def steps(cluster):
+        a, b, _ = await start_with_a_document(cluster)
+        await a.server.databases.delete(["db"], hard=False)
+        await until(lambda: opened_on(a) is None)
+        record = {"DatabaseName": "db", "Disabled": True, "Topology": {"Members": ["B", "A"]}}
+        await api_of(b).json("PUT", "/admin/databases?name=db", record, 201)
+        await a.stop()
+        await b.server.databases.set_disabled("db", False)
+        await until(lambda: opened_on(b))
+        await let_the_wait_end(b)
+        await assert_checks_nothing(b)
+        await a.start()
+        await assert_checks_with_the_document(b)
+
+    run(tmp_path, steps)
+
+
+def test_an_instance_that_is_added_over_its_old_files_waits_too(tmp_path):
+    async def steps(cluster):
+        a, b, _ = await cluster.of(3)
+        await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A", "B"]}}, 2)
+        await put(b, "users/0")
+        await a.server.databases.remove_instances("db", ["B"], Terms(keeps_files=True))
+        await until(lambda: opened_on(b) is None)
+        await put(a, "users/1", by="first")
+        await add_unfilled_member(a, b)
+        await let_the_wait_end(b)
+        await assert_checks_nothing(b)
+
+    run(tmp_path, steps)
