@@ -218,6 +218,7 @@ def test_situations(topology: dt.Topology, nodes: dict[str, NodeHealth], kinds: 
     ]
     assert ", ".join(actual) == kinds
     assert shape(change.topology) == after and change.expected_index == topology.stamp
+    assert set(change.topology.added) == set(change.topology.instances) - set(topology.instances)
 
 
 AWAY = node(silent_s=901)
