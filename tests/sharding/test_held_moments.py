@@ -4,6 +4,8 @@ from functools import partial
 
 import pytest
 
+from pynori import limits
+from pynori.queries.pipeline.held import joint_stamp
 from tests.sharding.databases import Refused
 
 QUERIES = (
@@ -34,6 +36,12 @@ def test_every_kind_of_query_reads_the_held_snapshots_through_any_node(cluster, 
     for text in QUERIES:
         with pytest.raises(Refused, match="412"):
             ask_held({"Query": text})
+
+
+def test_the_stamp_of_many_shards_fits_the_header_buffer_of_a_proxy():
+    stamps = [f"{number:022}/{2**40}" for number in range(limits.DATABASE_SHARDS_MAX)]
+    assert max(len(joint_stamp(stamps[:count])) for count in range(len(stamps) + 1)) < 2 * limits.KIB
+    assert joint_stamp(stamps) == joint_stamp(list(stamps)) != joint_stamp([*stamps[:-1], "other/1"])
 
 
 def test_a_resharding_ends_the_held_snapshots(db):

@@ -12,6 +12,7 @@ import asyncio
 import math
 import threading
 from collections.abc import Sequence
+from hashlib import sha256
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
 
 SWEEP_MS: Final = 1_000  # between two looks for moments that their clients have abandoned
 ID_SIZE_BYTES: Final = 16
+LISTED_STAMPS_MAX: Final = 32  # More are sent as one digest, since a proxy may allow only 4 KB for all header fields.
 
 
 def stamp_of(database: Database, last_etag: int) -> str:
@@ -46,7 +48,10 @@ def stamp_of(database: Database, last_etag: int) -> str:
 
 def joint_stamp(stamps: Sequence[str]) -> str:
     """Return the stamp of a query over some shards. It is empty if that of a shard is, as in version 0.3.0."""
-    return " ".join(stamps) if all(stamps) else ""
+    if not all(stamps):
+        return ""
+    listed = " ".join(stamps)
+    return listed if len(stamps) <= LISTED_STAMPS_MAX else sha256(listed.encode()).hexdigest()
 
 
 def new_moment_id() -> str:
