@@ -1,7 +1,8 @@
 """Writes a CSV table from a single run of its query, for results that a second run might not repeat.
 
 The heading must have the columns of all rows. So the rows are collected in an unnamed temporary file, and are sent when
-the query has ended. The file stays in memory while it is small, and is encrypted if the database is.
+the query has ended. The file stays in memory while it is small, and is encrypted if the database is, or if the
+server has no data directory.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from pynori.server.server import Server
 
 MEMORY_SIZE_BYTES_MAX: Final = MIB  # of the rows that do not go to the disk
+WRITERS_ROOM_BYTES: Final = 64 * MIB  # A table is refused this much before writes would be.
 _BATCH_SIZE: Final = struct.Struct("<Q")  # precedes each batch of rows in the file
 _ADVICE: Final = "Export JSON, or stream a query whose columns are named with 'field'."
 _decode_batch = msgspec.msgpack.Decoder(list[Cells]).decode
@@ -38,7 +40,7 @@ class SpooledTable(AsyncIterator[bytes]):
     def __init__(self, server: Server, record_name: str) -> None:
         folder = None if server.data_directory is None else server.data_directory.path
         is_encrypted = server.state.records.is_encrypted(record_name)
-        self._file = temporary_file(MEMORY_SIZE_BYTES_MAX, folder, encrypted=is_encrypted)
+        self._file = temporary_file(MEMORY_SIZE_BYTES_MAX, folder, encrypted=is_encrypted or folder is None)
         self._disk_watch = server.disk_watch
         self._size_bytes = 0
         self._summary: Cells = {}  # has each column, with a value unless all are null
@@ -69,13 +71,18 @@ class SpooledTable(AsyncIterator[bytes]):
             self._write(msgspec.msgpack.encode(rows))
 
     def _write(self, batch: bytes) -> None:
-        watch = self._disk_watch
         self._size_bytes += _BATCH_SIZE.size + len(batch)
         with _disk_errors():
-            if self._size_bytes > MEMORY_SIZE_BYTES_MAX and watch is not None and watch.measure().refuses:
+            if self._size_bytes > MEMORY_SIZE_BYTES_MAX and self._is_disk_low():
                 raise DiskFull(f"the disk has too little free space for the rows of a CSV table. {_ADVICE}")
             self._file.write(_BATCH_SIZE.pack(len(batch)) + batch)
             self._file.flush()
+
+    def _is_disk_low(self) -> bool:
+        if self._disk_watch is None:
+            return False
+        space = self._disk_watch.measure()
+        return space.free_bytes < space.refuse_bytes + WRITERS_ROOM_BYTES
 
     def _read_lines(self) -> Iterator[bytes]:
         with _disk_errors():
