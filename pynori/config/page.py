@@ -145,7 +145,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit(
             "AWAITED_SNAPSHOTS_MAX",
             "snapshots of one database's queries that wait for indexes",
-            "Nothing: further queries queue, within their timeout.",
+            "Further queries queue, within their timeout. A request for a held snapshot gets 412.",
         ),
         Limit("QUERY_SNAPSHOTS_MAX", "snapshots held for reads from Python", "Run fewer long reads at once."),
         Limit("QUERY_INCLUDED_DOCUMENTS_MAX", "included documents", "Ask for smaller pages."),

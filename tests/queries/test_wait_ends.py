@@ -64,6 +64,25 @@ async def reopening(desk: Desk, index: Index) -> AsyncIterator[None]:
         yield
 
 
+def test_a_query_that_accepts_stale_results_waits_only_for_the_files(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("pynori.queries.match.index_source.QUERY_WAIT_MS_DEFAULT", WAIT_SECONDS * 10_000)
+
+    async def test() -> None:
+        async with opened_api(data_dir=tmp_path) as api:
+            desk = Desk(api)
+            index = await built_index(desk)
+            opened = api.server.databases.find("db")
+            opened.indexes.pause(index)
+            await desk.put("users/1", "Users", name="Ada")
+            async with reopening(desk, index):
+                body = {"Query": "from index ByName order by name"}
+                query = asyncio.ensure_future(api.json("POST", "/databases/db/queries", body))
+                await until(opened.running_queries.all)
+            assert (await asyncio.wait_for(query, WAIT_SECONDS))["IsStale"]
+
+    uvloop.run(test())
+
+
 @pytest.mark.parametrize("source", ["index ByName", "Users"])
 def test_a_query_waits_while_the_files_of_its_index_are_reopened(tmp_path: Path, source: str) -> None:
     async def test() -> None:
@@ -76,12 +95,13 @@ def test_a_query_waits_while_the_files_of_its_index_are_reopened(tmp_path: Path,
             hold = partial(api.json, "POST", "/databases/db/queries/snapshots", {"Queries": [{"Query": text}]})
             await hold()  # this snapshot must not keep the files open
             options = [{}, {"WaitForNonStaleResults": True}, {"DisableAutoIndexCreation": True}]
+            new_text = f"{text} order by name"  # The engine may still serve a known one from a snapshot that it keeps.
             async with reopening(desk, index):
-                asking = asyncio.gather(*(desk.ids(text, **option) for option in options))
+                asking = asyncio.gather(*(desk.ids(new_text, **option) for option in options))
                 holding = asyncio.ensure_future(hold())
                 await until(lambda: index.hurry == len(options) + 1 or asking.done() or holding.done())
                 wait = {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": "00:00:00.01"}
-                assert "being reopened" in (await desk.ask(text, 500, **wait))["Message"]
+                assert "being reopened" in (await desk.ask(new_text, 500, **wait))["Message"]
             assert await asking == [["users/1"]] * len(options)
             assert (await holding)["Id"]
 

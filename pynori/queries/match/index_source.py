@@ -1,8 +1,8 @@
 """Finds or creates the index for a query, waits for it if necessary, and opens the moment that the query reads.
 
-A query waits if it asks to, if its automatic index has never been up to date, or if the files of its index are being
-reopened. It then gets a moment that is not stale, and not older than the query. Any other query takes the index as it
-is, and so does one whose wait has timed out.
+A query waits if it asks to, or if its automatic index has never been up to date. It then gets a moment that is not
+stale, and not older than the query. Any other query takes the index as it is, and so does one whose wait has timed out.
+Every query waits while the files of its index are being reopened.
 
 A query that cannot get its moment at once opens the documents, and waits without a thread until the index's worker has
 reached them (`indexes/indexer.py`). It keeps that moment until it runs.
@@ -118,10 +118,13 @@ class IndexSource:
         while True:
             index = await self.find()
             is_new = index.is_auto and not index.was_current and not self._has_waited
-            if self._wait_ms is None and (is_new or index.is_reopening):
+            if self._wait_ms is None and is_new:
                 self._wait_ms = QUERY_WAIT_MS_DEFAULT
-            if self._wait_ms is None:
+            if self._wait_ms is None and not index.is_reopening:
                 return
+            if self._wait_ms is None:
+                await self._wait_for_files(index, listing)
+                continue
             self._has_waited = True
             began_ms = self._host.clock.monotonic_ms()
             is_over = await self._wait_for(index, self._wait_ms, listing)
@@ -153,6 +156,15 @@ class IndexSource:
                 "the query needs a new automatic index, and 'DisableAutoIndexCreation' forbids that"
             )
         return await indexes.for_need(needed)
+
+    async def _wait_for_files(self, index: Index, listing: Listing) -> None:
+        """Wait until the files of an index have been reopened, or it is deleted. It may still be stale then."""
+        try:
+            async with asyncio.timeout(QUERY_WAIT_MS_DEFAULT / 1_000):
+                while (index := index.latest).is_reopening and not index.is_deleted:
+                    await self._try_to_catch_up(index, listing)
+        except TimeoutError:
+            index.latest.check_usable()
 
     async def _wait_for(self, index: Index, wait_ms: float, listing: Listing) -> bool:
         """Wait until the query can open its moment, or its time is over. Return False if the index is deleted first."""
