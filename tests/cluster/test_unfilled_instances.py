@@ -3,7 +3,8 @@
 import pytest
 
 from pynori import errors, limits
-from pynori.cluster.model.hand_over import Terms
+from pynori.cluster.model import database_topology
+from pynori.cluster.model.hand_over import CopyReport, Delete, Survey, Terms, next_step
 from pynori.http.handlers import confirmed_reads
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_versions import (
@@ -100,6 +101,36 @@ def test_force_does_not_give_up_the_only_filled_instance(tmp_path):
         with pytest.raises(errors.OperationFailed, match="only complete copy"):
             await a.server.databases.remove_instances("db", ["A"], Terms(force=True))
         assert a.state.records.instances("db") == ["A", "B"]
+
+    run(tmp_path, steps)
+
+
+def test_force_does_not_count_on_a_member_of_a_disabled_database_that_has_no_files(tmp_path):
+    async def steps(cluster):
+        a, _, _ = await start_with_a_document(cluster)
+        await a.server.databases.set_disabled("db", True)
+        await api_of(a).json("POST", "/admin/databases/topology/modify?name=db", {"Members": ["A", "B"]})
+        with pytest.raises(errors.OperationFailed, match="only complete copy"):
+            await a.server.databases.remove_instances("db", ["A"], Terms(force=True))
+
+    run(tmp_path, steps)
+
+
+def test_a_filled_instance_that_is_down_is_not_removed_in_favour_of_an_unfilled_one():
+    group = database_topology.with_added(database_topology.new(["A", "B"], ("", ""), False), ["B"])
+    survey = Survey("db", group, False, {"B": CopyReport(vector="", is_recovering=True)})
+    with pytest.raises(errors.OperationFailed, match="has not been filled yet"):
+        next_step(survey, "A", Terms(), None, is_late=True)
+    assert isinstance(next_step(survey, "A", Terms(force=True, keeps_files=True), None, is_late=True), Delete)
+
+
+def test_kept_files_on_a_node_outside_the_new_group_make_no_member_wait(tmp_path):
+    async def steps(cluster):
+        a, b, _ = await start_with_a_document(cluster)
+        await a.server.databases.delete(["db"], hard=False)
+        record = {"DatabaseName": "db", "Topology": {"Members": ["B", "C"]}}
+        await api_of(b).json("PUT", "/admin/databases?name=db", record, 201)
+        assert all(map(b.state.records.topology("db").is_founder, "BC"))
 
     run(tmp_path, steps)
 

@@ -115,7 +115,7 @@ def test_waiting_rows_are_encrypted_and_leave_the_last_free_space_alone(certific
             await until(lambda: files_at_end and not unnamed_files_in(folder))
             assert [len(file) > 1_000_000 and MARKER.encode() not in file for file in files_at_end] == [True]
 
-            nearly_full = replace(node.server.disk_watch.measure(), free_bytes=1, refuse_bytes=2)
+            nearly_full = replace(node.server.disk_watch.measure(), free_bytes=2_000_000, refuse_bytes=1_000_000)
             monkeypatch.setattr(node.server.disk_watch, "measure", lambda: nearly_full)
             assert b"too little free space" in (await node.call("GET", export))[1]
             assert MARKER.encode() in (await node.call("GET", export + "&pageSize=1"))[1]

@@ -8,7 +8,8 @@ At the first stamp that differs, the call begins again on a moment that the data
 only if it turns out to need another index, or if the moment is lost, as in a failover.
 
 A sharded database has a moment for each shard. Its stamp is a list, with spaces between those of the shards that the
-query has read. Version 0.3.0 sends no stamps and holds no moments, so each query then has a moment of its own.
+query has read, or a digest of a long list. Version 0.3.0 sends no stamps and holds no moments, so each query then has a
+moment of its own.
 """
 
 from __future__ import annotations

@@ -42,8 +42,8 @@ async def run_confirmed(request: Request) -> Answer:
 async def _run_on_shards(request: Request, shards: Shards, index: int) -> Answer:
     """Make one attempt. Raises ShardMoved if another one is needed."""
     confirmed = await _catch_up_shards(shards, index)
-    answer = await settle(request.route.call(request))
     has_one_choice = all(len(shard.members) == 1 for shard in shards.map.shards)
+    answer = await settle(request.route.call(request))
     if request.is_write or (has_one_choice and None not in confirmed):
         return answer
     try:

@@ -172,8 +172,8 @@ async def create(request: Request) -> Response:
             record, copies = with_shards(record, earlier_shards), 1
         elif asks_for_shards(record):
             await refuse_unsharded_folder(state, network, name)
-        elif copies > 1 or len(Topology.of_record(record).members) > 1:
-            to_fill = await nodes_to_fill(state, network, name)
+        else:
+            to_fill = await nodes_to_fill(state, network, name, Topology.of_record(record).members, copies)
     if asks_for_shards(record):
         created = await request.server.sharding.changes.create(record, copies)
     else:

@@ -130,6 +130,7 @@ class CopyReports:
             is_sealed = group_topology.is_retired(self._state.node_tag)
             async with databases.turn(key):
                 vector, is_recovering = await databases.files.read_standing(record["DatabaseName"])
+            is_recovering |= self._state.files.is_unmade(key) and not group_topology.is_founder(self._state.node_tag)
         else:
             is_opening = failure is None
         is_damaged = self._is_damaged(key) or (opened is not None and bool(opened.files_lost or opened.disk_failure))

@@ -60,10 +60,17 @@ async def refuse_unsharded_folder(state: ClusterState, network: Network, name: s
         )
 
 
-async def nodes_to_fill(state: ClusterState, network: Network, name: str) -> list[str]:
-    """Return the nodes on which an instance of a new database would lack the documents that other nodes have kept."""
+async def nodes_to_fill(state: ClusterState, network: Network, name: str, named: list[str], factor: int) -> list[str]:
+    """Return the nodes on which an instance of a new database would lack the documents that another one has kept.
+
+    The database will have instances on the `named` nodes, and on others up to the replication `factor`.
+    """
+    if max(len(named), factor) <= 1:
+        return []
+    candidates = named if len(named) >= factor else list(topology.nodes(state.topology))
     holders = await _nodes_with_folder(state, network, name)
-    return [node for node in topology.nodes(state.topology) if node not in holders] if holders else []
+    empty_nodes = [node for node in candidates if node not in holders]
+    return [] if empty_nodes == candidates else empty_nodes
 
 
 async def _nodes_with_folder(state: ClusterState, network: Network, name: str) -> list[str]:
