@@ -1,4 +1,4 @@
-"""The interface through which a prepared query runs a simple script over a stored document, without the GIL.
+"""The interface through which a native stage runs a simple script over a stored document, without the GIL.
 
 `plans` calls it and `bulk` implements it. Neither imports the other, so Python passes it on in a capsule.
 """

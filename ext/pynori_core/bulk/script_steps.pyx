@@ -2,7 +2,7 @@
 
 A *step* is an operation with a text and up to three operands, which are earlier steps. `evaluate` interprets them
 recursively over the values of script_values.pyx. It has three callers: `ScriptSteps.run` for lines of JSON,
-patches.pyx for the writer, and `query_run` for prepared queries.
+patches.pyx for the writer, and `query_run` for the native stages of queries.
 
 A step handles only the common kinds of its operands. For all others, and wherever JavaScript would throw, it *gives
 up*, and the caller hands that document to the script engine. The work of loops is counted and limited.

@@ -4,7 +4,7 @@ The text is split into *pieces*: words, quoted phrases and prefixes (`abc*`). Wi
 pieces, and otherwise any of them. `best_search` picks the cheapest way to rank the matches. The entries, their order,
 their scores and the total are the same as from pynori/queries/match/fulltext.py.
 
-Anything else is *declined* with E_BUSY, and `best_of` returns None so that the caller uses the general path. Examples
+Anything else is *declined* with E_BUSY, and `best_of` returns None so that the caller uses the Python form. Examples
 are escapes, other wildcards, and a word that may match a number or boolean in the field.
 """
 
