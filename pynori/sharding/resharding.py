@@ -60,6 +60,7 @@ class Report(msgspec.Struct, frozen=True):
     size_bytes: int  # of its files
     used_bytes: int  # of the pages that hold its documents and their extensions
     free_bytes: int | None  # on its disk
+    has_all_documents: bool = True  # as `Holds` says. Version 0.3.0 does not tell.
 
 
 class NotReady(Exception):
@@ -184,7 +185,12 @@ def _has_writes_of(receiver: Report, sender: Report) -> bool:
 
 
 def _check_feeds(shard_map: ShardMap, source: Shard, report: Report, slack_etags: int) -> None:
-    """Raise NotReady if a feed from this source is more than `slack_etags` behind. A failing feed gets no slack."""
+    """Raise NotReady if a feed from this source is more than `slack_etags` behind. A failing feed gets no slack.
+
+    The feeder must have all documents itself, since the targets will count as complete.
+    """
+    if not report.has_all_documents:
+        raise NotReady(f"node {source.members[0]} does not have all documents of {source.title} yet")
     for target in targets_of(shard_map, source):
         name = feed_name(target, target.members[0])
         failure = report.feed_failures.get(name)

@@ -6,6 +6,7 @@ from pynori import errors, limits
 from pynori.cluster.model import database_topology
 from pynori.cluster.model.hand_over import CopyReport, Delete, Survey, Terms, next_step
 from pynori.http.handlers import confirmed_reads
+from pynori.sharding.resharding import NotReady, check_nearly_current
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_versions import (
     USERS,
@@ -77,6 +78,36 @@ def test_a_shard_that_fails_over_to_an_unfilled_member_refuses_cluster_wide_read
     run(tmp_path, steps)
 
 
+def test_a_resharding_does_not_switch_from_an_unfilled_member(tmp_path):
+    """The new shards would count as complete."""
+
+    async def steps(cluster):
+        a, b, _ = await start_with_a_document(cluster)
+        await add_unfilled_member(a, b)
+        await a.stop()
+        await b.state.records.change_topology("db", lambda known: database_topology.demote(known, "A", "it is down"))
+        changes = b.server.sharding.changes
+        await changes.begin(await changes.plan(await changes.division("db", 2, 1), ["B"]), 0)
+        shards = b.server.sharding.shards("db")
+
+        async def waits_for_the_member():
+            try:
+                await check_nearly_current(shards, shards.map)
+            except NotReady as reason:
+                return "does not have all documents" in str(reason)
+            return False
+
+        await until(waits_for_the_member)
+        await a.start()
+        await until(lambda: opened_on(a))
+        await api_of(b).json("POST", "/databases/db/admin/replication/pause?value=false&node=A")
+        await b.state.decisions.suspend(False)
+        await until(lambda: shards.map.resharding is None)
+        await api_of(b).json("GET", "/databases/db/docs?id=users/1", **LATEST)
+
+    run(tmp_path, steps)
+
+
 def test_an_unfilled_instance_gives_no_guard_for_a_document_that_it_lacks(tmp_path):
     """With the guard, a session could create the document again."""
 
@@ -117,9 +148,9 @@ def test_force_does_not_count_on_a_member_of_a_disabled_database_that_has_no_fil
 
 
 def test_a_filled_instance_that_is_down_is_not_removed_in_favour_of_an_unfilled_one():
-    group = database_topology.with_added(database_topology.new(["A", "B"], ("", ""), False), ["B"])
+    group = database_topology.new(["A", "B"], ("", ""), False)
     survey = Survey("db", group, False, {"B": CopyReport(vector="", is_recovering=True)})
-    with pytest.raises(errors.OperationFailed, match="has not been filled yet"):
+    with pytest.raises(errors.OperationFailed, match="has not caught up yet"):
         next_step(survey, "A", Terms(), None, is_late=True)
     assert isinstance(next_step(survey, "A", Terms(force=True, keeps_files=True), None, is_late=True), Delete)
 

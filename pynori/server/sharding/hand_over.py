@@ -73,6 +73,7 @@ async def report(opened: OpenDatabase) -> Report:
         size_bytes=database.size_bytes(),
         used_bytes=pages_bytes(database.store.environment()),
         free_bytes=None if database.directory is None else shutil.disk_usage(database.directory).free,
+        has_all_documents=opened.holds.has_all_documents,
     )
 
 
