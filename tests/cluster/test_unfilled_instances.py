@@ -50,7 +50,6 @@ async def start_with_a_document(cluster):
 def test_a_shard_that_fails_over_to_an_unfilled_member_refuses_cluster_wide_reads(
     tmp_path, monkeypatch, is_during_the_read
 ):
-    monkeypatch.setattr(limits, "SHARD_MOVE_WAIT_MS_MAX", 1_000)
     catch_up_shards = confirmed_reads._catch_up_shards
 
     async def steps(cluster):
@@ -60,6 +59,7 @@ def test_a_shard_that_fails_over_to_an_unfilled_member_refuses_cluster_wide_read
         await api_of(a).json("PUT", "/databases/db/docs?id=users/1", USERS, 201)
         await add_unfilled_member(a, b, "db$0")
         await api_of(c).json("GET", "/databases/db/docs?id=users/1", **LATEST)
+        monkeypatch.setattr(limits, "SHARD_MOVE_WAIT_MS_MAX", 1_000)
 
         async def stop_source_afterwards(shards, index):
             monkeypatch.setattr(confirmed_reads, "_catch_up_shards", catch_up_shards)
@@ -71,8 +71,13 @@ def test_a_shard_that_fails_over_to_an_unfilled_member_refuses_cluster_wide_read
             monkeypatch.setattr(confirmed_reads, "_catch_up_shards", stop_source_afterwards)
         else:
             await a.stop()
-        refusal = await api_of(c).json("GET", "/databases/db/docs?id=users/1", None, 500, **LATEST)
-        assert "does not have all documents" in refusal["Message"]
+
+        async def is_refused_by_the_member():
+            """Every read fails, though the first ones may do so for the failover itself."""
+            refusal = await api_of(c).json("GET", "/databases/db/docs?id=users/1", None, 500, **LATEST)
+            return "does not have all documents" in refusal["Message"]
+
+        await until(is_refused_by_the_member)
         await a.start()
 
     run(tmp_path, steps)
@@ -150,8 +155,9 @@ def test_force_does_not_count_on_a_member_of_a_disabled_database_that_has_no_fil
 def test_a_filled_instance_that_is_down_is_not_removed_in_favour_of_an_unfilled_one():
     group = database_topology.new(["A", "B"], ("", ""), False)
     survey = Survey("db", group, False, {"B": CopyReport(vector="", is_recovering=True)})
-    with pytest.raises(errors.OperationFailed, match="has not caught up yet"):
-        next_step(survey, "A", Terms(), None, is_late=True)
+    for terms in (Terms(), Terms(is_lost=True)):
+        with pytest.raises(errors.OperationFailed, match="has not caught up yet"):
+            next_step(survey, "A", terms, None, is_late=True)
     assert isinstance(next_step(survey, "A", Terms(force=True, keeps_files=True), None, is_late=True), Delete)
 
 

@@ -221,10 +221,11 @@ def _without_hand_over(survey: Survey, tag: str, terms: Terms) -> Delete:
         return Delete(keeper, None, loss)
     state = "cannot read its instance" if tag in survey.reports else "does not respond"
     are_unfilled = sound == holders and not complete
-    if not terms.force and not terms.is_lost and are_unfilled and tag not in topology.promotables:
+    if not terms.force and are_unfilled and tag not in topology.promotables:
         raise OperationFailed(
             f"node {tag} {state}, and the instance of {name} on node {', '.join(holders)} has not caught up yet. "
-            "Bring it back first. To give up its documents, add --force, and to remove-node also --keep-files."
+            "Bring it back first. To give up its documents, use --force with cluster remove or cluster replace, "
+            "or --force --keep-files with remove-node."
         )
     if not terms.force and not terms.is_lost and _has_unsent_writes(survey, tag, sound):
         raise OperationFailed(
