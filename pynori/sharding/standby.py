@@ -211,7 +211,7 @@ class Copies(HeldParts):
             await self._drop_when_replicated(copy, state)
 
     async def _drop_when_replicated(self, copy: HeldPart, state: PartState) -> None:
-        """Drop the copy of a part that the primary has ended, once replication has brought the primary's writes.
+        """Drop the copy of a part that has ended on the instance with `state`, once replication has brought its writes.
 
         This waits for the change vector, because the receipt may never come: it expires, and travels only with a
         change.
@@ -257,8 +257,11 @@ class Copies(HeldParts):
         """
         primary = _primary_of(copy)
         received_etag = max((_etag_in(state.vector, primary.id) for state in states), default=0)
-        if any(state.outcome is Outcome.APPLIED for state in states):
+        applied = next((state for state in states if state.outcome is Outcome.APPLIED), None)
+        if decisions.has_receipt(self._database, copy.id):
             await self.drop(copy.id)
+        elif applied is not None:  # Until the part is here, a client's write would be in conflict with it.
+            await self._drop_when_replicated(copy, applied)
         elif copy.unwritten_at is not None and self._loop.time() - copy.unwritten_at < YOUNG_S:
             await self._store(copy, missing_until=received_etag)
         elif received_etag > primary.etag:
