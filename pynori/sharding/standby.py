@@ -261,6 +261,7 @@ class Copies(HeldParts):
         if decisions.has_receipt(self._database, copy.id):
             await self.drop(copy.id)
         elif applied is not None:  # Until the part is here, a client's write would be in conflict with it.
+            copy.unwritten_at = None  # The part may now arrive without its receipt, and must not count as missing.
             await self._drop_when_replicated(copy, applied)
         elif copy.unwritten_at is not None and self._loop.time() - copy.unwritten_at < YOUNG_S:
             await self._store(copy, missing_until=received_etag)
