@@ -12,7 +12,6 @@ from contextlib import suppress
 from itertools import compress
 from typing import Any, Final
 
-from pynori import limits
 from pynori.cluster.model import sharding, topology
 from pynori.cluster.model.records import check_name
 from pynori.cluster.state import ClusterState
@@ -21,6 +20,7 @@ from pynori.server.databases.databases import Databases
 from pynori.sharding.shards import Instance, Network, together
 
 CALL: Final = "has folder"
+RESPONSE_S_MAX: Final = 0.5  # A node that hangs delays the creation of an unsharded database for this long.
 
 
 def serve(databases: Databases, state: ClusterState, name: str, *_: object) -> bool:
@@ -53,7 +53,7 @@ async def kept_shards(state: ClusterState, network: Network, name: str) -> list[
 
 async def refuse_unsharded_folder(state: ClusterState, network: Network, name: str) -> None:
     """Raise OperationFailed if a deleted unsharded database has left its folder, which shards would not use."""
-    if holders := await _nodes_with_folder(state, network, name):
+    if holders := await _nodes_with_folder(state, network, name, None):
         raise OperationFailed(
             f"a deleted database '{name}' has left its folder on node {', '.join(holders)}. To use it, create the "
             "database on that node without shards, and divide it. Otherwise move the folder away."
@@ -68,18 +68,18 @@ async def nodes_to_fill(state: ClusterState, network: Network, name: str, named:
     if max(len(named), factor) <= 1:
         return []
     candidates = named if len(named) >= factor else list(topology.nodes(state.topology))
-    holders = await _nodes_with_folder(state, network, name)
+    holders = await _nodes_with_folder(state, network, name, RESPONSE_S_MAX)
     empty_nodes = [node for node in candidates if node not in holders]
     return [] if empty_nodes == candidates else empty_nodes
 
 
-async def _nodes_with_folder(state: ClusterState, network: Network, name: str) -> list[str]:
-    """Return those of the responding nodes that have the folder of an unsharded database."""
+async def _nodes_with_folder(state: ClusterState, network: Network, name: str, timeout_s: float | None) -> list[str]:
+    """Return the nodes that say in time that they have the folder of an unsharded database."""
     check_name(name)
 
     async def has_folder(node: str) -> bool:
         with suppress(Unavailable, TimeoutError):
-            async with asyncio.timeout(limits.DATABASE_MADE_WAIT_MS / 1_000):
+            async with asyncio.timeout(timeout_s):
                 return bool(await network.send(Instance(node, name, ""), CALL, ()))
         return False
 
