@@ -181,6 +181,22 @@ def test_the_life_of_an_index(run, open_api) -> None:
     run(main())
 
 
+def test_a_first_batch_that_ends_before_its_index_is_noticed_is_reported(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api, watching(api, "index NAMES") as client:
+            indexes = api.server.databases.find("db").indexes
+            notice = indexes.watcher
+            indexes.watcher = None
+            await store(api, ["users/1"])
+            definition = {"Name": "Names", "Maps": ["from u in docs.Users select new { u.Name }"]}
+            await api.json("PUT", f"{DB}/admin/indexes", {"Indexes": [definition]}, 201)
+            await api.json("POST", f"{DB}/queries", {"Query": "from index Names", "WaitForNonStaleResults": True})
+            notice()
+            assert await client.values(2, "Type") == [("IndexAdded",), ("BatchCompleted",)]
+
+    run(main())
+
+
 def test_operations_caches_and_topology(run, open_api) -> None:
     """An operation reports progress and end; a cache hears that something has changed; a new topology is announced."""
 

@@ -76,8 +76,12 @@ class IndexChanges:
                 self._report(state.name, change)
 
 
-def _changes_of_new_index(index: Index) -> list[str]:
-    return ["IndexAdded", "SideBySideReplace"] if index.has_replaced else ["IndexAdded"]
+def _changes_of_new_index(index: Index) -> Iterator[str]:
+    yield "IndexAdded"
+    if index.has_replaced:
+        yield "SideBySideReplace"
+    if index.batches:  # A batch runs in another thread, and may have ended before the index was first seen here.
+        yield "BatchCompleted"
 
 
 def _changes(before: IndexState, now: IndexState) -> Iterator[str]:
