@@ -21,12 +21,12 @@ from pynori_core.documents cimport (
     STORE_FORKED, VECTOR_TEXT_MAX, Command, CommandFailure, CommandParts, DatabaseState, DocumentTables, Hints, Item,
     ResultHeader, Snapshot, VectorEntry, Walk, batch_room, builder_borrow, builder_return, command_blamed,
     command_collection, command_dates, command_make, hints_init, hints_release, identifier_key, identifier_random,
-    item_write, position_read, snapshot_find, snapshot_view, state_read, store_make_tables, store_read_tables,
+    item_write, position_read, snapshot_find, snapshot_view, state_read, store_create, store_read_tables,
     tables_bind, tag_parse, vector_format, walk_collection, walk_items, walk_next, walk_prefix, walk_recent,
 )
 from pynori_core.encoding cimport JSON_DOCUMENT, JSON_FINITE, Builder, json_parse
 from pynori_core.storage cimport (
-    PAGE_SIZE, Env, EnvOptions, EnvStatistics, env_begin_read, env_checkpoint, env_close, env_create, env_end_read,
+    PAGE_SIZE, Env, EnvOptions, EnvStatistics, env_begin_read, env_checkpoint, env_close, env_end_read,
     env_open, env_statistics,
 )
 from pynori_core.writer cimport (
@@ -236,11 +236,10 @@ cdef int open_env(const char* path, const pynori_options* given, uint32_t tag, D
     if not options.in_memory and (given.flags & PYNORI_MUST_EXIST or access(data_file, F_OK) == 0):
         code = env_open(path, &options, &database.env, error)
         return code if code != OK else store_read_tables(database.env, tag, &database.tables, error)
-    code = env_create(path, &options, &database.env, error)
-    if code == OK and not identifier_random(database_id):
+    if not identifier_random(database_id):
         error_set(error, E_IO, b"cannot get random bytes from the system")
         return E_IO
-    return code if code != OK else store_make_tables(database.env, database_id, tag, &database.tables, error)
+    return store_create(path, options, database_id, tag, &database.env, &database.tables, error)
 
 
 cdef int mark_read(Database* database, const uint8_t* key, size_t key_size, uint64_t* mark,

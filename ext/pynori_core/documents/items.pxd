@@ -10,7 +10,7 @@ from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from pynori_core.base cimport ErrorDetail, ForkMark, Output
-from pynori_core.storage cimport DiskHandle, Env, Txn
+from pynori_core.storage cimport DiskHandle, Env, EnvOptions, Txn
 from pynori_core.trees cimport IndexEntry
 
 cdef enum ItemForm:
@@ -51,9 +51,10 @@ cdef class DocumentStore:
     cdef list collection_names     # by number; filled as they are met
     cdef DiskHandle disk           # given in place of a directory: kept alive as long as the environment is open
 
-# The tables of a new or an opened environment, for who holds one without a DocumentStore.
-cdef int store_make_tables(Env* env, const uint8_t* database_id, uint32_t tag, DocumentTables* tables,
-                           ErrorDetail* error) noexcept nogil
+# Creates an environment with its tables. A crash leaves both or nothing. The caller closes `env` unless it is NULL.
+cdef int store_create(const char* directory, EnvOptions options, const uint8_t* database_id, uint32_t tag, Env** env,
+                      DocumentTables* tables, ErrorDetail* error) noexcept nogil
+# The tables of an opened environment, for who holds one without a DocumentStore.
 cdef int store_read_tables(Env* env, uint32_t tag, DocumentTables* tables, ErrorDetail* error) noexcept nogil
 
 cdef bint store_enter(DocumentStore store) noexcept      # False: closed or closing

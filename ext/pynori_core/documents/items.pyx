@@ -28,7 +28,8 @@ from pynori_core.base cimport (
 from pynori_core.encoding cimport MetadataOverlay, document_wrap, json_write_document
 from pynori_core.storage cimport (
     PAGE_SIZE, EnvOptions, EnvStatistics, cipher_secret, env_abort, env_begin_read, env_begin_write, env_checkpoint,
-    env_close, env_commit, env_confirm_or_raise, env_create, env_end_read, env_failure, env_open, env_statistics,
+    env_close, env_commit, env_confirm_or_raise, env_create, env_end_read, env_failure, env_open, env_settle,
+    env_statistics,
 )
 from pynori_core.trees cimport (
     SET_ALL, Value, set_contains, table_find, table_row, table_row_ask, table_row_offset, tree_get64,
@@ -257,9 +258,7 @@ cdef DocumentStore store_open(object directory, bytes database_id, str tag, bint
         check_if_overwritten(path, key)
     with nogil:
         if id_bytes != NULL:
-            code = env_create(path_text, &options, &store.env, &error)
-            if code == OK:
-                code = store_make_tables(store.env, id_bytes, tag_number, &store.tables, &error)
+            code = store_create(path_text, options, id_bytes, tag_number, &store.env, &store.tables, &error)
         else:
             code = env_open(path_text, &options, &store.env, &error)
             if code == OK:
@@ -268,6 +267,18 @@ cdef DocumentStore store_open(object directory, bytes database_id, str tag, bint
         error_set(&error, code, b"cannot open the environment")
         raise_error(&error)
     return store
+
+
+cdef int store_create(const char* directory, EnvOptions options, const uint8_t* database_id, uint32_t tag, Env** env,
+                      DocumentTables* tables, ErrorDetail* error) noexcept nogil:
+    cdef int code
+    options.settles_later = True
+    code = env_create(directory, &options, env, error)
+    if code == OK:
+        code = store_make_tables(env[0], database_id, tag, tables, error)
+    if code == OK:
+        code = env_settle(env[0], error)
+    return code
 
 
 cdef int store_make_tables(Env* env, const uint8_t* database_id, uint32_t tag, DocumentTables* tables,

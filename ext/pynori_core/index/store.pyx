@@ -27,7 +27,7 @@ cdef class IndexStore:
         cdef IndexTrees trees
         cdef int code
         store.env = Environment.create(directory, scratch_bytes_max=scratch_bytes_max,
-                                       checkpoint_bytes=checkpoint_bytes, key=key)
+                                       checkpoint_bytes=checkpoint_bytes, key=key, settles_later=True)
         store.env.env.journal.allocates_only = True
         txn = store.env.write()
         code = trees_create(&txn.memory, &trees)
@@ -35,6 +35,7 @@ cdef class IndexStore:
         if code != OK:
             raise_txn(&txn.memory, code, "")
         txn.commit()
+        store.env.settle()
         return store
 
     @staticmethod

@@ -59,7 +59,9 @@ class Env:
     def create(
         directory: str | os.PathLike[str] | DiskHandle | None, *, allow_filesystem: str | None = None,
         scratch_bytes_max: int = 0, checkpoint_bytes: int = 0, spill_bytes_max: int = 0, key: _Key | None = None,
+        settles_later: bool = False,
     ) -> Env: ...  # fmt: skip
+    def settle(self) -> None: ...
     @staticmethod
     def open(
         directory: str | os.PathLike[str] | DiskHandle, *, read_only: bool = False, accept_loss_after: int = 0,

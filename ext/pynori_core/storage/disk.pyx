@@ -21,7 +21,7 @@ from libc.string cimport memset, strchr, strcmp, strerror, strlen, strncmp, strn
 
 from pynori_core.base cimport (
     E_BUSY, E_DISK_FULL, E_INVALID, E_IO, E_NOT_FOUND, E_NO_MEMORY, E_UNSAFE_FILESYSTEM, HANDLE_DISK, HANDLE_FILE,
-    HANDLE_MAPPING, OK, ForkMark, error_set, fork_forget, fork_watch, handle_closed, handle_opened,
+    HANDLE_MAPPING, OK, ForkMark, atomic_store64, error_set, fork_forget, fork_watch, handle_closed, handle_opened,
     mutex_init,
 )
 
@@ -125,7 +125,7 @@ cdef struct RealDisk:
     int journals                   # of the journals' directory; the same one, unless a link leads elsewhere
     int lock                       # descriptor of the lock file, or -1
     ForkMark fork_mark             # closes a child's copy of it
-    bint unsettled                 # still under its temporary name
+    uint64_t unsettled             # still under its temporary name; atomic for the thread that checks open files
     bint in_place                  # the directory was there before: only the data file has a temporary name
     char path[4096]                # the directory's final path
     char absolute_path[4096]       # the same, whatever becomes the working directory; "" if that is too long
@@ -536,14 +536,17 @@ cdef int real_settle(Disk* disk) noexcept nogil:
     if not real.unsettled:
         return 0
     if real.in_place:
-        real.unsettled = False
-        return real_sync_dir(disk) or real_rename(disk, UNSETTLED_NAME, DATA_NAME) or real_sync_dir(disk)
+        result = real_sync_dir(disk) or real_rename(disk, UNSETTLED_NAME, DATA_NAME)
+        if result != 0:
+            return result
+        atomic_store64(&real.unsettled, False)
+        return real_sync_dir(disk)
     result = temporary_path(real.path, temporary)
     if result != 0:
         return result
     if rename_path(temporary, real.path) != 0:
         return EEXIST if errno == ENOTEMPTY else errno
-    real.unsettled = False
+    atomic_store64(&real.unsettled, False)
     # Sync the parent too: after a power cut a directory without its name is a lost directory.
     strncpy(parent, real.path, PATH_MAX_BYTES)
     slash = strrchr(parent, c"/")

@@ -6,6 +6,7 @@ from pynori_core.base cimport ErrorDetail
 cdef struct EnvOptions:
     bint in_memory                 # memory files; the directory is ignored
     bint read_only                 # for check and inspect: no recovery writes
+    bint settles_later             # a crash leaves nothing of a new environment until its creator calls env_settle
     uint64_t accept_loss_after     # 0, or: cut the journals after this transaction although later ones exist (rule D10)
     const char* allow_filesystem   # NULL, or the name of a file system type to allow although unsafe (rule D16)
     uint64_t scratch_bytes_max     # 0: default
@@ -35,6 +36,8 @@ cdef struct EnvStatistics:         # counters since opening; a snapshot, each fi
     uint64_t spilled_bytes         # of scratch_bytes, on disk
 
 cdef int env_create(const char* directory, const EnvOptions* options, Env** env, ErrorDetail* error) noexcept nogil
+# Gives a new environment its name, together with the few small commits that its creator has made so far.
+cdef int env_settle(Env* env, ErrorDetail* error) noexcept nogil
 cdef int env_open(const char* directory, const EnvOptions* options, Env** env, ErrorDetail* error) noexcept nogil
 # Waits for sealed transactions, checkpoints, closes. Live transactions: E_BUSY, and the environment stays open. Any
 # other failure is reported after everything was released: `env` is gone then too.

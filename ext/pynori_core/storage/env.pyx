@@ -158,11 +158,14 @@ cdef int create_files(Env* env, const uint8_t* key, ErrorDetail* error) noexcept
         result = journal_open(&env.journal, env.disk, env.header.env_id, error)
     if result == OK:
         result = journal_start(&env.journal, 1, JOURNAL_BYTES_FIRST, True, error)
-    if result == OK:
-        failed = env.disk.settle(env.disk)
-        if failed != 0:
-            return disk_error(error, failed, b"create", b"the directory of the environment", 0)
     return result
+
+
+cdef int env_settle(Env* env, ErrorDetail* error) noexcept nogil:
+    cdef int failed = env.disk.settle(env.disk)
+    if failed != 0:
+        return disk_error(error, failed, b"create", b"the directory of the environment", 0)
+    return OK
 
 
 cdef int env_create(const char* directory, const EnvOptions* options, Env** env, ErrorDetail* error) noexcept nogil:
@@ -180,6 +183,8 @@ cdef int env_create(const char* directory, const EnvOptions* options, Env** env,
         result = disk_create_real(directory, options.allow_filesystem, &made.disk, error)
     if result == OK:
         result = create_files(made, options.key, error)
+    if result == OK and not options.settles_later:
+        result = env_settle(made, error)
     if result == OK:
         result = scratch_open(&made.scratch, error)
     if result == OK:

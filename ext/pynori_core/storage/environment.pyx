@@ -47,15 +47,17 @@ cdef class Environment:
 
     @staticmethod
     def create(directory, *, allow_filesystem=None, uint64_t scratch_bytes_max=0, uint64_t checkpoint_bytes=0,
-               uint64_t spill_bytes_max=0, key=None):
+               uint64_t spill_bytes_max=0, key=None, bint settles_later=False):
         """A new environment in a directory that does not exist yet; None: in memory, gone when it is closed; a
         DiskHandle: on that disk, which stays. With a key it is encrypted.
 
+        settles_later: a crash leaves nothing of it until `settle` is called, after its first commit.
         Raises: DiskError, UnsafeFilesystem; Busy while somebody else is creating it.
         """
         cdef EnvOptions options
         keep = fill_options(&options, directory is None, False, 0, allow_filesystem, scratch_bytes_max,
                             checkpoint_bytes, spill_bytes_max, directory)
+        options.settles_later = settles_later
         made = begin_environment(directory, &options, key, True)
         del keep
         return made
@@ -188,6 +190,18 @@ cdef class Environment:
         error_clear(&error)
         with nogil:
             code = checkpoint_within(env, reader_wait_ms, SCRATCH_KEEP_BYTES, &error)
+        self.leave()
+        if code != OK:
+            raise_error(&error)
+
+    def settle(self):
+        """Complete a creation that was begun with `settles_later`."""
+        cdef ErrorDetail error
+        cdef Env* env = self.enter()
+        cdef int code
+        error_clear(&error)
+        with nogil:
+            code = env_settle(env, &error)
         self.leave()
         if code != OK:
             raise_error(&error)

@@ -47,7 +47,8 @@ cdef const char* RESTORING_NAME = "journal.restoring"
 
 
 cdef inline bint has_named_files(const Env* env) noexcept nogil:
-    return env.disk.open == real_open and not env.read_only
+    cdef RealDisk* real = <RealDisk*>env.disk.extra
+    return env.disk.open == real_open and not env.read_only and not atomic_load64(&real.unsettled)
 
 
 cdef inline bint is_overwritten(DiskFile* file) noexcept nogil:
@@ -69,7 +70,7 @@ cdef FileState file_state(DiskFile* file, uint64_t size_bytes) noexcept nogil:
 
 
 cdef bint is_folder_replaced(RealDisk* real) noexcept nogil:
-    return not real.unsettled and inode_at(AT_FDCWD, real.absolute_path) not in (0, real.inode)
+    return inode_at(AT_FDCWD, real.absolute_path) not in (0, real.inode)
 
 
 cdef void sync_folder(int directory, const char* path) noexcept nogil:
