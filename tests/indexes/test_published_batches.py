@@ -50,6 +50,11 @@ def syncs_of(index: Index) -> int:
     return index.store.statistics()["syncs"]
 
 
+def is_asleep(index_worker: worker.IndexWorker) -> bool:
+    """Return whether a worker waits to be woken. One that only pauses will run a batch when its pause ends."""
+    return index_worker.is_idle and bool(index_worker._woken._waiters)
+
+
 async def deploy(desk: Desk, source: str) -> None:
     name = source.removeprefix("index ")
     if name in INDEXES:
@@ -113,7 +118,7 @@ def test_a_put_and_a_waiting_query_cost_one_sync_after_an_idle_time(
                 return index.durable_progress is not None
 
             await until(is_published)
-            await until(lambda: index.indexer.announced_count == index.indexer.batch_count)
+            await until(lambda: is_asleep(indexes._workers[index]))
             monkeypatch.setattr(limits, "INDEX_BATCH_INTERVAL_MS", HOUR_MS)
             indexes._workers[index]._last_commit_ms -= 2 * HOUR_MS
             sync_count = syncs_of(index)
