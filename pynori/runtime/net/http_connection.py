@@ -29,6 +29,7 @@ MARK_ALWAYS = "always"  # for a body whose format has no end of its own
 
 _MARK_NAME = END_MARK_FIELD.lower()
 _OWN_SERVER_NAMES = ("", "Kestrel")  # Pynori sends no Server field, and RavenDB names its web server
+_CLOSING_BRACKETS = {b"{": b"}", b"[": b"]"}
 _is_target = re.compile(r"[!-~]+").fullmatch
 _is_value = re.compile(r"[\t -~\x80-\xff]*").fullmatch
 
@@ -159,9 +160,15 @@ class Connection:
         return self._pieces_before(mark.encode("latin-1")) if mark else self._framed_pieces()
 
     def require_complete(self, body: bytes) -> None:
-        """Raise ConnectionError if the body of the last response is only the beginning of its JSON or MessagePack."""
+        """Raise ConnectionError if the body of the last response is only the beginning of its JSON or MessagePack.
+
+        The framing may be that of a proxy, which need not name itself. So the body is parsed, unless it has an end
+        mark, or has a length and ends as it should. Pynori's own responses have one of the two.
+        """
         fields = self._answer.fields
-        if self.status not in (200, 201) or self.is_end_evident or "attachment-hash" in fields:
+        if "content-length" in fields and not _lacks_closing_bracket(body):
+            return
+        if self.status not in (200, 201) or self.end_mark or "attachment-hash" in fields:
             return
         if _is_truncated(body, fields.get("content-type", "").partition(";")[0]):
             raise ConnectionError("the response is incomplete")
@@ -215,6 +222,12 @@ class Connection:
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
             raise ConnectionError(f"the response is not HTTP: {data[:40]!r}") from error
         return len(data)
+
+
+def _lacks_closing_bracket(body: bytes) -> bool:
+    """Return whether a body begins like a JSON object or array, but does not end like one."""
+    closing_bracket = _CLOSING_BRACKETS.get(body[:1])
+    return closing_bracket is not None and not body.endswith(closing_bracket)
 
 
 def _is_truncated(body: bytes, media_type: str) -> bool:
