@@ -304,7 +304,8 @@ class Backend(ABC):
     # values.
     spelt_fields: frozenset[tuple[str, str]] = frozenset()
 
-    def __init__(self) -> None:
+    def __init__(self, timeout_ms: int) -> None:
+        self.timeout_ms = timeout_ms  # the `timeout` with which the database was opened
         self._turns = _Turns()
 
     @abstractmethod

@@ -93,7 +93,7 @@ class ServerBackend(Backend):
     operations: ServerOperations
 
     def __init__(self, addresses: Sequence[str], options: Options) -> None:
-        super().__init__()
+        super().__init__(options.timeout_ms)
         given, self.name = read_addresses(addresses)
         self.location = f"{','.join(map(str, given))}/{self.name}"
         self.router = Router(given, self.name, options)

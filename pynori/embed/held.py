@@ -71,7 +71,7 @@ class Held(Backend):
     operations: HeldOperations
 
     def __init__(self, store: DocumentStore, directory: Path | None, options: Options) -> None:
-        super().__init__()
+        super().__init__(options.timeout_ms)
         self.operations = HeldOperations(self, directory and directory.resolve(), options)
         self.id = format_database_id(store.database_id)
         self.store = store

@@ -161,7 +161,7 @@ class Joined(Backend):
     """
 
     def __init__(self, directory: Path, options: Options, channel: Channel | None, id: str) -> None:
-        super().__init__()
+        super().__init__(options.timeout_ms)
         self.operations = cast("Operations", _JoinedOperations(self))
         self.name, self.location = directory.name, str(directory)
         self._directory = directory

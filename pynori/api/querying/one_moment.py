@@ -5,7 +5,8 @@ they have read the same documents. A call that needs one query, or during which 
 
 At the first stamp that differs, the call begins again on a moment that the database *holds* for it
 (`queries/pipeline/held.py`). Writes cannot disturb that, so a steady writer cannot starve the call. It begins once more
-only if it turns out to need another index, or if the moment is lost, as in a failover.
+only if it turns out to need another index, or if the moment is lost, as in a failover. While the database
+refuses to hold a moment, the call waits for up to its timeout. The time that it spends reading does not count.
 
 A sharded database has a moment for each shard. Its stamp is a list, with spaces between those of the shards that the
 query has read, or a digest of a long list. Version 0.3.0 sends no stamps and holds no moments, so each query then has a
@@ -20,11 +21,13 @@ from typing import TypeVar
 
 from pynori import limits
 from pynori.api.backend import Backend, Query, pause_ms
-from pynori.errors import OperationFailed, PreconditionFailed, PynoriError
+from pynori.errors import OperationFailed, PreconditionFailed, PynoriError, RequestTimeout
 from pynori.runtime.scheduling.threads import sleep
+from pynori.runtime.time.clock import SystemClock
 
 T = TypeVar("T")
 TRIES_WITHOUT_PAUSE = 4
+_now_ms = SystemClock().monotonic_ms
 
 
 class _OtherMoment(Exception):
@@ -54,9 +57,9 @@ class OneMoment:
             return read()
         except _OtherMoment as error:
             reason: Exception = error
+        paused_ms = 0.0
         for attempt in range(limits.UPDATE_TRIES_MAX):
-            if attempt > TRIES_WITHOUT_PAUSE:
-                sleep(pause_ms(attempt - TRIES_WITHOUT_PAUSE))
+            paused_ms += self._pause(attempt, paused_ms, reason)
             try:
                 return self._run_on_held_moment(read)
             except _OtherMoment as error:
@@ -65,16 +68,37 @@ class OneMoment:
 
     def _run_on_held_moment(self, read: Callable[[], T]) -> T:
         self._stamp = ""  # in case the database holds no moments
-        try:
-            self._held_id = self._backend.hold_moment(list(self._queries.values()), self._is_latest)
-        except PreconditionFailed as error:
-            raise _OtherMoment(error.message) from error
+        self._held_id = self._hold()
         try:
             return read()
         finally:
             if self._held_id:
                 with suppress(PynoriError):  # the database then releases it after a while
                     self._backend.release_moment(self._held_id)
+
+    def _hold(self) -> str:
+        """Ask the database to hold a moment until it does, and return its id. Raises RequestTimeout."""
+        began_ms = _now_ms()
+        attempt = 0
+        while True:
+            try:
+                return self._backend.hold_moment(list(self._queries.values()), self._is_latest)
+            except PreconditionFailed as error:
+                attempt += 1
+                self._pause(attempt, _now_ms() - began_ms, error)
+
+    def _pause(self, attempt: int, waited_ms: float, reason: Exception) -> float:
+        """Sleep before an attempt, and return for how many milliseconds. Raises RequestTimeout if no time is left."""
+        timeout_ms = self._backend.timeout_ms
+        if waited_ms >= timeout_ms:
+            raise RequestTimeout(
+                f"the read got no usable snapshot within the timeout of {timeout_ms / 1_000:g} seconds: {reason}"
+            ) from reason
+        if attempt <= TRIES_WITHOUT_PAUSE:
+            return 0
+        duration_ms = min(pause_ms(attempt - TRIES_WITHOUT_PAUSE), timeout_ms - waited_ms)
+        sleep(duration_ms)
+        return duration_ms
 
     def ask(self, text: str, query: Query) -> bytes:
         """Return the response to a query, whose RQL is `text`."""
