@@ -19,6 +19,7 @@ from pynori.cluster.commands import (
     certificates,
     indexes,
     instance_files,
+    kept_files,
     subscriptions,
     task_statuses,
     tokens,
@@ -48,7 +49,7 @@ def create(view: View, fields: Fields, index: int) -> None:
     """Create a database, and choose its nodes.
 
     fields: record, whose members are the nodes that the client has named; factor, candidates and away, which are the
-    arguments of `database_topology.place`.
+    arguments of `database_topology.place`; holders, which may be missing, for `kept_files.with_late_joiners`.
     """
     record = backups.with_server_wide(view, new_record(view, fields))
     asked = Topology.of_record(record)
@@ -57,6 +58,8 @@ def create(view: View, fields: Fields, index: int) -> None:
     candidates = [tag for tag in fields["candidates"] if tag not in _strangers(view, fields["candidates"])]
     members = database_topology.place(fields["factor"], asked.members, candidates, fields["away"], others)
     placed = database_topology.with_factor(database_topology.with_members(asked, members), len(members))
+    placed = kept_files.with_late_joiners(view, record["DatabaseName"], placed, fields.get("holders", ()))
+    kept_files.forget(view, record["DatabaseName"], members)
     view.put_record(with_stamped(record, placed, index), index)
     view.put("creating", record["DatabaseName"].lower(), {"nodes": members})
 
@@ -139,6 +142,7 @@ def put_topology(view: View, record: Record, changed: Topology, index: int) -> N
     instance_files.forget_unmade(view, record, [tag for tag in before if tag not in after])
     if added:
         instance_files.note_unmade(view, record, added)
+        kept_files.forget(view, record["DatabaseName"], added)
     released = indexes.release_nodes(record, changed.members, index)
     view.put_record(with_stamped(released, changed, index), index)
     transactions.forget_applied(view, view.record(record["DatabaseName"]))
@@ -163,7 +167,7 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     """Delete the instances on some nodes, and with the last one the database. Return whether there was any.
 
     fields: name; nodes, or None for all; hard, to remove the files too, except on the nodes in `spared`;
-    keeps_permissions, which may be missing.
+    keeps_permissions and notes_kept_files, which may be missing.
     """
     record = view.get("records", fields["name"].lower())
     if record is None:
@@ -182,6 +186,8 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     removed = [tag for tag in nodes if tag not in fields["spared"]]
     if fields["hard"] and removed:
         instance_files.note_unremoved(view, record, removed, index, {})
+    if fields.get("notes_kept_files"):
+        kept_files.note(view, record, [tag for tag in nodes if not fields["hard"] or tag in fields["spared"]], index)
     return True
 
 
@@ -199,6 +205,7 @@ def forget_node(view: View, tag: str, index: int, shrinks: bool) -> None:
         else:
             put_topology(view, record, database_topology.remove(Topology.of_record(record), tag, shrinks), index)
     instance_files.forget_node(view, tag)
+    kept_files.forget_node(view, tag)
 
 
 def _forget_database(view: View, record: Record, keeps_permissions: bool = False) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from pynori.cluster.commands import databases, instance_files, levels, supervisor
+from pynori.cluster.commands import databases, instance_files, kept_files, levels, supervisor
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, topology
@@ -28,6 +28,7 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
     - expected_index: the stamp of the topology under which the two were compared.
     - hard: whether the files are removed. If `covered` is a change vector, they are removed only if they hold nothing
       beyond it.
+    - notes_kept_files, which may be missing: whether the state remembers files that are not removed.
     - shrinks: whether the replication factor is lowered.
     - reason and at: for the list of decisions that operators see.
 
@@ -42,6 +43,8 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
     if fields["hard"]:
         covered = {} if fields["covered"] is None else {tag: fields["covered"]}
         instance_files.note_unremoved(view, record, [tag], index, covered)
+    elif fields.get("notes_kept_files"):
+        kept_files.note(view, record, [tag], index)
     decision = {"kind": "Remove", "tag": tag, "reason": fields["reason"]}
     supervisor.note_decisions(view, record["DatabaseName"], [decision], fields["at"], index)
     levels.note_level(view, Feature.GUARDED_REMOVALS)

@@ -103,7 +103,7 @@ class ClusterState(Replica):
         self.gossip = Gossip(clock, rand, probe_ms)
         self._receive_report: Callable[[bytes], None] = lambda payload: None
 
-        self.records = DatabaseRecords(self, rand, self.supports)
+        self.records = DatabaseRecords(self, rand, self.supports, self.were_all_upgraded)
         self.sharded = ShardedDatabases(self)
         self.files = InstanceFiles(self)
         self.definitions = Definitions(self, self.supports)

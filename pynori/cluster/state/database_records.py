@@ -26,10 +26,17 @@ class DatabaseRecords:
     it says otherwise.
     """
 
-    def __init__(self, replica: Replica, rand: Rand, supports: Callable[[int], Awaitable[bool]]) -> None:
-        """`supports` tells whether all nodes know the commands of a level."""
+    def __init__(
+        self,
+        replica: Replica,
+        rand: Rand,
+        supports: Callable[[int], Awaitable[bool]],
+        were_all_upgraded: Callable[[int], bool],
+    ) -> None:
+        """`supports` tells whether all nodes know a level, and `were_all_upgraded` whether they did when last heard."""
         self._replica = replica
         self._supports = supports
+        self._were_all_upgraded = were_all_upgraded
         self._rand = rand
         # A lock for each record, so that this node's updates do not conflict and have to be repeated. A lock disappears
         # when nobody uses it.
@@ -113,12 +120,12 @@ class DatabaseRecords:
     # ------------------------------------------------------------ changing
 
     async def create(
-        self, given: dict[str, Any], replication_factor: int, added: Sequence[str] = ()
+        self, given: dict[str, Any], replication_factor: int, holders: Sequence[str] = ()
     ) -> tuple[int, Record]:
         """Create a database on the nodes that `given` names, and on others up to the replication factor.
 
-        Returns the raft index and the complete record. Each node creates its own files afterwards. An instance on one
-        of the nodes `added` is not a founder.
+        Returns the raft index and the complete record. Each node creates its own files afterwards. `holders` have
+        said that they have a folder of that name, so an instance beside theirs is not a founder.
 
         Raises: AlreadyExists; InvalidArgument if the cluster has too few nodes.
         """
@@ -132,8 +139,13 @@ class DatabaseRecords:
         # Nodes that are still catching up come last. Among equals this node comes first, since the client knows it.
         candidates = sorted(nodes, key=lambda tag: (nodes[tag]["role"] == topology.PROMOTABLE, tag != own_tag))
         record = records.new_record(given, named, ids)
+        # This covers folders of which the state has no note. With a note, the command decides who joins late.
+        eligible = named if len(named) >= replication_factor else candidates
+        added = [tag for tag in eligible if tag not in holders] if set(eligible) & set(holders) else []
         record = database_topology.in_record(record, database_topology.with_added(Topology.of_record(record), added))
         fields = {"record": record, "factor": replication_factor, "candidates": candidates, "away": replica.away()}
+        if holders:
+            fields["holders"] = list(holders)
         index, _ = await replica.driver.propose("database.create", fields, 2)
         return index, records.complete(replica.record(record["DatabaseName"]))
 
@@ -192,6 +204,8 @@ class DatabaseRecords:
         if await self._supports(Feature.GUARDED_REMOVALS):
             fields = {"name": name, "node": tag, "keeper": step.keeper, "expected_index": before.stamp}
             fields |= {"hard": hard, "covered": step.covered, "shrinks": shrinks, "reason": reason, "at": at}
+            if not hard and await self._can_note_kept_files():
+                fields["notes_kept_files"] = True
             await self._replica.driver.propose("database.remove_instance", fields)
             return
         # Some node is too old for that command, so use earlier ones. Of those, only the supervisor's both checks the
@@ -230,6 +244,10 @@ class DatabaseRecords:
         fields: dict[str, Any] = {"name": name, "hard": hard, "nodes": nodes, "spared": spared or []}
         if keeps_permissions:
             fields["keeps_permissions"] = True
+        # This node spares itself only if it runs in memory, and then it has no files to keep.
+        keeps_files = not hard or any(tag != self._replica.node_tag for tag in fields["spared"])
+        if keeps_files and await self._can_note_kept_files():
+            fields["notes_kept_files"] = True
         version = 2
         if expected_index is not None and await self._supports(Feature.GUARDED_REMOVALS):
             version = 3
@@ -237,6 +255,10 @@ class DatabaseRecords:
         index, existed = await self._replica.driver.propose("database.delete", fields, version)
         await self.purge()
         return index, bool(existed)
+
+    async def _can_note_kept_files(self) -> bool:
+        """Return whether all nodes would store the note, including those that are down now."""
+        return self._were_all_upgraded(Feature.KEPT_FILES) or await self._supports(Feature.KEPT_FILES)
 
     async def purge(self) -> None:
         """Remove the values that deleted databases have left, in steps, so that other commands can come in between."""

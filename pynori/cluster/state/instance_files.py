@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from pynori.cluster.commands import instance_files
+from pynori.cluster.commands import instance_files, kept_files
 from pynori.cluster.model import records
 from pynori.cluster.state.replica import Replica
 
@@ -62,7 +62,17 @@ class InstanceFiles:
             fields = {"name": name, "node": tag, "deletion": deletion}
             await self._replica.driver.propose("database.deleted", fields, 2)
 
-    # ------------------------------------------------------------ both
+    # ------------------------------------------------------------ kept
+
+    def kept_on(self, name: str) -> dict[str, int]:
+        """Return the nodes on which a deletion has kept files of an unsharded database, each with its raft index."""
+        return dict(self._replica.tables["cluster"].get(kept_files.PREFIX + name.lower(), {}))
+
+    async def forget_kept(self, name: str, deletions: dict[str, int]) -> None:
+        """Tell the cluster that the files of these entries of `kept_on` are gone."""
+        await self._replica.driver.propose("database.forget_files", {"name": name, "deletions": deletions})
+
+    # ------------------------------------------------------------ to make or remove
 
     def noted_here(self) -> list[str]:
         """Lower-case names of the databases for which this node has still to make or remove files, or to say so."""

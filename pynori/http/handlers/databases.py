@@ -43,7 +43,7 @@ from pynori.server.parts.tenants.settings import operators_settings, stated_limi
 from pynori.server.sample.shop import load_shop
 from pynori.server.sample.trading_house import fill_sample
 from pynori.server.sharding.changes import asks_for_shards, with_default_shards, with_shards
-from pynori.server.sharding.kept_folders import kept_shards, nodes_to_fill, refuse_unsharded_folder
+from pynori.server.sharding.kept_folders import find_holders, kept_shards, refuse_unsharded_folder
 from pynori.server.sharding.status import shown_record, summary
 
 # The server alone writes these, and clients send them back in another form.
@@ -165,19 +165,19 @@ async def create(request: Request) -> Response:
         return json_response(updated, status=201)
     copies = await _choose_replication_factor(request)
     record = with_default_shards(record, request.server.settings.default_shard_count)
-    to_fill: list[str] = []
+    holders: list[str] = []
     if not records.has(name):
         state, network = request.server.state, request.server.sharding.network
         if earlier_shards := await kept_shards(state, network, name):
             record, copies = with_shards(record, earlier_shards), 1
         elif asks_for_shards(record):
             await refuse_unsharded_folder(state, network, name)
-        else:
-            to_fill = await nodes_to_fill(state, network, name, Topology.of_record(record).members, copies)
+        elif max(len(Topology.of_record(record).members), copies) > 1:
+            holders = await find_holders(state, network, name)
     if asks_for_shards(record):
         created = await request.server.sharding.changes.create(record, copies)
     else:
-        created = await request.server.databases.create(record, copies, to_fill)
+        created = await request.server.databases.create(record, copies, holders)
     return json_response(
         {
             "RaftCommandIndex": created.raft_index,

@@ -156,11 +156,11 @@ class Databases(OpenDatabases):
     # ------------------------------------------------------------ changing
 
     async def create(
-        self, record: dict[str, Any], replication_factor: int, to_fill: Sequence[str] = ()
+        self, record: dict[str, Any], replication_factor: int, holders: Sequence[str] = ()
     ) -> CreatedDatabase:
         """Make a database from what a client gave as its record. Raises: AlreadyExists, InvalidName.
 
-        An instance on one of the nodes `to_fill` joins late, because other nodes have kept files of the database.
+        `holders` are the nodes that have said that they have kept files of the database.
         """
         record = await self.checked(record)
         name = record["DatabaseName"]
@@ -169,7 +169,7 @@ class Databases(OpenDatabases):
                 record = await self.keys.placed(record, replication_factor)
             await self.loading.make_room(name, open_files.needed_by(1 + len(record["Indexes"]), is_encrypted))
         async with self.turn(name):
-            raft_index, stored_record = await self._state.records.create(record, replication_factor, to_fill)
+            raft_index, stored_record = await self._state.records.create(record, replication_factor, holders)
             await self._create_here(stored_record)
         if not stored_record["Disabled"]:
             await self.made_elsewhere(name)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
-from itertools import compress
 from typing import Any, Final
 
 from pynori.cluster.model import sharding, topology
@@ -52,39 +51,41 @@ async def kept_shards(state: ClusterState, network: Network, name: str) -> list[
 
 
 async def refuse_unsharded_folder(state: ClusterState, network: Network, name: str) -> None:
-    """Raise OperationFailed if a deleted unsharded database has left its folder, which shards would not use."""
-    if holders := await _nodes_with_folder(state, network, name, None):
+    """Raise OperationFailed if a deleted unsharded database may have left its folder, which shards do not use."""
+    if holders := await find_holders(state, network, name, None):
         raise OperationFailed(
             f"a deleted database '{name}' has left its folder on node {', '.join(holders)}. To use it, create the "
             "database on that node without shards, and divide it. Otherwise move the folder away."
         )
+    if silent_nodes := state.files.kept_on(name):
+        raise OperationFailed(
+            f"node {', '.join(sorted(silent_nodes))} may have kept the folder of a deleted database '{name}', and does "
+            "not respond. Start or remove that node first."
+        )
 
 
-async def nodes_to_fill(state: ClusterState, network: Network, name: str, named: list[str], factor: int) -> list[str]:
-    """Return the nodes on which an instance of a new database would lack the documents that another one has kept.
+async def find_holders(
+    state: ClusterState, network: Network, name: str, timeout_s: float | None = RESPONSE_S_MAX
+) -> list[str]:
+    """Return the nodes that say in time that they have the folder of an unsharded database.
 
-    The database will have instances on the `named` nodes, and on others up to the replication `factor`.
+    A node that says that it has none is taken out of the cluster's note of kept files. A silent one stays in it, and
+    so makes the members of the new database wait (`cluster/commands/kept_files.py`).
     """
-    if max(len(named), factor) <= 1:
-        return []
-    candidates = named if len(named) >= factor else list(topology.nodes(state.topology))
-    holders = await _nodes_with_folder(state, network, name, RESPONSE_S_MAX)
-    empty_nodes = [node for node in candidates if node not in holders]
-    return [] if empty_nodes == candidates else empty_nodes
-
-
-async def _nodes_with_folder(state: ClusterState, network: Network, name: str, timeout_s: float | None) -> list[str]:
-    """Return the nodes that say in time that they have the folder of an unsharded database."""
     check_name(name)
 
-    async def has_folder(node: str) -> bool:
+    async def has_folder(node: str) -> bool | None:
         with suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(timeout_s):
                 return bool(await network.send(Instance(node, name, ""), CALL, ()))
-        return False
+        return None
 
+    deletions = state.files.kept_on(name)
     nodes = list(filter(network.is_reachable, topology.nodes(state.topology)))
-    return list(compress(nodes, await together(map(has_folder, nodes))))
+    responses = dict(zip(nodes, await together(map(has_folder, nodes)), strict=True))
+    if outdated := {node: index for node, index in deletions.items() if responses.get(node) is False}:
+        await state.files.forget_kept(name, outdated)
+    return [node for node in nodes if responses[node]]
 
 
 async def _with_holders(state: ClusterState, network: Network, name: str, shard: Mapping[str, Any]) -> dict[str, Any]:

@@ -1,0 +1,74 @@
+"""Remembers on which nodes a deletion has kept the files of an unsharded database.
+
+A new database of that name takes over those files, so its other instances have yet to be filled. The note lets the
+cluster know that even while the nodes with the files are down.
+
+A note is {tag: raft index of the deletion}, and names only nodes of the cluster that have no instance of the database.
+Storing one sets level 5. Commands of earlier levels may therefore act on a note: no older node applies them beside one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import Final
+
+from pynori.cluster.commands import levels
+from pynori.cluster.commands.levels import Feature
+from pynori.cluster.commands.view import Fields, View
+from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model.database_topology import Topology
+from pynori.cluster.model.records import Record
+
+PREFIX: Final = "kept_files/"  # before the lower-case name of a database, in the table `cluster`
+
+
+def note(view: View, record: Record, nodes: Collection[str], index: int) -> None:
+    """Note that the deletion with this raft index keeps the files of the instances on `nodes`."""
+    if not nodes or sharding.is_shard(record):
+        return
+    name = record["DatabaseName"]
+    view.put("cluster", PREFIX + name.lower(), _deletions(view, name) | dict.fromkeys(nodes, index))
+    levels.note_level(view, Feature.KEPT_FILES)
+
+
+def with_late_joiners(view: View, name: str, placed: Topology, holders: Iterable[str]) -> Topology:
+    """Return the topology of a new database, in which the members that may lack kept documents join late.
+
+    `holders` have said that they have a folder. Only those with the newest files are founders. A noted node that has
+    not responded makes the others wait, and waits too, because its folder may have been moved away.
+    """
+    deletions = {tag: index for tag, index in _deletions(view, name).items() if tag in placed.members}
+    if not deletions or len(placed.members) == 1:
+        return placed
+    last_deletion = max(deletions.values())
+    founders = {tag for tag in holders if deletions.get(tag) == last_deletion}
+    return database_topology.with_added(placed, [tag for tag in placed.members if tag not in founders])
+
+
+def forget_missing(view: View, fields: Fields, index: int) -> None:
+    """Forget kept files that their nodes no longer have, unless a later deletion has kept new ones.
+
+    fields: name; deletions, the part of the note for those nodes, as it was before they were asked.
+    """
+    current = _deletions(view, fields["name"])
+    forget(view, fields["name"], [tag for tag, deletion in fields["deletions"].items() if current.get(tag) == deletion])
+
+
+def forget_node(view: View, tag: str) -> None:
+    """Forget all kept files of a node that has left the cluster."""
+    for key in view.keys("cluster", PREFIX):
+        forget(view, key.removeprefix(PREFIX), [tag])
+
+
+def forget(view: View, name: str, nodes: Collection[str]) -> None:
+    """Take nodes out of the note of a database."""
+    deletions = _deletions(view, name)
+    remaining = {tag: index for tag, index in deletions.items() if tag not in nodes}
+    if not remaining:
+        view.delete("cluster", PREFIX + name.lower())
+    elif remaining != deletions:
+        view.put("cluster", PREFIX + name.lower(), remaining)
+
+
+def _deletions(view: View, name: str) -> dict[str, int]:
+    return view.get("cluster", PREFIX + name.lower()) or {}

@@ -1,0 +1,176 @@
+"""The cluster remembers where a deletion has kept files, and does not take the silence of such a node for "no"."""
+
+import asyncio
+import json
+import shutil
+
+import pytest
+
+from pynori.cluster.model.hand_over import Terms
+from pynori.cluster.state import cluster_state
+from pynori.server.sharding import kept_folders
+from tests.cluster.cluster_of_nodes import make_leader, run
+from tests.cluster.test_checked_transactions import GOLDEN
+from tests.cluster.test_checked_versions import (
+    assert_checks_nothing,
+    assert_checks_with_the_document,
+    let_the_wait_end,
+    replication_of,
+)
+from tests.cluster.test_unfilled_instances import api_of, opened_on, start_with_a_document
+from tests.waiting import until
+
+SHARDED = {"Sharding": {"Shards": {"0": {"Members": ["B"]}}}}
+
+
+async def keep_files_on_a(cluster):
+    a, b, c = await start_with_a_document(cluster)
+    await a.server.databases.delete(["db"], hard=False)
+    await make_leader(b, [a, c])
+    await b.state.driver.read_barrier()
+    return a, b, c
+
+
+async def create(node, members, name="db"):
+    """Create a disabled database, which does not wait for the files of its members, and return its founders."""
+    record = {"Disabled": True, "Topology": {"Members": list(members)}}
+    await api_of(node).json("PUT", f"/admin/databases?name={name}", record, 201)
+    return "".join(filter(node.state.records.topology(name).is_founder, members))
+
+
+def lose_questions(asker, tag):
+    """Let the questions for a folder that one node sends to another hang."""
+    network = asker.server.sharding.network
+    send = network.send
+
+    def send_or_hang(instance, call, *arguments):
+        is_lost = call == kept_folders.CALL and instance.node == tag
+        return asyncio.Event().wait() if is_lost else send(instance, call, *arguments)
+
+    network.send = send_or_hang
+
+
+@pytest.mark.parametrize("returns", [True, False], ids=["returns", "is_removed"])
+def test_an_empty_member_waits_for_a_holder_that_was_down_at_the_creation(tmp_path, returns):
+    async def steps(cluster):
+        a, b, _ = await keep_files_on_a(cluster)
+        await cluster.stop(a)
+        await create(b, "BA")
+        await b.server.databases.set_disabled("db", False)
+        await until(lambda: opened_on(b))
+        await let_the_wait_end(b)
+        await assert_checks_nothing(b)
+        assert not b.state.files.kept_on("db")
+        if returns:
+            cluster.nodes.append(await a.start())
+            await assert_checks_with_the_document(b)
+            await assert_checks_with_the_document(a)
+        else:
+            await b.server.nodes.remove("A", force=True)
+            await until(lambda: replication_of(b).completeness.is_complete)
+
+    run(tmp_path, steps)
+
+
+def test_a_node_that_hangs_holds_up_only_the_database_whose_files_it_has_kept(tmp_path):
+    async def steps(cluster):
+        _, b, _ = await keep_files_on_a(cluster)
+        lose_questions(b, "A")
+        assert await create(b, "ABC", "other") == "ABC"
+        assert await create(b, "ABC", "DB") == ""
+
+    run(tmp_path, steps)
+
+
+def test_members_wait_although_the_proposer_knew_of_no_kept_files(tmp_path):
+    async def steps(cluster):
+        _, b, _ = await keep_files_on_a(cluster)
+        await b.state.records.create({"DatabaseName": "db"}, 3)
+        assert not b.state.records.topology("db").is_founder("B")
+
+    run(tmp_path, steps)
+
+
+def test_only_the_holder_of_the_newest_files_is_a_founder(tmp_path):
+    async def steps(cluster):
+        a, _, _ = await cluster.of(3)
+        await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A", "B"]}}, 2)
+        await a.server.databases.remove_instances("db", ["B"], Terms(keeps_files=True))
+        await a.server.databases.delete(["db"], hard=False)
+        assert a.state.files.kept_on("db").keys() == {"A", "B"}
+        assert await create(a, "ABC") == "A"
+
+    run(tmp_path, steps)
+
+
+def test_a_folder_that_was_moved_away_makes_no_member_wait(tmp_path):
+    async def steps(cluster):
+        a, _, _ = await keep_files_on_a(cluster)
+        shutil.move(a.server.databases.files.path("db"), tmp_path / "moved")
+        assert await create(a, "AB") == "AB"
+
+    run(tmp_path, steps)
+
+
+def test_the_note_outlives_a_database_on_other_nodes_until_its_node_gets_an_instance(tmp_path):
+    async def steps(cluster):
+        _, b, _ = await keep_files_on_a(cluster)
+        assert await create(b, "BC") == "BC"
+        await b.server.databases.delete(["db"], hard=True)
+        await b.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["B"]}}, 1)
+        assert b.state.files.kept_on("db").keys() == {"A"}
+        await b.server.databases.add_instance("db", "A", None)
+        assert not b.state.files.kept_on("db")
+
+    run(tmp_path, steps)
+
+
+def test_a_creation_that_fails_notes_the_files_of_the_other_members_again(tmp_path, monkeypatch):
+    async def fail(*arguments, **options):
+        raise OSError("the disk has failed")
+
+    async def steps(cluster):
+        _, b, _ = await keep_files_on_a(cluster)
+        monkeypatch.setattr(b.server.databases.files, "open", fail)
+        with pytest.raises(OSError, match="has failed"):
+            await b.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["B", "A"]}}, 2)
+        assert b.state.files.kept_on("db").keys() == {"A"}
+
+    run(tmp_path, steps)
+
+
+def test_shards_are_refused_until_a_holder_that_is_down_has_been_removed(tmp_path):
+    async def steps(cluster):
+        a, b, _ = await keep_files_on_a(cluster)
+        await cluster.stop(a)
+        refusal = await api_of(b).json("PUT", "/admin/databases?name=db", SHARDED, 500)
+        assert "node A may have kept" in refusal["Message"]
+        await b.server.nodes.remove("A", force=True)
+        await api_of(b).json("PUT", "/admin/databases?name=db", SHARDED, 201)
+
+    run(tmp_path, steps)
+
+
+def test_beside_older_nodes_nothing_is_noted_and_the_responses_decide(tmp_path, monkeypatch):
+    monkeypatch.setattr(cluster_state, "LEVEL", 4)
+
+    async def steps(cluster):
+        a, _, _ = await keep_files_on_a(cluster)
+        assert not a.state.files.kept_on("db")
+        assert await create(a, "AB") == "A"
+        assert a.state.used_level < 5
+
+    run(tmp_path, steps)
+
+
+def test_the_golden_commands_note_files_and_do_not_forget_those_of_a_later_deletion(tmp_path):
+    async def steps(cluster):
+        node = await cluster.add()
+        golden = json.loads(GOLDEN.read_text())
+        await create(node, "A")
+        index, _ = await node.state.driver.propose("database.delete", golden["database.delete"], 2)
+        await node.state.driver.propose("database.forget_files", golden["database.forget_files"])
+        assert node.state.files.kept_on("db") == {"A": index}
+        assert node.state.used_level == 5
+
+    run(tmp_path, steps)
