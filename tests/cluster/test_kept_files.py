@@ -17,7 +17,7 @@ from tests.cluster.test_checked_versions import (
     let_the_wait_end,
     replication_of,
 )
-from tests.cluster.test_unfilled_instances import api_of, opened_on, start_with_a_document
+from tests.cluster.test_unfilled_instances import api_of, opened_on, put, start_with_a_document
 from tests.waiting import until
 
 SHARDED = {"Sharding": {"Shards": {"0": {"Members": ["B"]}}}}
@@ -72,6 +72,29 @@ def test_an_empty_member_waits_for_a_holder_that_was_down_at_the_creation(tmp_pa
     run(tmp_path, steps)
 
 
+def test_a_holder_that_lagged_at_the_deletion_waits_for_the_other(tmp_path):
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        await make_leader(c, [a, b])
+        await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A", "B"]}}, 2)
+        await until(lambda: opened_on(b))
+        await cluster.stop(b)
+        await put(a, "users/1", by="first")
+        await a.server.databases.delete(["db"], hard=False)
+        cluster.nodes.append(await b.start())
+        await until(lambda: b.state.files.kept_on("db"))
+        await cluster.stop(a)
+        assert await create(b, "BA") == ""
+        await b.server.databases.set_disabled("db", False)
+        await until(lambda: opened_on(b))
+        await let_the_wait_end(b)
+        await assert_checks_nothing(b)
+        cluster.nodes.append(await a.start())
+        await assert_checks_with_the_document(b)
+
+    run(tmp_path, steps)
+
+
 def test_a_node_that_hangs_holds_up_only_the_database_whose_files_it_has_kept(tmp_path):
     async def steps(cluster):
         _, b, _ = await keep_files_on_a(cluster)
@@ -91,14 +114,14 @@ def test_members_wait_although_the_proposer_knew_of_no_kept_files(tmp_path):
     run(tmp_path, steps)
 
 
-def test_only_the_holder_of_the_newest_files_is_a_founder(tmp_path):
+def test_none_of_several_holders_is_a_founder(tmp_path):
     async def steps(cluster):
         a, _, _ = await cluster.of(3)
         await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A", "B"]}}, 2)
         await a.server.databases.remove_instances("db", ["B"], Terms(keeps_files=True))
         await a.server.databases.delete(["db"], hard=False)
         assert a.state.files.kept_on("db").keys() == {"A", "B"}
-        assert await create(a, "ABC") == "A"
+        assert await create(a, "ABC") == ""
 
     run(tmp_path, steps)
 

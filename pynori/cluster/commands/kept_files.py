@@ -34,15 +34,25 @@ def note(view: View, record: Record, nodes: Collection[str], index: int) -> None
 def with_late_joiners(view: View, name: str, placed: Topology, holders: Iterable[str]) -> Topology:
     """Return the topology of a new database, in which the members that may lack kept documents join late.
 
-    `holders` have said that they have a folder. Only those with the newest files are founders. A noted node that has
-    not responded makes the others wait, and waits too, because its folder may have been moved away.
+    `holders` have said that they have a folder. A noted node that has not responded makes the others wait, and waits
+    too, because its folder may have been moved away.
     """
-    deletions = {tag: index for tag, index in _deletions(view, name).items() if tag in placed.members}
-    if not deletions or len(placed.members) == 1:
+    noted = _deletions(view, name).keys() & set(placed.members)
+    if not noted or len(placed.members) == 1:
         return placed
-    last_deletion = max(deletions.values())
-    founders = {tag for tag in holders if deletions.get(tag) == last_deletion}
-    return database_topology.with_added(placed, [tag for tag in placed.members if tag not in founders])
+    return database_topology.with_added(placed, late_joiners(placed.members, holders, noted))
+
+
+def late_joiners(nodes: Collection[str], holders: Iterable[str], noted: Iterable[str] = ()) -> list[str]:
+    """Return those of a new database's nodes that may lack a document which one of them has kept.
+
+    Kept files prove nothing about each other: any may have lagged, and the transactions that it had yet to apply went
+    with the old database. So a node is a founder only if no other one has files.
+    """
+    holding = set(holders).intersection(nodes)
+    with_files = holding.union(noted)
+    founders = holding if len(with_files) == 1 else set()
+    return [tag for tag in nodes if tag not in founders] if with_files else []
 
 
 def forget_missing(view: View, fields: Fields, index: int) -> None:

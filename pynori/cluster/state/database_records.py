@@ -8,7 +8,7 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from pynori import limits
-from pynori.cluster.commands import supervisor
+from pynori.cluster.commands import kept_files, supervisor
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model import database_topology, records, sharding, topology
 from pynori.cluster.model.database_topology import Topology
@@ -141,7 +141,7 @@ class DatabaseRecords:
         record = records.new_record(given, named, ids)
         # This covers folders of which the state has no note. With a note, the command decides who joins late.
         eligible = named if len(named) >= replication_factor else candidates
-        added = [tag for tag in eligible if tag not in holders] if set(eligible) & set(holders) else []
+        added = kept_files.late_joiners(eligible, holders)
         record = database_topology.in_record(record, database_topology.with_added(Topology.of_record(record), added))
         fields = {"record": record, "factor": replication_factor, "candidates": candidates, "away": replica.away()}
         if holders:
