@@ -35,6 +35,7 @@ cdef enum CommandKind:
     COMMAND_RECEIPT = 10               # keep results under a request id (writer/receipts.pyx); there is no id
     COMMAND_DELETE_PREFIX = 11         # delete the documents whose keys begin with the body; there is no id
     COMMAND_DEPART = 12                # note that the id has left the collection, as another instance has seen
+    COMMAND_GUARD = 13                 # writer/guards.pyx; the body is an etag and a collection's key; it has no result
 
 cdef enum:
     REFUSAL_NO_DOCUMENT = 1            # ErrorDetail.offset of a COMMAND_EXTEND: a key of pynori.errors.REFUSALS

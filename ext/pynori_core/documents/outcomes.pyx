@@ -200,7 +200,7 @@ cdef object command_exception(const CommandFailure* failure, const uint8_t* comm
     id = decode(command.id, command.header.id_size)
     if command.header.kind == COMMAND_EXTEND:
         exception.refusal = failure.detail.offset
-    elif failure.code == E_INVALID or failure.code == E_TOO_LARGE:
+    elif failure.code == E_INVALID or failure.code == E_TOO_LARGE or command.header.kind == COMMAND_GUARD:
         return exception
     elif failure.code == E_CONFLICT:
         seen = vector_text(failure.actual, <int>failure.actual_count)

@@ -8,7 +8,7 @@ from libc.stdint cimport uint32_t, uint64_t
 
 from pynori_core.base cimport E_FOREIGN, E_TOO_LARGE, OK, error_set, output_clear, unlikely
 from pynori_core.documents cimport (
-    COMMAND_CHECK, COMMAND_DELETE, COMMAND_DELETE_PREFIX, COMMAND_DEPART, COMMAND_EXTEND, COMMAND_KNOWN,
+    COMMAND_CHECK, COMMAND_DELETE, COMMAND_DELETE_PREFIX, COMMAND_DEPART, COMMAND_EXTEND, COMMAND_GUARD, COMMAND_KNOWN,
     COMMAND_POSITION, COMMAND_PUT, COMMAND_RECEIPT, COMMAND_RESOLVE, COMMAND_VERSION, Command, command_bucket,
     command_decode, has_bucket,
 )
@@ -56,6 +56,8 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             code = delete_prefix(writer, &command, results, failure)
         elif command.header.kind == COMMAND_DEPART:
             code = depart(writer, &command, results)
+        elif command.header.kind == COMMAND_GUARD:
+            code = guard_check(writer, &command, failure)
         else:
             code = purge(writer, &command, results)
         if unlikely(writer.deferred.size != 0) and code == OK and position + command.header.size == size:
