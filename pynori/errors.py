@@ -302,6 +302,15 @@ class CounterMoved(ConcurrencyError):
     code = "counter_moved"
 
 
+class GuardsNotSupported(ConcurrencyError):
+    """A transaction has moved to a database that cannot guard its queries. Its next attempt guards only documents."""
+
+    code = "guards_not_supported"
+
+    def __init__(self, message: str = "the transaction has moved to a database that cannot guard its queries") -> None:
+        super().__init__(message)
+
+
 class PreconditionFailed(Conflict):
     """A condition of the request, such as `If-None-Match: *`, does not hold for what is stored."""
 

@@ -8,7 +8,7 @@ from functools import partial
 from types import UnionType
 from typing import Any, Self, TypeVar, overload
 
-from pynori.api.aio_calls import AsyncWatch, Calls, awaited, immediate, like
+from pynori.api.aio_calls import AsyncWatch, Calls, awaited, has_precedence, immediate, like
 from pynori.api.aio_collection import AsyncBatch, AsyncCollection
 from pynori.api.aio_session import AsyncSession
 from pynori.api.collection import Unique, collection_of
@@ -155,6 +155,9 @@ class AsyncDatabase:
         """As `Database.transaction`, for a coroutine function that takes an `AsyncSession`."""
         for attempt in attempts(self.sync.connected, self.session_hooks):
             session = AsyncSession(attempt.session, self._calls)
+            if attempt.precedence.is_due:
+                await self._calls(attempt.precedence.take)
+            token = has_precedence.set(bool(attempt.precedence.id))
             try:
                 result = await attempt.run_async(partial(function, session))
             except Exception as error:
@@ -163,6 +166,10 @@ class AsyncDatabase:
             else:
                 if await session._in_turn(attempt.commit):
                     return result
+            finally:
+                if attempt.precedence.id:
+                    self._calls.begin_urgently(attempt.precedence.end)
+                has_precedence.reset(token)
             await asyncio.sleep(attempt.pause_ms / 1_000)
         raise AssertionError("the last try returns or raises")
 

@@ -25,6 +25,7 @@ from pynori.runtime.scheduling.threads import Pool
 T = TypeVar("T")
 P = ParamSpec("P")
 F = TypeVar("F", bound=Callable[..., Any])
+has_precedence = contextvars.ContextVar("has_precedence", default=False)  # within such an attempt of a transaction
 
 
 def like(blocking: Callable[..., Any]) -> Callable[[F], F]:
@@ -76,6 +77,8 @@ class Calls:
 
     def __init__(self) -> None:
         self._pool = Pool(limits.ASYNC_THREADS_MAX, "pynori-call")
+        # Writes that wait for a transaction may occupy all threads of the first pool.
+        self._urgent_pool = Pool(limits.ASYNC_THREADS_MAX, "pynori-call")
         self._first: set[Future[Any]] = set()
         self._turn: AbstractContextManager[object] = nullcontext()
 
@@ -94,7 +97,8 @@ class Calls:
             with self._turn:
                 return call(*arguments, **keywords)
 
-        return await asyncio.wrap_future(self._pool.submit(contextvars.copy_context().run, run))
+        pool = self._urgent_pool if has_precedence.get() else self._pool
+        return await asyncio.wrap_future(pool.submit(contextvars.copy_context().run, run))
 
     async def read(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> T:
         """Run a call that only reads. If the coroutine is cancelled, the call is cancelled too."""
@@ -112,6 +116,10 @@ class Calls:
         future.add_done_callback(self._first.discard)
         return future
 
+    def begin_urgently(self, call: Callable[[], object]) -> None:
+        """Start a call for which writes may be waiting, without awaiting it."""
+        self._urgent_pool.submit(call)
+
     async def each(self, begin: Callable[[], Iterator[T]]) -> AsyncIterator[T]:
         """Yield the items of the blocking iterator that `begin` returns. They are fetched in chunks, in a thread."""
         items = await self(begin)
@@ -121,6 +129,7 @@ class Calls:
 
     def close(self) -> None:
         self._pool.shutdown(wait=False)
+        self._urgent_pool.shutdown(wait=False)
 
 
 class AsyncWatch(AsyncIterator[Change[T]]):

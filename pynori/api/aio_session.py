@@ -8,7 +8,8 @@ method.
 from __future__ import annotations
 
 import threading
-from collections.abc import Awaitable, Callable, Generator, Iterable
+from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping
+from decimal import Decimal
 from typing import Any, Self, TypeVar, overload
 
 from pynori.api.aio_calls import Calls, immediate, like
@@ -135,6 +136,20 @@ class AsyncSession:
     @like(Session.put)
     async def put(self, value: Any, *, id: Key | None = None, collection: str | Typed[Any] | None = None) -> str:
         return await self._in_turn(lambda: self.sync.put(value, id=id, collection=_sync(collection)))
+
+    @like(Session.update)
+    async def update(
+        self, kind: str | Typed[Any], id: Key, values: Mapping[Any, Any] | None = None, /, **fields: Any
+    ) -> None:
+        await self._in_turn(lambda: self.sync.update(_sync(kind), id, values, **fields))
+
+    @like(Session.increment)
+    async def increment(self, kind: str | Typed[Any], id: Key, /, **amounts: int | float | Decimal) -> None:
+        await self._in_turn(lambda: self.sync.increment(_sync(kind), id, **amounts))
+
+    @like(Session.refresh)
+    async def refresh(self, value: T) -> T:
+        return await self._in_turn(lambda: self.sync.refresh(value))
 
     @like(Session.delete)
     async def delete(self, what: object) -> None:

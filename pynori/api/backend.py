@@ -7,101 +7,52 @@ open, and `client/backend.py` for servers. Any thread may call a backend. Its me
 
 A backend answers *questions*, which are a `Load` or a `Query`, and writes a `Transaction`, which is a list of
 `Command`s. `Operations` has everything else that it can do.
-
-`Connected` wraps the backend of an open database, and has the logic that is the same for all backends: declaring unique
-fields, deleting expired documents that are in the way of a write, tracking what the function of `Database.transaction`
-reads (`Running`), and reconnecting after a fork or in another process.
 """
 
 from __future__ import annotations
 
-import atexit
-import os
 import socket
 import threading
-import warnings
 import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, suppress
-from contextvars import ContextVar
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import msgspec
 
-import pynori
 from pynori import limits
-from pynori.api.document import METADATA, Document, body_of, is_due, stored_members
-from pynori.api.names import folded, is_possible_id
-from pynori.api.options import Options
+from pynori.api.document import METADATA, Document, body_of, stored_members
+from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument, Stored, Written
 from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
 from pynori.documents.wire import ChangePage, SeriesArrays
 from pynori.errors import (
     ConcurrencyError,
     DocumentConflict,
-    DuplicateValue,
     InvalidArgument,
     LimitExceeded,
-    OperationFailed,
     TimeoutExpired,
     engine_errors,
     from_engine,
     with_our_errors,
 )
-from pynori.runtime.scheduling.threads import run_aside
 from pynori.runtime.system.rand import SystemRand
 from pynori.runtime.threadsafe.locking import Locked
-from pynori.runtime.threadsafe.weak_set import SharedWeakSet
 from pynori.runtime.time.backoff import Backoff
 
 if TYPE_CHECKING:
     from pynori_core.documents import Batch
 
+    from pynori.documents.guards import Guards, PrecedenceRequest
     from pynori.documents.statistics import DatabaseStatistics
 
 T = TypeVar("T")
-CANDIDATES_COUNTED_AT_CLOSE_MAX = 100_000  # about a second
-TOO_MANY_OUTSIDE_READS = (
-    "a transaction has read more than TRANSACTION_OUTSIDE_READS_MAX documents past its session, and does not guard "
-    "further ones. Read through the session."
-)
 HANDED_OVER = "the batch is already committed. Start a new batch."
 # The unique rules of a database. By lower-case collection, each tuple of fields that are unique together, with the name
 # of its index.
 Rules = dict[str, dict[tuple[str, ...], str]]
-Declaration = tuple[str, tuple[str, ...]]  # A collection, and fields that are unique together in it.
 Amounts = Sequence[tuple[str, float, float]]  # a property, what is added to it, and its value while it has none
-# The calls of `Database.transaction` whose functions this thread or task is inside, innermost last.
-running_transactions: ContextVar[tuple[Running, ...]] = ContextVar("running_transactions", default=())
-
-
-class Running:
-    """The state of a `Database.transaction` while its function runs.
-
-    `reads` maps the lower-case id of each document that the function has read to its change vector, or to "" if there
-    was no such document. An *outside read* is one that the function made without its session, for example with
-    `db.get`.
-    """
-
-    def __init__(self, database: Connected, reads: dict[str, str]) -> None:
-        self.database: Connected | None = database  # None once the function has ended, which its tasks may outlive
-        self.reads = reads
-        # The id of a document that the function has read, and then overwritten outside the transaction.
-        self.overwritten_id = ""
-        self.outside_ids: set[str] = set()  # The ids in `reads` that were first read by an outside read.
-        self._has_warned = False
-
-    def note_outside(self, id: str, change_vector: str) -> None:
-        """Record an outside read, so that the commit checks it. Beyond a limit, warn once and record no more."""
-        if (key := folded(id)) in self.reads or not (change_vector or is_possible_id(key)):
-            return
-        if len(self.outside_ids) < limits.TRANSACTION_OUTSIDE_READS_MAX:
-            self.reads[key] = change_vector
-            self.outside_ids.add(key)
-        elif not self._has_warned:
-            self._has_warned = True
-            warnings.warn(TOO_MANY_OUTSIDE_READS, RuntimeWarning, stacklevel=1)
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -114,24 +65,26 @@ class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_generated: bool = False  # The id was generated for this put, so no other client has it.
 
 
-WriteCheck = Callable[["Connected", Sequence[Command]], None]
-
-
 class Transaction:
     """Commands that are written together. A transaction can be written only once.
 
     `checks` maps ids to the change vectors that those documents must have, or to "" if they must not exist. With
     `is_native`, the engine's batch is built as the commands are added, so an invalid command fails at once instead of
-    at the write.
+    at the write. `guards` has the further conditions of a `Database.transaction`.
     """
 
-    __slots__ = ("_adding", "_is_closed", "_native", "checks", "commands", "size_bytes")
+    __slots__ = ("_adding", "_is_closed", "_native", "checks", "commands", "guards", "size_bytes")
 
     def __init__(
-        self, commands: Iterable[Command] = (), checks: dict[str, str] | None = None, is_native: bool = False
+        self,
+        commands: Iterable[Command] = (),
+        checks: dict[str, str] | None = None,
+        is_native: bool = False,
+        guards: Guards | None = None,
     ) -> None:
         self.commands: list[Command] = []
         self.checks = checks or {}
+        self.guards = guards
         self.size_bytes = 0
         self._native = self._new_native() if is_native else None
         self._is_closed = False
@@ -176,6 +129,12 @@ class Transaction:
         if self._native is None:
             self._native = self._new_native()
         return self._native
+
+    def with_native(self, batch: Batch) -> Transaction:
+        """Return a copy of this transaction that is written as `batch`."""
+        transaction = Transaction(self.commands, self.checks)
+        transaction._native = batch
+        return transaction
 
     def close(self) -> None:
         """Refuse further commands. A second call raises InvalidArgument, unless the transaction is empty."""
@@ -306,6 +265,7 @@ class Backend(ABC):
 
     def __init__(self, timeout_ms: int) -> None:
         self.timeout_ms = timeout_ms  # the `timeout` with which the database was opened
+        self.guards_queries = False  # as the last stamp has shown (`query_guards.py`)
         self._turns = _Turns()
 
     @abstractmethod
@@ -376,6 +336,17 @@ class Backend(ABC):
         """
         return self.ask_latest(query) if is_latest else self.ask([query])[0], ""
 
+    def ask_all_stamped(self, questions: Sequence[Question]) -> list[tuple[bytes, str]]:
+        """As `ask_stamped` with `is_latest`, for several questions. The stamp of a load is ""."""
+        return [
+            self.ask_stamped(question, True) if isinstance(question, Query) else (self.ask_latest(question), "")
+            for question in questions
+        ]
+
+    def loses_stamps(self) -> bool:
+        """After a response without a stamp, return whether the database guards queries, and so must have sent one."""
+        return False
+
     @abstractmethod
     def hold_moment(self, queries: Sequence[Query], is_latest: bool = False) -> str:
         """Make the database hold a snapshot with the indexes that some queries need. Return its id, or "" if the
@@ -404,6 +375,13 @@ class Backend(ABC):
     @abstractmethod
     def write(self, transaction: Transaction) -> Sequence[Written]: ...
 
+    @abstractmethod
+    def take_precedence(self, request: PrecedenceRequest) -> str:
+        """Wait until a transaction has precedence, and return its id, or "" if the database gives none."""
+
+    @abstractmethod
+    def end_precedence(self, id: str) -> None: ...
+
     def transaction(self, checks: dict[str, str] | None = None) -> Transaction:
         return Transaction(checks=checks)
 
@@ -427,7 +405,7 @@ class Backend(ABC):
         if not (versions := transaction.checks | versions):  # as in a write, a failed check is reported first
             return
         try:
-            texts = msgspec.json.decode(self.ask_latest(Load(tuple(versions))), type=_Loaded).results
+            texts = msgspec.json.decode(self.ask_latest(Load(tuple(versions))), type=LoadResponse).results
         except DocumentConflict:  # the transaction may be its resolution
             return
         documents = [ReceivedDocument.of(text) for text in texts if len(text) > len(b"null")]
@@ -566,285 +544,5 @@ class Backend(ABC):
     def checkpoint(self) -> None: ...
 
 
-class _Loaded(msgspec.Struct, rename="pascal"):
+class LoadResponse(msgspec.Struct, rename="pascal"):
     results: list[msgspec.Raw]
-
-
-class Closable(Protocol):
-    def close(self) -> None: ...
-
-
-class PendingCount(Protocol):
-    def settle(self, candidates_max: int) -> int: ...
-
-
-def _close_all(links: SharedWeakSet[Closable]) -> None:
-    for link in links.members():
-        link.close()
-
-
-class Connected(Locked):
-    """An open backend, with the state that all API objects of one database share.
-
-    Every collection, session and scan that needs the backend refers to this object. When the last reference is dropped,
-    the backend is closed.
-    """
-
-    def __init__(self, backend: Backend, options: Options) -> None:
-        super().__init__()  # the lock guards the changes of `unique`, `_has_declared`, `_checks`, `spelt_fields`
-        self.options = options
-        # The unique fields that this program has declared, and whether each declaration is stored yet.
-        self.unique: dict[Declaration, bool] = {}
-        self._has_declared = True
-        self._checks: dict[Declaration, WriteCheck] = {}  # replaced, never changed
-        self.reopen: Callable[[], Backend] | None = None  # Returns a new backend for the child of a fork.
-        # Objects whose attribute `read` comes from the backend, and is replaced with it after a fork.
-        self.users: SharedWeakSet[Any] = SharedWeakSet()
-        self.closers = ExitStack()
-        # The connections of subscription workers, which are closed with the database.
-        self.links: SharedWeakSet[Closable] = SharedWeakSet()
-        # The totals that are not counted yet, of the results that the program still holds.
-        self.late_counts: SharedWeakSet[PendingCount] = SharedWeakSet()
-        self._expires = False
-        self._use(backend)
-        self.closers.callback(_close_all, self.links)
-        self._finalizer = weakref.finalize(self, run_aside, self.closers.close)
-        self._finalizer.atexit = False
-        _in_use.add(self)
-
-    def _use(self, backend: Backend) -> None:
-        backend.spelt_fields = getattr(self, "backend", backend).spelt_fields
-        self.backend = backend
-        self.read = backend.reader(None)
-        self.closers.callback(backend.close)
-        for each in self.users.members():
-            each.read = backend.reader(self)
-
-    def close(self) -> None:
-        try:
-            self._settle_totals()
-        finally:
-            if self._finalizer.detach() is not None:
-                _in_use.discard(self)
-                self.closers.close()
-
-    def _settle_totals(self) -> None:
-        """Count the outstanding totals before the database closes, within a budget, so that they remain readable."""
-        candidates_left = CANDIDATES_COUNTED_AT_CLOSE_MAX
-        for count in self.late_counts.members():
-            self.late_counts.discard(count)
-            candidates_left -= count.settle(candidates_left)
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        if self.backend.location.startswith("mem:"):
-            raise TypeError("an in-memory database cannot be passed to another process. Use a folder.")
-        return _reconnected, (self.backend.location, self.options, list(self.unique))
-
-    def running_transaction(self) -> Running | None:
-        """Return the innermost transaction of this database whose function the caller is inside, or None."""
-        for running in reversed(running_transactions.get()):
-            if running.database is self:
-                return running
-        return None
-
-    def is_in_transaction(self) -> bool:
-        return self.running_transaction() is not None
-
-    def note_read(self, *versions: Stored) -> None:
-        """If the caller is inside a transaction's function, make the commit check that these versions are unchanged."""
-        if running_transactions.get() and (running := self.running_transaction()) is not None:
-            for stored in versions:
-                if stored.id and stored.change_vector:
-                    running.note_outside(stored.id, stored.change_vector)
-
-    def refuse_in_transaction(self, ids: Iterable[str] = ()) -> None:
-        """Raise InvalidArgument if the caller is inside the function of a transaction of this database.
-
-        Call it before any write that bypasses a session. Such a write would be repeated with each attempt, and never
-        undone.
-        """
-        if not running_transactions.get():
-            return
-        if self.is_in_transaction():
-            raise InvalidArgument(
-                "a write in the function of a transaction must go through its session. Change the objects that "
-                "the session returns, or use its put(), delete() and where(). Do not call save()."
-            )
-        self.note_independent_write(ids)
-
-    def note_independent_write(self, ids: Iterable[str]) -> None:
-        """Record a write of these ids in each surrounding transaction of the same database that has read one of them.
-
-        Such a transaction conflicts with its own function, so retrying it will not help.
-        """
-        surrounding = [running for running in running_transactions.get() if self._is_same(running.database)]
-        for id in ids if surrounding else ():
-            for running in surrounding:
-                if folded(id) in running.reads:
-                    running.overwritten_id = id
-
-    def _is_same(self, other: Connected | None) -> bool:
-        location = self.backend.location
-        is_shared = other is not None and other.backend.location == location and not location.startswith("mem:")
-        return other is self or is_shared
-
-    def write(self, transaction: Transaction) -> Sequence[Written]:
-        """Write a transaction, after storing any pending declarations of unique fields and running this program's
-        checks.
-
-        If it fails because an expired document has the id of a new one, delete that document and try once more.
-        """
-        self.refuse_in_transaction(command.id for command in transaction.commands)
-        if not self._has_declared:
-            self.declare()
-        if self._checks:
-            self._check(transaction)
-        try:
-            return self.backend.write(transaction)
-        except ConcurrencyError:
-            if not self._make_room(transaction.commands):
-                raise
-        return self.backend.write(Transaction(transaction.commands, transaction.checks))
-
-    def write_short_keys(self, transaction: Transaction) -> Sequence[Written]:
-        """Write a transaction whose only checks are that the alternative ids of its short keys are free
-        (`documents.py`).
-
-        If the backend does not support checks, write it without them.
-        """
-        try:
-            return self.write(transaction)
-        except InvalidArgument:
-            if not transaction.checks:
-                raise
-        # The holder of the folder may have version 0.1.0, which knows no checks. Any other error occurs again.
-        return self.write(Transaction(transaction.commands))
-
-    def put(self, command: Command) -> Written:
-        if running_transactions.get():
-            self.refuse_in_transaction([command.id])
-        if not self._has_declared:
-            self.declare()
-        if self._checks:
-            self._check(Transaction([command]))
-        try:
-            return self.backend.put(command)
-        except ConcurrencyError:
-            if not self._make_room([command]):
-                raise
-        return self.backend.put(command)
-
-    def _make_room(self, commands: Sequence[Command]) -> bool:
-        """Delete the expired documents whose ids some commands expect to be free. Return whether there were any."""
-        new_ids = (command.id for command in commands if command.expected == "" and not command.is_generated)
-        if not (ids := tuple(id for id in new_ids if id and not id.endswith(("/", "|")))):
-            return False
-        texts = msgspec.json.decode(self.backend.ask_latest(Load(ids)), type=_Loaded).results
-        swept = [self.sweep(ReceivedDocument.of(text)) for text in texts if len(text) > len(b"null")]
-        return any(swept)
-
-    def has_expired(self, stored: Stored) -> bool:
-        return (text := stored.json).find(b'"@expires"') >= 0 and is_due(text) and self.expires()
-
-    def sweep(self, stored: Stored) -> bool:
-        """Delete a document now if it has expired, and return whether it has.
-
-        A new document with its id then does not inherit its attachments and other extensions.
-        """
-        if not self.has_expired(stored):
-            return False
-        if not self._look_up_expiration():  # It may have been disabled since the last look.
-            return False
-        self.backend.delete_expired([stored])
-        return True
-
-    def _check(self, transaction: Transaction) -> None:
-        for (collection, fields), check in self._checks.items():
-            try:
-                check(self, transaction.commands)
-            except DuplicateValue:
-                # Otherwise the declaration has been deleted, and duplicates are allowed.
-                if fields in self.unique_fields(collection):
-                    self.backend.require_versions(transaction)
-                    raise
-
-    def checks_field(self, collection: str, names: set[str]) -> bool:
-        """Return whether a check that `note_check` has added concerns one of these fields."""
-        return any(folded(name) == folded(collection) and names & {*fields} for name, fields in self._checks)
-
-    def note_check(self, declaration: Declaration, check: WriteCheck) -> None:
-        """Add a check of a unique field that only this program can make."""
-        with self._lock:
-            self._checks = self._checks | {declaration: check}
-
-    def note_unique(self, declarations: Iterable[Declaration]) -> None:
-        """Remember declarations of unique fields. `declare` stores them, at the latest before the next write."""
-        with self._lock:
-            for declaration in declarations:
-                self.unique.setdefault(declaration, False)
-            self._has_declared = all(self.unique.values())
-
-    def note_spelt(self, fields: set[tuple[str, str]]) -> None:
-        with self._lock:
-            self.backend.spelt_fields |= fields
-
-    def declare(self) -> None:
-        """Store the declarations of unique fields that are not stored yet."""
-        while waiting := [each for each, is_stored in self.unique.copy().items() if not is_stored]:
-            self.backend.declare_unique(*waiting[0])
-            with self._lock:
-                self.unique[waiting[0]] = True
-                self._has_declared = all(self.unique.values())
-
-    def unique_fields(self, collection: str) -> list[tuple[str, ...]]:
-        """Return the unique fields of a collection, whichever program has declared them."""
-        self.declare()
-        return list(self.backend.unique_fields().get(folded(collection), ()))
-
-    def expires(self) -> bool:
-        """Return whether expiration is enabled. Only a positive result is cached."""
-        return self._expires or self._look_up_expiration()
-
-    def _look_up_expiration(self) -> bool:
-        try:
-            known = self.backend.operations.configuration("Expiration")
-        except InvalidArgument:  # the holder of the folder has version 0.1.0, which expires nothing
-            return False
-        is_enabled = known is not None and not known.get("Disabled")
-        self._expires = is_enabled
-        return is_enabled
-
-    def enable_expiration(self) -> None:
-        if not self.expires():
-            if self.backend.operations.configuration("Expiration") is not None and not self.expires():
-                raise OperationFailed("ttl needs expiration, which is disabled in this database. Enable it first.")
-            self.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 1})
-
-
-_in_use: SharedWeakSet[Connected] = SharedWeakSet()
-_unpickled: dict[str, Connected] = {}  # a worker of a pool opens each database once
-
-
-def _reconnected(location: str, options: Options, unique: list[Declaration]) -> Connected:
-    """Open the database for a `Connected` that is being unpickled, or reuse the one that an earlier one has opened."""
-    known = _unpickled.get(location)
-    if known is None or known not in _in_use or known.options.key != options.key:
-        known = _unpickled[location] = pynori.open(location, **msgspec.structs.asdict(options)).connected
-    known.note_unique(unique)
-    return known
-
-
-def _rejoin_all() -> None:
-    """In the child of a fork, give each open folder a new backend, which joins the process that has the files open."""
-    for each in _in_use.members():
-        if each.reopen is not None:
-            each._use(each.reopen())
-
-
-os.register_at_fork(after_in_child=_rejoin_all)
-
-
-@atexit.register
-def _release_all() -> None:
-    for each in _in_use.members():
-        each.backend.release()

@@ -11,7 +11,8 @@ from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import Any, Self
 
-from pynori.api.backend import Backend, Command, Connected, Transaction
+from pynori.api.backend import Backend, Command, Transaction
+from pynori.api.connected import Connected
 from pynori.api.document import encode_for, in_collection, members_of
 from pynori.api.names import folded
 from pynori.api.records import Written, metadata_of

@@ -10,7 +10,6 @@ other is still free. *Members* are the properties of a document, most of them as
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import timedelta
@@ -18,14 +17,14 @@ from decimal import Decimal
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
-import msgspec
-
 from pynori import limits
 from pynori.api import frameworks, queries
-from pynori.api.backend import Command, Connected, Transaction, running_transactions
+from pynori.api.backend import Command, Transaction
 from pynori.api.batch import Batch
+from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA, Document, Members, decode
 from pynori.api.documents import Documents
+from pynori.api.increments import add_amounts, check_amounts, decode_exactly
 from pynori.api.mapping import shapes
 from pynori.api.models import DICTS, Key, Model, model_of
 from pynori.api.names import folded
@@ -132,6 +131,8 @@ class Collection(Generic[T]):
         return stored is not None
 
     def __len__(self) -> int:
+        if self._database.is_in_transaction():
+            return self.count()
         counts = self._database.backend.collections()
         return sum(count for name, count in counts.items() if folded(name) == folded(self.name))
 
@@ -146,6 +147,7 @@ class Collection(Generic[T]):
             on_error: Skip documents that are not valid for the class, and call this function with each error. The
                 error's `document_id` attribute identifies the document.
         """
+        self._database.guard_scan(self.name)
         scan = self._database.backend.scan(None, self.name, "", 0, None, False)
         objects = scan.of(self.model.read).keeping(self._database)
         return objects if on_error is None else _valid(objects, on_error)
@@ -398,15 +400,7 @@ class Collection(Generic[T]):
             DocumentDoesNotExist: There is no such document in this collection.
         """
         fields = {name: self.model.field(name) for name in amounts}
-        for name, amount in amounts.items():
-            kind = shapes.sole(fields[name].kind)
-            allowed = {int: (int,), float: (int, float), Decimal: (int, Decimal), Any: (int, float, Decimal)}.get(
-                kind, ()
-            )
-            if not isinstance(amount, allowed) or isinstance(amount, bool) or not math.isfinite(amount):
-                raise InvalidArgument(
-                    f"increment() needs a numeric field and an amount of its type, got {name}={amount!r}"
-                )
+        check_amounts(self.model, amounts)
         steps = [(each.name, amounts[name], each.default and each.default()) for name, each in fields.items()]
         if (
             not all(map(self.model.is_plain, fields))
@@ -433,13 +427,8 @@ class Collection(Generic[T]):
             stored = self.documents.required(id)
             value: Any = self.model.read(stored)
             if not self.model.shapes:
-                value = msgspec.json.Decoder(float_hook=Decimal).decode(stored.json)
-            sums = {}
-            for name, amount in amounts.items():
-                held: Any = (value.get(name) if isinstance(value, dict) else getattr(value, name, None)) or 0
-                if type(held) not in (int, float, Decimal):
-                    raise InvalidArgument(f"increment() needs a number in '{name}', got {held!r:.60}")
-                sums[name] = held + (Decimal(str(amount)) if isinstance(held, Decimal) else amount)
+                value = decode_exactly(stored.json)
+            sums = add_amounts(value, amounts)
             return self.update(stored.id, sums, expected_change_vector=stored.change_vector)
 
         return self._database.backend.retried(self.id_of(id), attempt)

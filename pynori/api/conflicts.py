@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 import pynori
-from pynori.api.backend import Command, Connected, Transaction
+from pynori.api.backend import Command, Transaction
 from pynori.api.batch import plain_id, put_command
+from pynori.api.connected import Connected
 from pynori.api.document import Document
 from pynori.api.models import DICTS
 from pynori.api.records import ReceivedDocument

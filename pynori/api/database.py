@@ -1,6 +1,6 @@
 """`Database`, the public class of an open database, whether that is in memory, in a folder or on a server.
 
-Its methods validate their arguments, and delegate to a `Backend` through `Connected` (`backend.py`). Larger features
+Its methods validate their arguments, and delegate to a `Backend` through `Connected` (`connected.py`). Larger features
 have modules of their own, which are imported at their first use to keep start-up fast.
 
 Any thread may use a database, and each call blocks until it is done. A write returns when it is durable. It releases
@@ -16,10 +16,11 @@ from functools import cached_property
 from types import UnionType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from pynori.api.backend import Backend, Command, Connected, Transaction, running_transactions
+from pynori.api.backend import Backend, Command, Transaction
 from pynori.api.batch import Batch, plain_id, put_command, with_stored_collections, write
 from pynori.api.closing import Closing
 from pynori.api.collection import Collection, Unique, collection_of
+from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.models import DICTS
@@ -148,10 +149,12 @@ class Database(Closing):
         return head is not None
 
     def __len__(self) -> int:
+        self.connected.guard_scan(None)
         return self.backend.count()
 
     def collections(self) -> dict[str, int]:
         """Return the number of documents in each non-empty collection, by collection name."""
+        self.connected.guard_scan(None)
         return self.backend.collections()
 
     def query(self, text: str, /, **parameters: Any) -> Results[Document]:
@@ -187,6 +190,7 @@ class Database(Closing):
             limit: The maximum number of documents.
             newest_first: Return the most recently changed documents first.
         """
+        self.connected.guard_scan(collection if isinstance(collection, str) else None)
         return self.backend.scan(prefix, collection, start_after, skip, limit, newest_first).keeping(self.connected)
 
     def watch(
@@ -401,9 +405,9 @@ class Database(Closing):
     def transaction(self, function: Callable[[Session], T]) -> T:
         """Run a function in a session, commit its changes atomically, and return its result.
 
-        The commit succeeds only if every document that the function read is unchanged. Otherwise the function runs
-        again, so it must have no other side effects. Its exception is raised only if those documents are unchanged too.
-        Documents that newly match one of its queries are not detected.
+        The commit succeeds only if every document that the function read is unchanged, and its queries still have the
+        same results. Otherwise the function runs again, so it must have no other side effects. Its exception is raised
+        only if its reads still hold too. A sharded database does not detect documents that newly match a query.
 
         Raises:
             ConcurrencyError: Every attempt conflicted with another write.
@@ -413,6 +417,8 @@ class Database(Closing):
         from pynori.runtime.scheduling.threads import sleep
 
         for attempt in attempts(self.connected, self.session_hooks):
+            if attempt.precedence.is_due:
+                attempt.precedence.take()
             try:
                 result = attempt.run(function)
             except Exception as error:
@@ -425,6 +431,8 @@ class Database(Closing):
                     )
                 if attempt.commit():
                     return result
+            finally:
+                attempt.precedence.end()
             sleep(attempt.pause_ms)
         raise AssertionError("the last try returns or raises")
 

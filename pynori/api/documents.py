@@ -20,8 +20,9 @@ import msgspec
 
 from pynori import limits
 from pynori.api import queries
-from pynori.api.backend import Command, Connected, Load, running_transactions
+from pynori.api.backend import Command, Load
 from pynori.api.computed import are_plain
+from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA, Document, Members, body_of, members_of, stored_members
 from pynori.api.mapping.merging import Baseline, merged_members
 from pynori.api.mapping.shapes import shape_of
@@ -222,13 +223,17 @@ class Documents(Generic[T]):
         return translated(self.model, text, parameters)
 
     def query(self, text: str, parameters: Mapping[str, Any], page_size: int | None = None) -> Results[T]:
-        options = self.database.options
+        guards = self.database.query_guards() if running_transactions.get() else None
+        options = self.database.options if guards is None else guards.options
         request = queries.request(self.translated(text, parameters), parameters, options, page_size)
-        answer = fresh_answer(self.database.backend.ask([request])[0], options)
-        if running_transactions.get():
+        ask = self.database.backend.ask if guards is None else guards.ask
+        answer = fresh_answer(ask([request])[0], options)
+        results = Results(answer, self.model.read, self.model.kind)
+        if guards is not None:
             self.database.note_read(*map(ReceivedDocument.of, answer.results))
             self.guard_included(answer.includes)
-        return Results(answer, self.model.read, self.model.kind)
+            guards.guard_total_at_use(request, answer, results)
+        return results
 
     # ---- writes
 

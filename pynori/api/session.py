@@ -6,13 +6,15 @@ else has since changed a document that the session writes. Only one thread may u
 Every load and RQL query is first queued (`_later`). When one of them is needed, all queued ones are sent in a single
 request. That is how the `lazy_` methods work.
 
-`Database.transaction` uses a session with `guards_reads`. Such a session records the version of every document that it
-reads in `_first_read`, and its save checks those too, even if they are not written.
+`Database.transaction` uses a session with `query_guards`. Such a session records its queries there, and the version of
+every document that it reads in `_first_read`. Its save checks both.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from copy import deepcopy
+from decimal import Decimal
 from functools import cached_property, partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
@@ -21,17 +23,25 @@ import msgspec
 
 from pynori import limits
 from pynori.api import frameworks, queries
-from pynori.api.backend import Command, Connected, Load, Query, Question, Transaction
+from pynori.api.backend import Command, Load, Query, Question, pause_ms
 from pynori.api.collection import Collection, collection_of, several
+from pynori.api.computed import Computed
+from pynori.api.connected import Connected, note_version, running_transactions
+from pynori.api.deferred_updates import DeferredUpdates, Update
 from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
+from pynori.api.increments import check_amounts
 from pynori.api.models import Key
 from pynori.api.names import collection_of_id, folded, is_possible_id
+from pynori.api.precedence import Precedence
+from pynori.api.query_guards import QueryGuards
 from pynori.api.records import Stored, metadata_of
 from pynori.api.results import Answer, Results, fresh_answer, read_answer, received
-from pynori.api.tracking import Differences, Tracked
+from pynori.api.session_commits import SessionCommits
+from pynori.api.tracking import Differences, Tracked, replace_state
 from pynori.errors import ConcurrencyError, InvalidArgument, LimitExceeded, PynoriError
+from pynori.runtime.scheduling.threads import sleep
 
 if TYPE_CHECKING:
     from pynori.api.querying.assignments import Assignments
@@ -41,6 +51,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Kind = str | type[Any] | Collection[Any]  # what `Database.collection` takes, or gives
 Paths = str | Sequence[str]
+_ADDED_COMMANDS_MAX = 1_000  # room in a batch for what hooks and the database add, such as guards and a receipt
 
 
 class Lazy(Generic[T]):
@@ -70,7 +81,14 @@ class Session:
         requests: The number of requests made so far.
     """
 
-    def __init__(self, database: Connected, hooks: Hooks, requests_max: int | None, guards_reads: bool = False) -> None:
+    def __init__(
+        self,
+        database: Connected,
+        hooks: Hooks,
+        requests_max: int | None,
+        query_guards: QueryGuards | None = None,
+        precedence: Precedence | None = None,
+    ) -> None:
         self.hooks = hooks
         self.requests = 0
         self._database = database
@@ -82,7 +100,10 @@ class Session:
         self._by_object: dict[int, Tracked] = {}
         # The queued questions, each with the list that will receive its response.
         self._waiting: list[tuple[Question, list[bytes]]] = []
-        self._guards_reads = guards_reads
+        self._deferred = DeferredUpdates(database)
+        self._query_guards = query_guards
+        self._guards_reads = query_guards is not None
+        self._precedence = precedence  # of a transaction, whose attempts share it
         # For a transaction: the change vector at each document's first read, or "" if it did not exist.
         self._first_read: dict[str, str] = {}
 
@@ -177,6 +198,25 @@ class Session:
         query = self._query(kind, condition, parameters, 0)
         return Lazy(lambda: query().total)
 
+    def refresh(self, value: T) -> T:
+        """Read an object of this session again, in place, and return it. Its unsaved changes are discarded.
+
+        In a transaction, the version that was read first stays guarded.
+
+        Raises:
+            DocumentDoesNotExist: The document has been deleted, or was never saved.
+        """
+        tracked = self._required(value)
+        collection = tracked.collection
+        self._count_request()
+        stored = self._database.backend.read_latest(tracked.id)
+        self._note({folded(tracked.id): stored})
+        if stored is None or not collection.holds(stored):
+            raise collection.missing(tracked.id)
+        replace_state(value, collection.model.read(stored))
+        self._track(Tracked(stored.id, value, collection, stored))
+        return value
+
     def _collection(self, kind: Kind) -> Documents[Any]:
         return (kind if isinstance(kind, Collection) else collection_of(self._database, kind)).documents
 
@@ -220,21 +260,35 @@ class Session:
         """
         return self._guards_reads or self._database.is_in_transaction()
 
+    def _active_guards(self) -> QueryGuards | None:
+        """Return the guards of this session's transaction, or of the surrounding one."""
+        return self._database.query_guards() if self._query_guards is None else self._query_guards
+
     def _guard_read(self, id: str, change_vector: str) -> None:
         """Have the commit of this session's transaction, or of the surrounding one, check a version that was read."""
         if self._guards_reads:
             if change_vector or is_possible_id(id):
-                self._first_read.setdefault(folded(id), change_vector)
+                note_version(self._first_read, folded(id), change_vector)
         elif (running := self._database.running_transaction()) is not None:
             running.note_outside(id, change_vector)
 
     def _make_room_for_writes(self, outside_ids: set[str]) -> None:
-        """If the commit would have too many commands, drop its checks of the documents that were read without the
-        session.
+        """If the commit would have too many commands, take the checks of documents out of its batch.
+
+        They become one guard if the database can check that. Only a batch is checked for a whole cluster or on shards,
+        so there the session's own reads stay in it, and only the `outside_ids` are taken out.
         """
-        if len(self._first_read) + len(self._tracked) + len(self._deleted) > limits.BATCH_COMMANDS_MAX:
-            for key in outside_ids - self._known.keys():
-                self._first_read.pop(key, None)
+        guards = self._query_guards
+        assert guards is not None
+        write_count_max = len(self._tracked) + len(self._deleted) + len(self._deferred.targets)
+        if len(self._first_read) + write_count_max + _ADDED_COMMANDS_MAX <= limits.BATCH_COMMANDS_MAX:
+            return
+        is_supported = guards.is_supported()
+        takes_all = is_supported and not guards.options.cluster_wide
+        keys = list(self._first_read if takes_all else (outside_ids & self._first_read.keys()) - self._known.keys())
+        versions = {key: self._first_read.pop(key) for key in keys}
+        if is_supported:
+            guards.take_over(versions)
 
     def _object_among(self, collection: Documents[Any], ids: Iterable[str]) -> Any:
         """Return the session's object for the first of these ids that has one, or None."""
@@ -256,7 +310,9 @@ class Session:
         stored = self._known.get(key)
         if stored is None or key in self._deleted or not collection.holds(stored):
             return None
-        return self._track(Tracked(stored.id, collection.model.read(stored), collection, stored)).value
+        tracked = Tracked(stored.id, collection.model.read(stored), collection, stored)
+        self._deferred.move_into(tracked)
+        return self._track(tracked).value
 
     def _track(self, tracked: Tracked) -> Tracked:
         self._tracked[folded(tracked.id)] = self._by_object[id(tracked.value)] = tracked
@@ -269,13 +325,16 @@ class Session:
         if not isinstance(condition, str):
             return self.where(kind, condition, **parameters).all
         collection = self._collection(kind)
-        options = self._database.options
+        guards = self._active_guards()
+        options = self._database.options if guards is None else guards.options
         event = QueryEvent(queries.over(collection.name, condition), parameters)
         for hook in self.hooks.before_query:
             hook(event)
         text = collection.translated(event.text, event.parameters)
         request = queries.request(text, event.parameters, options, page_size)
         sources = queries.sources_of(text, is_count=page_size == 0) if self._guards_reads else None
+        if sources and guards is not None and guards.replace_versions():
+            sources = None
         get_response = None if sources else self._later(request)
 
         def results() -> Results[Any]:
@@ -289,6 +348,8 @@ class Session:
             self._guard(answer)
             query_results = Results(answer, partial(self._found, collection), collection.model.kind)
             query_results.read_related = self._related
+            if guards is not None:
+                guards.guard_total_at_use(request, answer, query_results)
             iter(query_results)  # Build the objects now, so that the session tracks them.
             return query_results
 
@@ -303,11 +364,9 @@ class Session:
         from pynori.api.querying.one_moment import OneMoment
 
         self._count_request()
-        options = self._database.options
-        backend = self._database.backend
-        if options.allow_stale:
-            return [read_answer(backend.ask_for_session([query])[0]) for _, query in requests]
-        moment = OneMoment(backend, is_latest=True)
+        assert self._query_guards is not None
+        options = self._query_guards.options
+        moment = OneMoment(self._database.backend, True, self._query_guards)
         return moment.run(lambda: [fresh_answer(moment.ask(text, query), options) for text, query in requests])
 
     def _guard(self, answer: Answer) -> None:
@@ -357,7 +416,12 @@ class Session:
 
     def _ask(self, waiting: list[tuple[Question, list[bytes]]]) -> None:
         self._count_request()
-        texts = self._database.backend.ask_for_session([question for question, _ in waiting])
+        questions = [question for question, _ in waiting]
+        guards = self._active_guards()
+        if guards is not None and any(isinstance(question, Query) for question in questions):
+            texts = guards.ask(questions)
+        else:
+            texts = self._database.backend.ask_for_session(questions)
         for (_, answer), text in zip(waiting, texts, strict=True):
             answer.append(text)
 
@@ -388,6 +452,7 @@ class Session:
             whole_id = self._database.backend.new_id(whole_id, self)
         documents.model.note_id(value, {}, whole_id)
         key = folded(whole_id)
+        self._deferred.discard(key)
         if (earlier := self._tracked.get(key)) is not None:
             self._forget(earlier)
             earlier.value = value
@@ -414,10 +479,59 @@ class Session:
             raise InvalidArgument("a dict needs collection= or an id with a collection prefix, such as 'users/1'")
         return self._collection(kind)
 
+    def update(self, kind: Kind, id: Key, values: Mapping[Any, Any] | None = None, /, **fields: Any) -> None:
+        """Set fields of a document with the next `save`, without reading it: `session.update(Order, 7, paid=True)`.
+
+        Unless the session reads the document, the update applies to the version that the save finds, causes no
+        conflict, and runs no hooks. The save raises `DocumentDoesNotExist` if there is none.
+
+        Args:
+            kind: The class or collection.
+            id: The document id.
+            values: New values by field, also for nested ones: `{P.address.city: "Ulm"}`.
+            fields: New values by name. A value may be computed from the document: `stock=P.stock - 1`.
+        """
+        from pynori.api.querying.assignments import Assignments
+
+        if values is not None and not isinstance(values, Mapping):
+            raise InvalidArgument(f"update() expects a dict of fields, got {values!r:.60}")
+        fields = {**(values or {}), **fields}
+        if not fields:
+            raise InvalidArgument("update() expects at least one field")
+        collection = self._collection(kind)
+        collection.model.check_fields(collection.divided(fields)[1])
+        # The caller may change a value before the save.
+        fields = {name: value if isinstance(value, Computed) else deepcopy(value) for name, value in fields.items()}
+        self._change(collection, id, partial(Tracked.update, assignments=Assignments(collection.root, fields)))
+
+    def increment(self, kind: Kind, id: Key, /, **amounts: int | float | Decimal) -> None:
+        """Add to numeric fields with the next `save`, as `update` does: `session.increment(Part, 7, stock=-1)`.
+
+        A missing field starts at its default, or at 0.
+        """
+        if not amounts:
+            raise InvalidArgument("increment() expects at least one field")
+        collection = self._collection(kind)
+        check_amounts(collection.model, amounts)
+        self._change(collection, id, partial(Tracked.increment, amounts=amounts))
+
+    def _change(self, collection: Documents[Any], key: Key, update: Update) -> None:
+        """Apply an update to the session's object for a key, or defer it if the session has none."""
+        ids = collection.ids_for(key)
+        tracked_ids = [id for id in ids if folded(id) in self._tracked]
+        if (value := self._object_among(collection, tracked_ids)) is not None:
+            update(self._required(value))
+            return
+        id = collection.existing_id(key, is_for_write=True)
+        if folded(id) in self._deleted or folded(id) in self._tracked:
+            raise collection.missing(key)
+        self._deferred.add(collection, id, update)
+
     def delete(self, what: object) -> None:
         """Mark an object of this session, or the document with a full id, to be deleted by `save`."""
         tracked = self._tracked.get(folded(what)) if isinstance(what, str) else self._required(what)
         if tracked is None:
+            self._deferred.discard(str(what))
             self._deleted.setdefault(folded(str(what)), (Command(str(what), None), DocumentEvent(str(what), None, {})))
             return
         self._forget(tracked)
@@ -445,11 +559,17 @@ class Session:
         return self._required(value).metadata
 
     def changes(self) -> dict[str, Differences | None]:
-        """Return the unsaved changes by id: `{field: (old, new)}` for a write, and `None` for a delete."""
+        """Return the unsaved changes by id: `{field: (old, new)}` for a write, and `None` for a delete.
+
+        An `update` or an `increment` of a document that the session has not read gives an empty dict.
+        """
         deletions: dict[str, Differences | None] = {command.id: None for command, _ in self._deleted.values()}
-        return deletions | {
-            tracked.id: tracked.differences() for tracked in self._tracked.values() if tracked.has_changed
-        }
+        deferred: dict[str, Differences | None] = {target.id: {} for target in self._deferred.targets.values()}
+        return (
+            deletions
+            | deferred
+            | {tracked.id: tracked.differences() for tracked in self._tracked.values() if tracked.has_changed}
+        )
 
     def save(self) -> None:
         """Write all changes in one transaction. The session remains usable afterwards.
@@ -463,24 +583,53 @@ class Session:
             for tracked in self._changed():
                 _call(self.hooks.before_store, tracked.event())
         changed = self._changed()  # with what the hooks have put
-        deletes = [command for command, _ in self._deleted.values()]
-        if not changed and not deletes and not self._first_read:
+        if not (changed or self._deleted or self._deferred.targets or self._first_read or self._query_guards):
             return
+        if self._first_read:
+            self._database.refuse_in_transaction()
         self._count_request()
-        puts = [tracked.command() for tracked in changed]
-        results = self._database.write(Transaction([*deletes, *puts], dict(self._first_read)))
-        self._first_read = {}
-        self._known |= dict.fromkeys(self._deleted)
-        self._deleted.clear()
-        for tracked, command, written in zip(changed, puts, results[len(deletes) :], strict=True):
-            tracked.note_saved(written, command.body)
+        commits = self._commits()
+        for attempt in range(limits.UPDATE_TRIES_MAX):
+            try:
+                self._write_changes(commits, changed)
+                break
+            except ConcurrencyError as conflict:
+                key = folded(conflict.document_id)
+                is_deferred = key in self._deferred.targets and key not in self._first_read
+                if not is_deferred or attempt == limits.UPDATE_TRIES_MAX - 1:
+                    raise
+            finally:
+                commits.precedence.end()
+            if commits.precedence.is_due:
+                commits.precedence.take()
+            else:
+                sleep(pause_ms(attempt))
         for tracked in changed:
             _call(self.hooks.after_save, tracked.event())
 
+    def _write_changes(self, commits: SessionCommits, changed: list[Tracked]) -> None:
+        """Try the write of a save once."""
+        changed = changed + self._deferred.apply_to_latest()
+        deletes = [command for command, _ in self._deleted.values()]
+        puts = [tracked.command() for tracked in changed]
+        results = commits.commit([*deletes, *puts], self._first_read)
+        self._first_read = {}
+        self._known |= dict.fromkeys(self._deleted)
+        self._deleted.clear()
+        for key in self._deferred.targets:
+            self._known.pop(key, None)
+        self._deferred.targets.clear()
+        for tracked, command, written in zip(changed, puts, results[len(deletes) :], strict=True):
+            tracked.note_saved(written, command.body)
+
+    def _commits(self) -> SessionCommits:
+        precedence = self._precedence or Precedence(self._database.backend, bool(running_transactions.get()))
+        return SessionCommits(self._database, self._query_guards, precedence)
+
     def _check_reads(self) -> None:
-        """Raise ConcurrencyError if a document has changed since the transaction read it."""
-        if self._first_read:
-            self._database.backend.write(Transaction([], self._first_read))
+        """Raise ConcurrencyError if a document or the result of a query has changed since the transaction read it."""
+        if self._first_read or self._query_guards:
+            self._commits().commit([], self._first_read)
 
     def _changed(self) -> list[Tracked]:
         return [tracked for tracked in self._tracked.values() if tracked.has_changed]
@@ -520,11 +669,15 @@ class _Scope:
             )
 
     def guard(self, id: str, change_vector: str) -> None:
-        self._session._first_read.setdefault(folded(id), change_vector)
+        note_version(self._session._first_read, folded(id), change_vector)
 
     @property
     def guards_reads(self) -> bool:
         return self._session._guards_reads
+
+    @property
+    def query_guards(self) -> QueryGuards | None:
+        return self._session._active_guards()
 
     def note_included(self, included: Mapping[str, msgspec.Raw]) -> None:
         self._session._note_included(included)

@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Connected
+from pynori.api.connected import Connected
 from pynori.errors import (
     DatabaseClosed,
     DatabaseDoesNotExist,

@@ -23,8 +23,8 @@ import msgspec
 
 from pynori import limits
 from pynori.api.aio_calls import Calls, like
-from pynori.api.backend import Connected
 from pynori.api.closing import Closing
+from pynori.api.connected import Connected
 from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.models import Model

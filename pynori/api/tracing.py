@@ -31,7 +31,7 @@ _TRACED = {
     "delete migrate revisions __len__ __contains__",
     "querying.selection.Selection": "all __iter__ first count select sum avg min max group_by nearest update "
     "claim delete __bool__",
-    "session.Session": "get get_many query save _ask",
+    "session.Session": "get get_many query refresh save _ask",
     "batch.Batch": "commit",
     "extensions.Attachments": "all put open delete",
     "extensions.Counters": "all increment delete",

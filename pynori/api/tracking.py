@@ -8,6 +8,8 @@ properties survive.
 from __future__ import annotations
 
 import copy
+from collections.abc import Mapping
+from types import MemberDescriptorType
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -16,7 +18,9 @@ from pynori.api.backend import Command
 from pynori.api.document import METADATA, Document, Members, body_of, decode, members_of, own_metadata, stored_members
 from pynori.api.documents import Documents
 from pynori.api.hooks import DocumentEvent
+from pynori.api.increments import add_amounts, decode_exactly
 from pynori.api.mapping.merging import Baseline, merged_members
+from pynori.api.mapping.shapes import set_field
 from pynori.api.records import Stored, Written
 from pynori.api.values import to_json
 from pynori.errors import DocumentDoesNotFit
@@ -129,9 +133,37 @@ class Tracked:
             self._is_assigned |= members != self._baseline.stored
             self._note_baseline(members, model.dump(self.value))
 
+    def update(self, assignments: Assignments) -> None:
+        """As `assign`, but a failure leaves the object unchanged."""
+        self.check(assignments)
+        self.assign(assignments)
+
+    def increment(self, amounts: Mapping[str, Any]) -> None:
+        from pynori.api.querying.assignments import Assignments
+
+        has_class = self.collection.model.shapes
+        value = self.value if has_class else decode_exactly(body_of(self._unchecked_members(), self.collection.name))
+        self.update(Assignments(self.collection.root, add_amounts(value, amounts)))
+
     def note_saved(self, written: Written, body: bytes | None) -> None:
         assert body is not None
         self.expected = written.change_vector
         self._note_version(body)
         if isinstance(self.value, Document):
             self.value.note(written)
+
+
+def replace_state(value: Any, fresh: Any) -> None:
+    """Make an object equal to a newer one of its document, in place."""
+    if isinstance(value, dict) and isinstance(fresh, dict):
+        value.clear()
+        value.update(fresh)
+    elif type(value) is not type(fresh):
+        raise DocumentDoesNotFit(f"the document is now a {type(fresh).__name__}, not a {type(value).__name__}")
+    if hasattr(value, "__dict__"):
+        vars(value).clear()
+        vars(value).update(getattr(fresh, "__dict__", {}))
+    for base in type(value).__mro__:
+        for name, member in vars(base).items():
+            if isinstance(member, MemberDescriptorType) and name != "__dict__" and hasattr(fresh, name):
+                set_field(value, name, getattr(fresh, name))

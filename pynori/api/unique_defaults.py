@@ -13,7 +13,8 @@ from typing import Any
 
 import msgspec
 
-from pynori.api.backend import Command, Connected
+from pynori.api.backend import Command
+from pynori.api.connected import Connected
 from pynori.api.document import decode, members_of
 from pynori.api.documents import Documents
 from pynori.api.mapping import codec

@@ -18,8 +18,8 @@ from functools import cached_property
 from typing import Generic, Literal, TypeVar
 
 from pynori import limits
-from pynori.api.backend import Connected
 from pynori.api.closing import Closing
+from pynori.api.connected import Connected
 from pynori.api.models import Model
 from pynori.api.results import received
 from pynori.documents.wire import ChangedDocument

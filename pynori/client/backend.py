@@ -24,17 +24,8 @@ from urllib.parse import urlencode
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import (
-    Amounts,
-    Backend,
-    Command,
-    Load,
-    Query,
-    Question,
-    Rules,
-    Transaction,
-    running_transactions,
-)
+from pynori.api.backend import Amounts, Backend, Command, Load, Query, Question, Rules, Transaction
+from pynori.api.connected import running_transactions
 from pynori.api.database import Database
 from pynori.api.document import WRITE_ID, Document
 from pynori.api.names import folded, quoted
@@ -50,9 +41,12 @@ from pynori.client.ids import ServerIds
 from pynori.client.node import Call, NoAnswer, Reply
 from pynori.client.operations import ServerOperations
 from pynori.client.router import Router
+from pynori.documents.guards import Guards, PrecedenceRequest
 from pynori.documents.wire import KNOWN_INDEX_FIELD, LATEST_INDEX, STAMP_FIELD, UNIQUE_PREFIX, ChangePage, unique_mark
 from pynori.errors import (
     ConcurrencyError,
+    Forbidden,
+    GuardsNotSupported,
     IndexDoesNotExist,
     InvalidArgument,
     NotSupportedInSharding,
@@ -60,6 +54,7 @@ from pynori.errors import (
     PreconditionFailed,
     PynoriError,
     RouteNotFound,
+    UnknownCommand,
 )
 from pynori.runtime.net.address import UPGRADE, Address, is_secure
 from pynori.runtime.scheduling import threads
@@ -106,6 +101,7 @@ class ServerBackend(Backend):
         self._cache = Cache(self.router, options.cache, self.changes_after)
         # The unique fields as last read from the server, and the marks that identify their indexes ("0": none).
         self._unique: tuple[Rules, str] = {}, "0"
+        self._loses_stamps: bool | None = None  # None until a stamp has been missing
         self._ids = ServerIds(self.router, self.name)
         self.operations = ServerOperations(self.router, self.name, self._cache.note_change)
 
@@ -225,6 +221,20 @@ class ServerBackend(Backend):
             raise
         return _body_of(reply), reply.fields.get(STAMP_FIELD.lower(), "")
 
+    def ask_all_stamped(self, questions: Sequence[Question]) -> list[tuple[bytes, str]]:
+        if len(questions) == 1:
+            return super().ask_all_stamped(questions)
+        multi_get = self._multi_get(list(map(self._call_for, questions)), {"Headers": {STAMP_FIELD: "true"}})
+        replies = _inner_replies(self.router.send(multi_get, fields=self._confirming)[0])
+        return [(_body_of(reply), reply.fields.get(STAMP_FIELD.lower(), "")) for reply in replies]
+
+    def loses_stamps(self) -> bool:
+        if self._loses_stamps is None:
+            self._loses_stamps = False
+            with suppress(PynoriError):
+                self._loses_stamps = self._send("DELETE", "/bulk_docs/precedence", id="none").status == 204
+        return self._loses_stamps
+
     # The next three requests are never balanced, so they reach the same node unless it fails.
 
     def hold_moment(self, queries: Sequence[Query], is_latest: bool = False) -> str:
@@ -256,23 +266,18 @@ class ServerBackend(Backend):
         if len(calls) == 1:
             reply = self.router.send(calls[0], fields=confirming)[0] if confirming else self._cache.read(calls[0])
             return [_body_of(reply)]
+        reply, _ = self.router.send(self._multi_get(calls, {}), is_balanced=not confirming, fields=confirming)
+        return list(map(_body_of, _inner_replies(reply)))
+
+    def _multi_get(self, calls: list[Call], members: dict[str, Any]) -> Call:
+        """Return one request for several reads. Each of its entries also gets `members`."""
         requests = []
         for call in calls:
             path, _, query = call.path.partition("?")
             content = msgspec.Raw(call.body) if isinstance(call.body, bytes) else None
-            requests.append({"Method": call.method, "Url": path, "Query": f"?{query}", "Content": content})
+            requests.append({"Method": call.method, "Url": path, "Query": f"?{query}", "Content": content, **members})
         body, more_ms = msgspec.json.encode({"Requests": requests}), max(item.more_ms for item in calls)
-        multi_get = Call("POST", database_path(self.name, "/multi_get"), body, more_ms)
-        reply, _ = self.router.send(multi_get, is_balanced=not confirming, fields=confirming)
-        answers = [msgspec.json.decode(item, type=_Inner) for item in read_answer(reply.body).results]
-        return [
-            _body_of(
-                Reply(
-                    item.status_code, {name.lower(): value for name, value in item.headers.items()}, bytes(item.result)
-                )
-            )
-            for item in answers
-        ]
+        return Call("POST", database_path(self.name, "/multi_get"), body, more_ms)
 
     def collections(self) -> dict[str, int]:
         counts = self._send("GET", "/collections/stats").json()["Collections"]
@@ -292,7 +297,7 @@ class ServerBackend(Backend):
         elif not newest_first:
             query |= {"startsWith": prefix or "", "startAfter": start_after or None}
         path = database_path(self.name, "/streams/queries" if is_query else "/streams/docs", query)
-        reply, _ = self.router.send(Call("GET", path, streams=True), is_balanced=True)
+        reply, _ = self.router.send(Call("GET", path, streams=True), is_balanced=not running_transactions.get())
         pieces = reply.pieces
         if pieces is None:
             raise reply.error()
@@ -382,11 +387,16 @@ class ServerBackend(Backend):
 
     def _write(self, transaction: Transaction, marks: str) -> list[ReceivedResult]:
         commands, checks = transaction.commands, transaction.checks
+        guards = transaction.guards
         write = (
             self._write_cluster_wide if self._options.cluster_wide else partial(writes.write, self.router, self.name)
         )
         try:
-            results = write(commands, checks, marks) if commands or checks else []
+            results = write(commands, checks, marks, guards) if commands or checks or guards else []
+        except (UnknownCommand, NotSupportedInSharding) as error:
+            if guards is None:
+                raise
+            raise GuardsNotSupported from error
         except ConcurrencyError as error:
             if any(command.is_generated and command.id == error.document_id for command in transaction.commands):
                 self._ids.forget(error.document_id)
@@ -395,17 +405,33 @@ class ServerBackend(Backend):
             self._cache.note_change()
         return results[len(results) - len(transaction.commands) :]
 
-    def _write_cluster_wide(self, given: Sequence[Command], checks: dict[str, str], marks: str) -> list[ReceivedResult]:
+    def _write_cluster_wide(
+        self, given: Sequence[Command], checks: dict[str, str], marks: str, guards: Guards | None
+    ) -> list[ReceivedResult]:
         """Write by consensus. If the cluster has a node older than version 0.4.0, fall back to `guarded_writes`."""
         from pynori.client import cluster_wide
 
         commands = list(map(self._with_numbered_id, given))
-        if (results := cluster_wide.write(self.router, self.name, commands, checks, marks)) is not None:
+        if (results := cluster_wide.write(self.router, self.name, commands, checks, marks, guards)) is not None:
             return results
         from pynori.client import guarded_writes
 
+        if guards is not None:  # The older kind of transaction cannot carry them, so they are checked just before it.
+            writes.write(self.router, self.name, [], {}, marks, guards)
         write = guarded_writes.write if commands else writes.write
         return write(self.router, self.name, commands, checks, marks)
+
+    def take_precedence(self, request: PrecedenceRequest) -> str:
+        path = database_path(self.name, "/bulk_docs/precedence")
+        try:
+            reply, _ = self.router.send(Call("POST", path, msgspec.json.encode(request), request.wait_ms))
+        except (RouteNotFound, NotSupportedInSharding, Forbidden):
+            return ""
+        self._cache.note_change()  # The attempt must not begin with a document from before the wait.
+        return str(reply.json()["Id"]) if reply.status == 200 else ""
+
+    def end_precedence(self, id: str) -> None:
+        self._send("DELETE", "/bulk_docs/precedence", id=id)
 
     def _with_numbered_id(self, command: Command) -> Command:
         """Complete an id that ends with a slash.
@@ -486,6 +512,15 @@ class ServerBackend(Backend):
 
     def checkpoint(self) -> NoReturn:
         raise OperationFailed("checkpoint() needs an embedded database. A server runs checkpoints automatically.")
+
+
+def _inner_replies(multi_get: Reply) -> list[Reply]:
+    replies = []
+    for text in read_answer(multi_get.body).results:
+        inner = msgspec.json.decode(text, type=_Inner)
+        fields = {name.lower(): value for name, value in inner.headers.items()}
+        replies.append(Reply(inner.status_code, fields, bytes(inner.result)))
+    return replies
 
 
 def _body_of(reply: Reply) -> bytes:

@@ -19,7 +19,8 @@ from pynori.api.unanswered import with_whole_id
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
-from pynori.client.writes import await_replicas, first_id, shape_of
+from pynori.client.writes import await_replicas, check_commands, first_id, shape_of
+from pynori.documents.guards import Guards
 from pynori.documents.wire import CHECKED_MODE, LEVELS_UNKNOWN, SETTLE_KEY, UNIQUE_KEY
 from pynori.errors import (
     BadRequest,
@@ -54,7 +55,12 @@ class _Response(msgspec.Struct, rename="pascal"):
 
 
 def write(
-    router: Router, database: str, given: Sequence[Command], checks: Mapping[str, str], unique: str
+    router: Router,
+    database: str,
+    given: Sequence[Command],
+    checks: Mapping[str, str],
+    unique: str,
+    guards: Guards | None = None,
 ) -> list[ReceivedResult] | None:
     """Commit the commands by consensus and return their results, or None if a node is older than version 0.4.0.
 
@@ -62,8 +68,7 @@ def write(
     """
     commands = list(map(with_whole_id, given))
     shapes = list(map(shape_of, commands))
-    first = [{"Type": "BatchTrackChanges", "TrackedEntities": checks}] if checks else []
-    body = msgspec.json.encode({"Commands": first + shapes, "TransactionMode": CHECKED_MODE})
+    body = msgspec.json.encode({"Commands": check_commands(checks, guards) + shapes, "TransactionMode": CHECKED_MODE})
     batch = _Batch(router, database, body, first_id(shapes, checks))
     try:
         reply, node = batch.send_once(unique) if commands else router.send(batch.call({}))

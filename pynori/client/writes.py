@@ -38,6 +38,7 @@ from pynori.api.unanswered import result_of, shows, with_whole_id
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
+from pynori.documents.guards import GUARDS_COMMAND, Guards
 from pynori.documents.wire import (
     ELSEWHERE,
     NOT_STORED,
@@ -87,7 +88,7 @@ class OtherResult(ReceivedResult, frozen=True):
 
 def write(
     router: Router, database: str, given: Sequence[Command | dict[str, Any]], checks: dict[str, str] | None = None,
-    unique: str = "",
+    unique: str = "", guards: Guards | None = None,
 ) -> list[ReceivedResult]:  # fmt: skip
     """Write the commands as one transaction, exactly once, and return their results.
 
@@ -105,9 +106,9 @@ def write(
         for command in given
     ]
     known_versions = router.known_versions()
-    send = partial(_send, router, database, checks, unique)
+    send = partial(_send, router, database, checks, guards, unique)
     # Reading cannot show whether a checked document was unchanged at the time of the write.
-    can_be_read = not (checks and any(checks.values()))
+    can_be_read = guards is None and not (checks and any(checks.values()))
     for _ in range(limits.WRITE_TRIES_MAX + 1):
         try:
             return send(commands)
@@ -285,19 +286,25 @@ def _with_write_id(command: Command, read_ids: Container[str]) -> Command:
 
 
 def _send(
-    router: Router, database: str, checks: dict[str, str] | None, unique: str, commands: list[Command]
+    router: Router,
+    database: str,
+    checks: dict[str, str] | None,
+    guards: Guards | None,
+    unique: str,
+    commands: list[Command],
 ) -> list[ReceivedResult]:
     """Send the commands as one batch, and raise _Lost if its outcome is unknown.
 
     If the load is so high that every request id expires on its way, the last try is sent without one.
     """
     shapes = [shape_of(command) if isinstance(command, Command) else command for command in commands]
-    check_commands = [{"Type": "BatchTrackChanges", "TrackedEntities": checks}] if checks else []
-    body = msgspec.json.encode({"Commands": check_commands + shapes})
+    body = msgspec.json.encode({"Commands": check_commands(checks, guards) + shapes})
     path, query_parts = database_path(database, "/bulk_docs"), [f"{UNIQUE_KEY}={unique}"] if unique else []
     wait_ms = router.options.timeout_ms if router.options.wait_for_replicas and commands else 0
     if wait_ms:
         query_parts.append(_replicas_query(router))
+    if guards is not None:  # Its queries may run again.
+        wait_ms += router.options.timeout_ms
     attempts: list[tuple[Node, Call, str]] = []
     expired_count = 0
     document_id = first_id(shapes, checks)
@@ -323,6 +330,16 @@ def _send(
             expired_count += 1
         else:
             return _results(router, node, reply)
+
+
+def check_commands(checks: Mapping[str, str] | None, guards: Guards | None) -> list[dict[str, Any]]:
+    """Return the commands with which a batch begins, in their wire form."""
+    commands: list[dict[str, Any]] = []
+    if guards is not None:
+        commands.append({"Type": GUARDS_COMMAND, "Guards": guards})
+    if checks:
+        commands.append({"Type": "BatchTrackChanges", "TrackedEntities": checks})
+    return commands
 
 
 def first_id(shapes: Sequence[dict[str, Any]], checks: Mapping[str, str] | None) -> str:

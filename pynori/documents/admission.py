@@ -1,8 +1,8 @@
 """Decides whether a write may go to a database's writer now, has to wait, or is refused, and then submits it.
 
 A write is refused while the disk is full, the database is at its size limit, or its files would not keep the write. It
-waits while one of its documents is locked, or while a slow schema validation runs. It is passed to the other shards if
-they hold some of its documents. Later writes may overtake one that waits.
+waits while a transaction has precedence over it, one of its documents is locked, or a slow schema validation runs. It
+is passed to the other shards if they hold some of its documents. Later writes may overtake one that waits.
 
 A write is *accepted* (`is_accepted`) if the cluster or another instance has already stored it. Refusing it here would
 not undo it, so the database's size limit does not apply to it.
@@ -11,8 +11,9 @@ not undo it, so the database's size limit does not apply to it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Coroutine, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager, nullcontext
+from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from pynori_core.base import EngineError
@@ -21,6 +22,7 @@ from pynori_core.writer import Dispatcher, DocumentWriter, first_patched_id
 
 from pynori.documents.locks import Lock, Locks
 from pynori.documents.other_shards import Neighbours
+from pynori.documents.precedence import Entry, PrecedenceQueue
 from pynori.documents.validation import Schemas
 from pynori.errors import DatabaseClosed, DiskFull, PynoriError, from_engine, with_our_errors
 from pynori.runtime.threadsafe.locking import OwningThread
@@ -36,6 +38,7 @@ class AdmittingDatabase(Protocol):
     name: str
     owner: OwningThread
     locks: Locks
+    precedence: PrecedenceQueue
     neighbours: Neighbours | None
 
     def head(self, id: str) -> StoredDocument | None: ...
@@ -46,6 +49,7 @@ class WriteAdmission:
 
     def __init__(self, database: AdmittingDatabase, writer: DocumentWriter, dispatcher: Dispatcher) -> None:
         self._database = database
+        self._precedence = database.precedence
         self._writer = writer
         self._dispatcher = dispatcher
         self._loop = asyncio.get_running_loop()
@@ -60,6 +64,7 @@ class WriteAdmission:
     def begin_closing(self) -> None:
         """Raise DatabaseClosed for each later batch that would have to wait for the validator or a lock."""
         self._is_closing = True
+        self._precedence.end_transactions()
 
     async def close(self) -> None:
         """Finish the batches that wait, and end the validator."""
@@ -164,6 +169,27 @@ class WriteAdmission:
 
     def submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
         """Write a batch as soon as nothing holds it back."""
+        if self._precedence.entries and not is_accepted and (entry := self._precedence.enter_if_blocked(batch)):
+            return self._submit_behind(entry, partial(self.submit_with_precedence, batch, False, skips_validation))
+        return self.submit_with_precedence(batch, is_accepted, skips_validation)
+
+    def _submit_behind(self, entry: Entry, submit: Callable[[], asyncio.Future[Result]]) -> asyncio.Future[Result]:
+        """Call `submit` when no transaction has precedence over a write any more."""
+
+        async def wait_and_submit() -> Result:
+            await self._precedence.wait(entry)
+            submitted = submit()
+            self._precedence.leave(entry)  # The writer keeps the order, so the next write may share its sync.
+            return await submitted
+
+        waiting = self._start_waiting(wait_and_submit())
+        waiting.add_done_callback(lambda _: self._precedence.leave(entry))
+        return waiting
+
+    def submit_with_precedence(
+        self, batch: Batch, is_accepted: bool = False, skips_validation: bool = False
+    ) -> asyncio.Future[list[CommandResult]]:
+        """As `submit`, for a batch that has passed the queue of precedence."""
         self._database.owner.check()
         self.check_writable()
         if self._is_held_back(batch, is_accepted):
@@ -211,14 +237,14 @@ class WriteAdmission:
 
     async def _submit_when_free(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> list[CommandResult]:
         await self._database.locks.wait_until_free(Lock(batch), is_accepted=is_accepted)
-        return await self.submit(batch, is_accepted, skips_validation)
+        return await self.submit_with_precedence(batch, is_accepted, skips_validation)
 
     async def _validate_and_submit(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
         schemas = None
         while schemas is not self._schemas:  # they may change while the batch is being validated
             schemas = self._schemas
             await self.validate(batch)
-        return await self.submit(batch, is_accepted, skips_validation=True)
+        return await self.submit_with_precedence(batch, is_accepted, skips_validation=True)
 
     def _start_waiting(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
         name = self._database.name
@@ -235,6 +261,9 @@ class WriteAdmission:
     def submit_single(self, batch: Batch) -> asyncio.Future[CommandResult]:
         """Write one put or delete as soon as nothing holds it back. Raises the engine's errors."""
         self._database.owner.check()
+        if self._precedence.entries and (entry := self._precedence.enter_if_blocked(batch)):
+            submitted = self._submit_behind(entry, partial(self.submit_with_precedence, batch))
+            return self._loop.create_task(_only(submitted))
         if self._is_held_back(batch, False):
             return self._loop.create_task(_only(self._submit_held_back(batch, False)))
         if self._schemas is not None and not self._schemas.is_quick(batch):
@@ -259,8 +288,10 @@ class WriteAdmission:
     # ---- frames of other instances
 
     def submit_frame(self, batch: Batch) -> asyncio.Future[Applied]:
-        """Write the items that another instance has sent, as soon as no batch over several shards locks them."""
+        """Write the items that another instance has sent, as soon as nothing holds them back."""
         self._database.owner.check()
+        if self._precedence.entries and (entry := self._precedence.enter_if_blocked(batch)):  # never on a shard
+            return self._submit_behind(entry, partial(self._submit_frame_now, batch))
         if self._is_held_back(batch, True):
             return self._loop.create_task(self._submit_frame_when_unlocked(batch))
         return self._submit_frame_now(batch)

@@ -52,6 +52,7 @@ from pynori.documents.contents import Contents
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind, note_command
 from pynori.documents.locks import Locks
 from pynori.documents.other_shards import BlockingReads, ForeignDocument, Neighbours, as_read
+from pynori.documents.precedence import PrecedenceQueue
 from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
@@ -128,6 +129,7 @@ class Database:
             store.hold_only(options.buckets)
         self.neighbours: Neighbours | None = None  # The other shards, if this database is a shard.
         self.locks = Locks(self.next_timestamp)
+        self.precedence = PrecedenceQueue(clock, self.head)
         self._reader = DocumentReader(store)
         # A reader for responses that are sent in one piece. It raises the engine's errors, such as TooLarge for a
         # result that has to be streamed.
@@ -636,9 +638,7 @@ class Database:
 
     def finish_writes(self) -> asyncio.Future[list[CommandResult]]:
         """Return a future that ends after all batches that the writer has now. A full disk does not refuse it."""
-        barrier = Batch()  # an empty one would not go to the writer
-        note_command("barrier", b"", b"").add(barrier)  # erases a note that never exists
-        return self.submit_here(barrier)
+        return self.submit_here(barrier_batch())
 
     def submit_accepted(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
         """Submit a batch even if the database has reached its size limit."""
@@ -807,6 +807,13 @@ class Database:
     def return_hilo(self, tag: str, end: int, last: int) -> asyncio.Future[int]:
         """Give back the numbers of a range that a client did not use, if no other range was given since."""
         return self._hilo.give_back(tag, end, last)
+
+
+def barrier_batch() -> Batch:
+    """Return a batch that changes nothing. Unlike an empty one, it goes to the writer."""
+    barrier = Batch()
+    note_command("barrier", b"", b"").add(barrier)  # erases a note that never exists
+    return barrier
 
 
 async def _in_thread(call: Callable[[], Any]) -> Any:

@@ -47,11 +47,15 @@ from pynori.embed.ids import NewIds
 from pynori.embed.operations import HeldOperations
 from pynori.embed.startup import many_imports
 from pynori.embed.store import CONFIGURATION, DEFINITIONS, MEMORY
-from pynori.errors import Corrupt, DatabaseClosed, PynoriError, from_engine, with_our_errors
+from pynori.errors import ConcurrencyError, Corrupt, DatabaseClosed, PynoriError, from_engine, with_our_errors
 from pynori.runtime.scheduling import threads
 from pynori.runtime.time.clock import SystemClock
 
 if TYPE_CHECKING:
+    from pynori.api.records import Stored
+    from pynori.documents.guards import PrecedenceRequest
+    from pynori.documents.precedence import PrecedenceQueue
+    from pynori.embed.commits import EmbeddedCommitter
     from pynori.embed.parts import EmbeddedParts
     from pynori.embed.queries import EmbeddedQueries
     from pynori.embed.unique_writes import UniqueWriter
@@ -91,6 +95,7 @@ class Held(Backend):
         self._closing = False
         self._loading = threading.RLock()  # guards _parts, _queries and the change of _unique
         self._parts: EmbeddedParts | None = None
+        self._precedence: PrecedenceQueue | None = None  # that of the parts
         self._unique: Rules | None = None if directory else {}  # None: not read yet
         self._unique_writes: UniqueWriter | None = None
         self._queries: EmbeddedQueries | None = None
@@ -278,11 +283,11 @@ class Held(Backend):
         return Transaction(checks=checks, is_native=True)
 
     def put(self, command: Command) -> CommandResult:
-        """Write one document. This fast path builds no `Transaction`, unless unique fields require the general
-        `write`.
+        """Write one document. This fast path builds no `Transaction`, unless unique fields or the precedence of a
+        transaction require the general `write`.
         """
         rules, unique_writes = self._unique, self._unique_writes
-        if rules is None or (rules and unique_writes is None):
+        if rules is None or (rules and unique_writes is None) or (self._precedence and self._precedence.entries):
             return self.write(Transaction([command]))[0]
         batch = Batch()
         try:
@@ -301,6 +306,44 @@ class Held(Backend):
 
     @with_our_errors
     def write(self, transaction: Transaction) -> list[CommandResult]:
+        if transaction.guards is not None:
+            return self._committer().commit_now(
+                transaction.guards, transaction.native, lambda batch: self._write_now(transaction.with_native(batch))
+            )
+        return self.after_transactions(transaction.native, lambda: self._write_now(transaction))
+
+    def after_transactions(self, batch: Batch, write: Callable[[], list[CommandResult]]) -> list[CommandResult]:
+        """Call `write` for a batch as soon as no transaction has precedence over it."""
+        queue = self._precedence
+        if queue is None or not queue.entries:
+            return write()
+        self._check_open()
+        if (entry := queue.enter_if_blocked(batch)) is None:
+            return write()
+        try:
+            queue.block(entry)
+            return write()
+        finally:
+            queue.leave(entry)
+
+    def delete_expired(self, versions: Sequence[Stored]) -> None:
+        """Delete without waiting for transactions, because the caller may be the commit of one."""
+        with contextlib.suppress(ConcurrencyError):
+            self._write_now(Transaction([Command(stored.id, None, stored.change_vector) for stored in versions]))
+
+    def take_precedence(self, request: PrecedenceRequest) -> str:
+        return self._committer().give_precedence_now(request)
+
+    def end_precedence(self, id: str) -> None:
+        self.parts().database.precedence.end(id)
+
+    def _committer(self) -> EmbeddedCommitter:
+        from pynori.embed.commits import EmbeddedCommitter
+
+        return EmbeddedCommitter(self.parts().database, self.loaded_queries)
+
+    @with_our_errors
+    def _write_now(self, transaction: Transaction) -> list[CommandResult]:
         if not (rules := self.unique_fields()):
             return self.execute(transaction.native)[len(transaction.checks) :]
         return self._unique_writer().write(rules, transaction)[len(transaction.checks) :]
@@ -455,6 +498,7 @@ class Held(Backend):
                 self._parts = EmbeddedParts(
                     self.store, self._writer, self._directory, self.name, self._options, self._after_commit, self._wake
                 )
+                self._precedence = self._parts.database.precedence
             return self._parts
 
     # ---- backups

@@ -32,6 +32,7 @@ from pynori.api.names import folded
 from pynori.api.options import Options
 from pynori.api.records import Stored, Written
 from pynori.api.unanswered import result_of, shows
+from pynori.documents.guards import Guards, PrecedenceRequest
 from pynori.embed.channel import SOCKET, VERSION, Channel
 from pynori.embed.held import Held
 from pynori.errors import DatabaseClosed, InternalError, InvalidArgument, OutcomeNotKnown, PynoriError, with_our_errors
@@ -46,7 +47,7 @@ T = TypeVar("T")
 OF_BACKEND = frozenset((
     "checkpoint", "collections", "count", "delete_index", "head", "indexes", "last_etag", "new_ids", "parcel_after",
     "parcel_of_chunks", "put_indexes", "put_parcel", "read", "statistics", "back_up", "declare_unique",
-    "release_moment",
+    "release_moment", "end_precedence",
 ))  # fmt: skip
 OF_OPERATIONS = frozenset((
     "append_series", "back_up_to", "change_matching", "configuration", "configure", "counters", "delete_attachment",
@@ -55,7 +56,7 @@ OF_OPERATIONS = frozenset((
 ))  # fmt: skip
 OF_GUEST = frozenset((
     "ask", "begin_scan", "begin_snapshot", "changes_after", "end_abandoned", "of_snapshot", "put_attachment", "scan_on",
-    "become_worker", "ask_stamped", "hold_moment", "ask_held",
+    "become_worker", "ask_stamped", "hold_moment", "ask_held", "take_precedence",
 ))  # fmt: skip
 _asking: dict[Channel, Cancellation] = {}  # the queries that run for other processes
 _asking_lock = threading.Lock()
@@ -185,6 +186,9 @@ class Guest:
     def ask_held(self, moment_id: str, query: Any) -> bytes:
         return self._cancellable(partial(self._held.ask_held, moment_id, msgspec.convert(query, Query)))
 
+    def take_precedence(self, request: Any) -> str:
+        return self._held.take_precedence(msgspec.convert(request, PrecedenceRequest))
+
     def _cancellable(self, call: Callable[[], T]) -> T:
         """Make a call that `end_abandoned` can cancel."""
         cancellation = Cancellation()
@@ -272,10 +276,16 @@ def write_once(held: Held, commands: list[Any], slot: int, number: int) -> Seque
 
 
 def _write_guarded(held: Held, given: list[Any], checks: dict[str, str], slot: int, number: int) -> Sequence[Written]:
+    return _commit(held, given, checks, None, slot, number)
+
+
+def _commit(
+    held: Held, given: list[Any], checks: dict[str, str], guards: Any, slot: int, number: int
+) -> Sequence[Written]:
     commands = msgspec.convert(given, list[Command])
     if _is_done(held, slot, number):
         return _rebuild_results(held, commands, held.store.position(f"joined/{slot}/etag"))
-    transaction = Transaction(commands, checks)
+    transaction = Transaction(commands, checks, guards=None if guards is None else msgspec.convert(guards, Guards))
     _record_number(held, transaction.native, slot, number)
     return held.write(transaction)[: len(commands)]
 
@@ -295,6 +305,7 @@ def _add_to_counter(held: Held, id: str, name: str, delta: int, slot: int, numbe
 # number.
 COUNTED: dict[str, Callable[..., Any]] = {
     "write": write_once, "write_guarded": _write_guarded, "increment": _increment, "add_to_counter": _add_to_counter,
+    "commit": _commit,
 }  # fmt: skip
 
 

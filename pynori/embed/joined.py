@@ -31,6 +31,7 @@ from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, ReceivedResult, Stored, Written
 from pynori.api.snapshot import Scan, SnapshotSource
 from pynori.api.unanswered import with_whole_id
+from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.statistics import DatabaseStatistics
 from pynori.documents.wire import ChangePage
 from pynori.embed.channel import SOCKET, VERSION, Channel
@@ -41,6 +42,7 @@ from pynori.embed.store import open_store
 from pynori.errors import (
     DatabaseClosed,
     DatabaseInUse,
+    GuardsNotSupported,
     InvalidArgument,
     OperationCanceled,
     OutcomeNotKnown,
@@ -262,11 +264,32 @@ class Joined(Backend):
         if self._held is not None:
             return self._held.write(transaction)
         commands = [with_whole_id(command) for command in transaction.commands]
-        if transaction.checks:
+        if transaction.guards is not None:
+            results = self._commit(commands, transaction)
+        elif transaction.checks:
             results = self._once("write_guarded", commands, transaction.checks)
         else:
             results = self._once("write", commands)
         return [ReceivedResult(*result) if isinstance(result, list) else result for result in results]
+
+    def _commit(self, commands: list[Command], transaction: Transaction) -> Any:
+        try:
+            return self._once("commit", commands, transaction.checks, transaction.guards, more_ms=self.timeout_ms)
+        except InvalidArgument as error:
+            if "does not support 'commit'" not in error.message:
+                raise
+            raise GuardsNotSupported from error
+
+    def take_precedence(self, request: PrecedenceRequest) -> str:
+        try:
+            return self._call(str, "take_precedence", request, more_ms=request.wait_ms)
+        except InvalidArgument as error:
+            if "does not support 'take_precedence'" not in error.message:
+                raise
+            return ""
+
+    def end_precedence(self, id: str) -> None:
+        self._call(type(None), "end_precedence", id)
 
     def transaction(self, checks: dict[str, str] | None = None) -> Transaction:
         return Transaction(checks=checks, is_native=True)
@@ -277,7 +300,7 @@ class Joined(Backend):
         result = self._once("increment", id, collection, amounts)
         return ReceivedDocument(*result) if isinstance(result, list) else cast("Stored | None", result)
 
-    def _once(self, name: str, *arguments: Any) -> Any:
+    def _once(self, name: str, *arguments: Any, more_ms: int = 0) -> Any:
         """Make one of the calls in `holder.COUNTED`, which is applied only once even if it is sent to several holders.
 
         Raises OutcomeNotKnown if the call may have arrived, and no holder has responded.
@@ -300,7 +323,7 @@ class Joined(Backend):
                 is_in_doubt = channel.is_closed
 
         try:
-            return self._run(here, there)
+            return self._run(here, there, more_ms)
         except PynoriError as error:
             if not is_in_doubt:
                 raise

@@ -56,6 +56,7 @@ class OpenFiles(Protocol):
     def loaded_queries(self) -> EmbeddedQueries: ...
     def snapshot(self) -> DocumentSnapshot: ...
     def execute(self, batch: Batch) -> list[CommandResult]: ...
+    def after_transactions(self, batch: Batch, write: Callable[[], list[CommandResult]]) -> list[CommandResult]: ...
     def back_up(self, order: bytes) -> str: ...
 
 
@@ -126,7 +127,7 @@ class HeldOperations:
         if batch is None:
             batch = Batch()
         command.add(batch)
-        return self._held.execute(batch)[-1]
+        return self._held.after_transactions(batch, lambda: self._held.execute(batch))[-1]
 
     # ---- subscriptions
 

@@ -7,13 +7,11 @@ query. Only what belongs to the loop goes there: creating an index, and waiting 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-import msgspec
 from pynori_core.plans import Finished
 
 from pynori import limits
@@ -28,8 +26,9 @@ from pynori.parts.part import Part
 from pynori.queries.pipeline.cache import NO_FLAGS, Pipelines
 from pynori.queries.pipeline.held import HeldMoments, stamp_of
 from pynori.queries.pipeline.planned import PlannedQuery, plan_query
-from pynori.queries.request import QueryRequest, from_body
+from pynori.queries.request import QueryRequest
 from pynori.queries.running import RunningQueries
+from pynori.queries.serializable import read_response, request_in
 from pynori.queries.threads import timed
 from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.scheduling.loop_thread import OnLoop
@@ -98,6 +97,10 @@ class EmbeddedQueries(Part):
         """Return the response to a body of `POST /queries`."""
         return self._while_open(self._answer, body)[0]
 
+    def answer_with_etag(self, body: bytes) -> tuple[bytes, int]:
+        """As `answer`, together with the last etag of the documents that the query has read."""
+        return self._while_open(self._answer, body)
+
     def answer_stamped(self, body: bytes) -> tuple[bytes, str]:
         """As `answer`, together with the stamp of the documents that the query has read."""
         response, last_etag = self._while_open(self._answer, body)
@@ -105,12 +108,12 @@ class EmbeddedQueries(Part):
 
     def hold_moment(self, bodies: Sequence[bytes]) -> str:
         """Hold a moment with the indexes that some queries need, and return its id."""
-        hold = partial(self.held_moments.hold, list(map(_request_of, bodies)))
+        hold = partial(self.held_moments.hold, list(map(request_in, bodies)))
         return self._while_open(self._on_loop, hold)
 
     def answer_held(self, id: str, body: bytes) -> bytes:
         """As `answer`, at a held moment."""
-        planned = self._on_loop(partial(self.held_moments.plan, id, _request_of(body)))
+        planned = self._on_loop(partial(self.held_moments.plan, id, request_in(body)))
         return self._while_open(self._run, planned)[0]
 
     def _while_open(self, call: Callable[[Argument], T], argument: Argument) -> T:
@@ -133,13 +136,13 @@ class EmbeddedQueries(Part):
         except InvalidQuery:
             if planned is not None and not planned.has_lifted_literals:
                 raise
-        return self._run(self._on_loop(partial(self.plan, _request_of(body))))
+        return self._run(self._on_loop(partial(self.plan, request_in(body))))
 
     def _run(self, planned: PlannedQuery) -> tuple[bytes, int]:
         """Return the whole response of a planned query, and the last etag of the documents that it has read."""
         if not planned.is_ready:
             self._on_loop(planned.wait)
-        return self._run_step(planned.job, partial(timed, planned, partial(_read_response, planned)))
+        return self._run_step(planned.job, partial(timed, planned, partial(read_response, planned)))
 
     def _run_step(self, job: Job, call: Callable[[], T]) -> T:
         """Make a call as a step of a job, within the limit of CPU time."""
@@ -172,15 +175,6 @@ class EmbeddedQueries(Part):
 
     def delete(self, name: str) -> None:
         self._on_loop(lambda: self.indexes.delete(name))
-
-
-def _request_of(body: bytes) -> QueryRequest:
-    return from_body(msgspec.json.decode(body), body)
-
-
-def _read_response(planned: PlannedQuery) -> tuple[bytes, int]:
-    with contextlib.closing(planned.respond(planned.open())) as response:
-        return b"".join(response.pieces()), response.facts.last_etag
 
 
 def _timeout_error() -> Exception:

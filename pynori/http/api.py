@@ -99,6 +99,13 @@ The Studio does this for every change.
 - GET and queries ignore the key. Within a `multi_get`, each write needs its own.
 - The audit log has a line for each repetition too.
 
+## Guarded batches
+
+`pynori.open` commits a [transaction](python.md#transactions) as a batch whose first command is of the type `Guards`.
+That command has no entry in the response. It lists the transaction's queries with digests of their results, and the
+batch gets 409 if one has changed. Such a batch cannot patch or delete by prefix, and a sharded database refuses it.
+`pynori/documents/guards.py` defines the fields, and the body of `POST /bulk_docs/precedence`.
+
 ## Errors
 
 An error is a JSON object with `Url`, `Type`, `Message` and `Error`. `Type` is the name of a .NET exception: clients use

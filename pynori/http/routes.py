@@ -75,6 +75,7 @@ from pynori.http.handlers import (
     tasks,
     tokens,
     topology,
+    transactions,
     workers,
 )
 from pynori.http.sharding import administration as sharding
@@ -276,6 +277,8 @@ _ROWS: tuple[Route, ...] = (
     raw("POST", "/databases/{db}/attachments/bulk", attachments.get_many, READ, "attachment"),
     replace(raw("POST", "/databases/{db}/bulk_docs", batches.post, WRITE, "batch"), multipart=batches.post_parts),
     Route("POST", "/databases/{db}/bulk_docs/outcome", request_ids.outcome, WRITE),
+    Route("DELETE", "/databases/{db}/bulk_docs/precedence", transactions.end_precedence, WRITE),
+    Route("POST", "/databases/{db}/bulk_docs/precedence", transactions.give_precedence, WRITE),
     Route("POST", "/databases/{db}/bulk_insert", bulk_insert.post, WRITE, Body.STREAM, operation="bulk_insert"),
     Route("GET", "/databases/{db}/changes", changes.connect, READ),
     Route("GET", "/databases/{db}/changes/page", items.changes, READ),

@@ -333,7 +333,7 @@ def test_a_total_outlives_its_database(memory: pynori.Database, monkeypatch: pyt
     files = memory.collection("Files")
     files.put_many([{"name": "a.pdf"}] * 3 + [{"name": "b" * 2_000}])  # too long for the index to rule out
     monkeypatch.setattr(limits, "BY_QUERY_BATCH", 2)
-    monkeypatch.setattr("pynori.api.backend.CANDIDATES_COUNTED_AT_CLOSE_MAX", 5)
+    monkeypatch.setattr("pynori.api.connected.CANDIDATES_COUNTED_AT_CLOSE_MAX", 5)
     pages = [files.where(files.fields.name.endswith(".pdf")).limit(1).all() for _ in range(2)]
     memory.close()
     with pytest.warns(RuntimeWarning, match="upper bound") as warned:

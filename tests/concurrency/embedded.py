@@ -95,6 +95,18 @@ def transfers(db):
     return db.transaction(transfer)
 
 
+def guarded_queries(db):
+    room = own_name()
+
+    def book(session):
+        is_free = not session.lazy_count("Bookings", "room = $room", room=room).value
+        if is_free:
+            session.put({"room": room}, collection="Bookings")
+        return is_free
+
+    return [db.transaction(book), db.transaction(book)]
+
+
 def sessions(db):
     id = own_name()
     with db.session() as session:
@@ -152,6 +164,7 @@ SCENARIOS = {
     "reads": reads,
     "typed writes": typed_writes,
     "transfers": transfers,
+    "guarded queries": guarded_queries,
     "sessions": sessions,
     "unique values": unique_values,
     "extensions": extensions,

@@ -91,6 +91,16 @@ def repeated_request(caller):
     return stable([caller.call("POST", "bulk_docs/outcome", requestid=request_id), caller.get("docs", id=id)])
 
 
+def precedence(caller):
+    """A commit passes its own precedence, and another precedence ends without one."""
+    id = own_name()
+    wanted = {"DurationMs": 10_000, "WaitMs": 10_000, "ReadIds": [id]}
+    guards = {"Precedence": caller.call("POST", "bulk_docs/precedence", wanted)["Id"]}
+    caller.save({"Type": "Guards", "Guards": guards}, put(id, note(Count=1)))
+    caller.call("DELETE", "bulk_docs/precedence", id=caller.call("POST", "bulk_docs/precedence", wanted)["Id"])
+    return stable([caller.get("docs", id=id)])
+
+
 def abandoned_work(caller):
     """A client disconnects during a slow query, and another one kills its operation."""
     body = json.dumps({"Query": "from Orders as o filter o.Lines.some(line => line.Quantity > 99)"}).encode()
@@ -195,6 +205,7 @@ SCENARIOS = {
     "extensions": extensions,
     "reverted revision": reverted_revision,
     "repeated request": repeated_request,
+    "precedence": precedence,
     "abandoned work": abandoned_work,
     "writes by query": writes_by_query,
     "cluster-wide writes": cluster_wide_writes,

@@ -31,11 +31,13 @@ PUBLISHED = {
     "ClassModel._reads_whole",
     "Connected._expires",
     "FacetResults._range_plans",
+    "Holder.guards_queries",
     "Index._covered",
     "Index._named",
     "IndexNames._lowered",
     "IndexPlans._compiled",
     "Job._reason",
+    "Joined.guards_queries",
     "Node.answer_ms",
     "Node.has_failed",
     "Node.ticket",
@@ -45,6 +47,7 @@ PUBLISHED = {
     "Router._used_ms",
     "RowResults._projector",
     "ServerBackend._unique",
+    "ServerBackend.guards_queries",
     "_Asker.free",
 }
 

@@ -29,6 +29,7 @@ from pynori.api.documents import Documents
 from pynori.api.mapping.codec import CLASS
 from pynori.api.names import NAMES_CACHED, folded, quoted
 from pynori.api.options import Options
+from pynori.api.query_guards import QueryGuards
 from pynori.api.querying.bounds import bounds_of
 from pynori.api.querying.conditions import AllOf, Condition, Rql
 from pynori.api.querying.one_moment import OneMoment
@@ -83,7 +84,7 @@ class Matching(Generic[T]):
 
     `includes` are the RQL paths of fields with ids, and the documents that they name are collected in `included`.
     `answer` is the response to the last query for documents. With `is_for_write`, reads avoid caches, other replicas
-    and stale indexes, any of which could hide a match.
+    and stale indexes, any of which could hide a match. So do those of a transaction, whose `guards` record them.
     """
 
     def __init__(
@@ -93,7 +94,11 @@ class Matching(Generic[T]):
         options: Options,
         includes: Sequence[str] = (),
         is_for_write: bool = False,
+        guards: QueryGuards | None = None,
     ) -> None:
+        is_for_write = is_for_write or guards is not None
+        self.guards = guards
+        self._last_query = Query(b"")
         self.documents = documents
         self.condition = condition
         self.upper, self._lower, self._is_reliable = bounds_of(condition)
@@ -125,7 +130,7 @@ class Matching(Generic[T]):
             self.has_rejected = False
             return read()
 
-        self._moment = OneMoment(self.documents.database.backend, self._is_for_write)
+        self._moment = OneMoment(self.documents.database.backend, self._is_for_write, self.guards)
         try:
             return self._moment.run(attempt)
         finally:
@@ -142,15 +147,21 @@ class Matching(Generic[T]):
         return self._answer_to(text, request)
 
     def _answer_to(self, text: str, query: Query) -> Answer:
+        self._last_query = query
         response = self._send(query) if self._moment is None else self._moment.ask(text, query)
         return fresh_answer(response, self._options)
 
     def _send(self, question: Question) -> bytes:
+        if self.guards is not None:
+            return self.guards.ask([question])[0]
         backend = self.documents.database.backend
         return backend.ask_latest(question) if self._is_for_write else backend.ask([question])[0]
 
     def count_in(self, clause: Clause) -> int:
-        return self.ask(clause, take=0).total_results
+        if clause is NEVER:
+            return 0
+        answer = self.ask(clause, take=0)
+        return answer.total_results if self.guards is None else self.guards.use_total(self._last_query, answer)
 
     def ids_in(self, clause: Clause) -> list[str]:
         return _ids_of(self.ask(clause, " select id()"))
@@ -163,19 +174,21 @@ class Matching(Generic[T]):
 
     def load(self, ids: Sequence[str]) -> list[Row[T]]:
         """Load some documents, and return those that match, in the order of `ids`."""
-        answer = self.documents_by_id(ids, self._includes)
+        answer = self.documents_by_id(ids, self._includes, self.documents.name or _ALL_DOCUMENTS)
         self.included |= answer.includes
         rows = [Row(self.documents, text) for text in answer.results if len(text) > len(b"null")]
         positions = {folded(id): position for position, id in enumerate(ids)}
         rows.sort(key=lambda row: positions.get(folded(row.stored.id), 0))
         return self.matches_among(rows, self._rql_parts)
 
-    def documents_by_id(self, ids: Sequence[str], includes: Sequence[str] = ()) -> Answer:
-        """Read documents of any collection, in any order. A missing one is left out, or is null."""
+    def documents_by_id(
+        self, ids: Sequence[str], includes: Sequence[str] = (), collection: str = _ALL_DOCUMENTS
+    ) -> Answer:
+        """Read documents in any order. A missing one is left out or null, as one of another collection may be."""
         if self._moment is None or not self._moment.is_kept:
             return read_answer(self._send(Load(tuple(ids), tuple(path.replace("'", "") for path in includes))))
         # Unlike a load, a query can be kept to the moment.
-        text = f"from {_ALL_DOCUMENTS} where id() in ($ids){_include_clause(includes)}"
+        text = f"from {quoted(collection)} where id() in ($ids){_include_clause(includes)}"
         return self._answer_to(text, queries.unchecked_request(text, {"ids": ids}, self._options, None, 0))
 
     # ---- the rule

@@ -21,6 +21,8 @@ from typing import TypeVar
 
 from pynori import limits
 from pynori.api.backend import Backend, Query, pause_ms
+from pynori.api.query_guards import QueryGuards, guard_of
+from pynori.documents.guards import QueryGuard
 from pynori.errors import OperationFailed, PreconditionFailed, PynoriError, RequestTimeout
 from pynori.runtime.scheduling.threads import sleep
 from pynori.runtime.time.clock import SystemClock
@@ -35,11 +37,16 @@ class _OtherMoment(Exception):
 
 
 class OneMoment:
-    """Sends the queries of one call. With `is_latest`, they go where `Backend.ask_latest` sends them."""
+    """Sends the queries of one call. With `is_latest`, they go where `Backend.ask_latest` sends them.
 
-    __slots__ = ("_backend", "_held_id", "_is_latest", "_queries", "_stamp")
+    `guards` is that of the call's transaction, and gets the queries of the last attempt.
+    """
 
-    def __init__(self, backend: Backend, is_latest: bool) -> None:
+    __slots__ = ("_backend", "_guards", "_held_id", "_is_latest", "_new_guards", "_queries", "_stamp")
+
+    def __init__(self, backend: Backend, is_latest: bool, guards: QueryGuards | None = None) -> None:
+        self._guards = guards
+        self._new_guards: list[QueryGuard] = []
         self._backend = backend
         self._is_latest = is_latest
         self._queries: dict[str, Query] = {}  # one for each text, from which the database learns the needed indexes
@@ -54,6 +61,13 @@ class OneMoment:
     def run(self, read: Callable[[], T]) -> T:
         """Return the result of a function that reads through `ask`. It may run again, so it must have no effects."""
         try:
+            return self._run(read)
+        finally:  # a transaction may also act on an error that a value has caused
+            if self._guards is not None:
+                self._guards.add(self._new_guards)
+
+    def _run(self, read: Callable[[], T]) -> T:
+        try:
             return read()
         except _OtherMoment as error:
             reason: Exception = error
@@ -67,6 +81,7 @@ class OneMoment:
         raise OperationFailed(f"the read could not keep a snapshot in {limits.UPDATE_TRIES_MAX} attempts: {reason}")
 
     def _run_on_held_moment(self, read: Callable[[], T]) -> T:
+        self._new_guards = []
         self._stamp = ""  # in case the database holds no moments
         self._held_id = self._hold()
         try:
@@ -104,11 +119,16 @@ class OneMoment:
         """Return the response to a query, whose RQL is `text`."""
         if self._held_id:
             try:
-                return self._backend.ask_held(self._held_id, query)
+                response = self._backend.ask_held(self._held_id, query)
             except PreconditionFailed as error:
                 self._queries[text] = query
                 raise _OtherMoment(error.message) from error
+            if self._guards is not None and self._guards.is_supported():
+                self._new_guards.append(guard_of(query, response, ""))
+            return response
         response, stamp = self._backend.ask_stamped(query, self._is_latest)
+        if self._guards is not None and self._guards.note_stamp(stamp):
+            self._new_guards.append(guard_of(query, response, stamp))
         self._queries[text] = query
         if self._stamp is None:
             self._stamp = stamp

@@ -8,8 +8,8 @@ A read makes all its requests in a function that it passes to `Matching.at_one_m
 afterwards does it tell the session or the transaction what it has read.
 
 A selection from `Session.where` has a `Scope`, through which it returns the session's tracked objects. Its writes then
-change only those objects, and are stored when the session is saved. In a transaction, the versions that a result
-depends on are *guarded*: the commit checks that they are unchanged.
+change only those objects, and are stored when the session is saved. In a transaction, its queries and the
+returned versions are *guarded*: the commit checks that they are unchanged (`query_guards.py`).
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.mapping import shapes
 from pynori.api.names import folded, quoted
+from pynori.api.query_guards import QueryGuards
 from pynori.api.querying import bounds, ordering, writing
 from pynori.api.querying.aggregates import Aggregate, Tally, check_numeric, grouped
 from pynori.api.querying.assignments import Assignments
@@ -85,6 +86,8 @@ class Scope(Protocol):
 
     @property
     def guards_reads(self) -> bool: ...
+    @property
+    def query_guards(self) -> QueryGuards | None: ...
     def note_included(self, included: Mapping[str, msgspec.Raw]) -> None: ...
     def is_deleted(self, id: str) -> bool: ...
     def has_changed(self, record: object) -> bool: ...
@@ -204,7 +207,8 @@ class Selection(Generic[T]):
             condition = unambiguous(documents, condition, options)
         includes = [include.path.rql for include in self._query.includes] if self._query.includes else ()
         is_for_write = writes or (self._scope is not None and options.cluster_wide)
-        return Matching(documents, condition, options, includes, is_for_write)
+        guards = documents.database.query_guards() if self._scope is None else self._scope.query_guards
+        return Matching(documents, condition, options, includes, is_for_write, guards)
 
     def _included(self, matching: Matching[T], rows: Iterable[Row[T]]) -> dict[str, msgspec.Raw]:
         """Return the included documents of some matches."""
@@ -236,10 +240,13 @@ class Selection(Generic[T]):
 
     @property
     def _is_guarded(self) -> bool:
-        """Whether the selection belongs to a transaction's session, which must know every version that a result depends
-        on.
-        """
+        """Whether the selection belongs to a transaction's session."""
         return self._scope is not None and self._scope.guards_reads
+
+    def _summary_needs_versions(self) -> bool:
+        """Return whether a count or an aggregate has to guard the version of each document that it covers."""
+        guards = self._scope.query_guards if self._scope is not None and self._is_guarded else None
+        return guards is not None and not guards.replace_versions()
 
     def _summarize(
         self,
@@ -247,8 +254,8 @@ class Selection(Generic[T]):
         find_rows: Callable[[], Iterable[Row[T]]],
         summarize: Callable[[Iterator[Row[T]]], Result],
     ) -> Result:
-        """Compute a result from rows of one moment. In a transaction's session, the commit checks their versions."""
-        is_guarded = self._is_guarded
+        """Compute a result from rows of one moment. Where that is needed, the commit checks their versions."""
+        is_guarded = self._summary_needs_versions()
         versions: dict[str, str] = {}
 
         def noted(row: Row[T]) -> Row[T]:
@@ -310,7 +317,8 @@ class Selection(Generic[T]):
         candidates_to_read = matching.count_in(matching.upper) if certain is NEVER else 0
         if candidates_to_read > limits.BY_QUERY_BATCH:
             return _Total(candidates_to_read, is_upper_bound=True)
-        if certain is matching.upper and not query.order and query.limit and not matching.has_rejected:
+        is_in_response = certain is matching.upper and not query.order and query.limit and not matching.has_rejected
+        if is_in_response and matching.guards is None:  # A transaction guards only a total that it has asked for.
             return _Total(matching.answer.total_results)
         return _Total(matching.count(certain))
 
@@ -336,7 +344,7 @@ class Selection(Generic[T]):
     def count(self) -> int:
         """Return the number of matching documents, within `limit` and `offset`."""
         matching = self._matching()
-        if self._is_guarded:
+        if self._summary_needs_versions():
             return self._summarize(matching, partial(self._rows, matching), lambda rows: builtins.sum(1 for _ in rows))
         total = builtins.max(0, matching.count() - self._query.offset)
         return total if self._query.limit is None else builtins.min(total, self._query.limit)
@@ -424,7 +432,7 @@ class Selection(Generic[T]):
         """Return the sum of a numeric field, and the number of its values."""
         check_numeric(path)
         matching = self._matching()
-        may_use_index = not self._query.is_paged and self._scope is None
+        may_use_index = not self._query.is_paged and not self._summary_needs_versions()
         if may_use_index and (totals := matching.at_one_moment(partial(_indexed_totals, matching, path))):
             return totals
         tally = self._aggregate(matching, partial(_tallied, path))
@@ -432,7 +440,8 @@ class Selection(Generic[T]):
 
     def _extremes(self, path: FieldPath, is_greatest: bool) -> Tally:
         """Return a tally that has a field's greatest or least value. Where possible, only one document is read."""
-        if self._query.is_paged or self._scope or path.is_list or path.is_fanned_out or path.is_untyped:
+        is_irregular = path.is_list or path.is_fanned_out or path.is_untyped
+        if self._query.is_paged or is_irregular or self._summary_needs_versions():
             return self._aggregate(self._matching(), partial(_tallied, path))
         matching = self._matching(Not(Among(path, [None])))
         rows = matching.at_one_moment(partial(ordering.page, matching, [SortKey(path, is_greatest)], 0, 1))

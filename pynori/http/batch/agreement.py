@@ -61,6 +61,7 @@ class Trial:
 
     batch: Batch
     writes: dict[str, bool]  # for each id that they write, whether one of them deletes it
+    locks_all: bool = False  # They guard queries, which a write of any document may outdate. Never on a shard.
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +119,7 @@ class Agreement:
     async def _hold_share(self, shard: Shard | None, trial: Trial) -> tuple[Instance | None, Check]:
         index = self._server.state.raft_index
         if shard is None:
-            return None, await self._opened.holds.take(self._hold_id, index, trial.batch, trial.writes)
+            return None, await self._opened.holds.take(self._hold_id, index, trial.batch, trial.writes, trial.locks_all)
         part = await gil.run(self._is_long, partial(Part.of_documents, trial.batch))
         holder, check = await self._call(shard, HOLD_CALL, self._hold_id, index, part, trial.writes)
         return holder, msgspec.convert(check, Check)
@@ -148,7 +149,8 @@ class Agreement:
         ids = list(seen)
         for _ in range(limits.UPDATE_TRIES_MAX):
             bases = []
-            for share in await gil.run(self._is_long, partial(self._divide, ids)):
+            shares = await gil.run(self._is_long, partial(self._divide, ids)) if ids else []
+            for share in shares:
                 own = {ids[position]: seen[ids[position]] for position in share.positions}
                 if share.shard is None:
                     holder, since = None, await _refuse_deleted(self._opened, own)
@@ -162,7 +164,7 @@ class Agreement:
     def _divide(self, ids: Sequence[str]) -> list[_Share]:
         """Return the share of each group, in the order of the shards' numbers."""
         if self._shards is None:
-            return [_Share(None, list(range(len(ids))))] if ids else []
+            return [_Share(None, list(range(len(ids))))]
         shard_map = self._shards.map
         shares: dict[int, _Share] = {}
         for position, shard in enumerate(map(shard_map.shard_of, ids)):

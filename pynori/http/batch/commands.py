@@ -14,6 +14,7 @@ import msgspec
 from pynori_core.base import bytes_of
 
 from pynori.documents.database import Batch, CommandResult
+from pynori.documents.guards import GUARDS_COMMAND, Guards
 from pynori.documents.json_patch import JsonPatch
 from pynori.documents.patch import CheckCommand, DeleteCommand, PatchCommand, PatchResult, PatchScript, PutCommand
 from pynori.documents.requests import check_deletion
@@ -199,6 +200,15 @@ class CheckReads(BatchCommand, tag="BatchTrackChanges"):
         return {"Type": self.kind, "Result": len(result)}
 
 
+class GuardReads(BatchCommand, tag=GUARDS_COMMAND):
+    """Refuse the batch if a query of its transaction has another result now. It comes first, and has no result."""
+
+    guards: Guards = Guards()
+
+    def answer(self, result: object) -> dict[str, Any]:
+        raise AssertionError("`classify` takes it out of its batch, or the batch is refused")
+
+
 class ForceRevision(BatchCommand, tag="ForceRevisionCreation"):
     """Keep the present version of a document as a revision, unless it is one."""
 
@@ -248,7 +258,7 @@ class HeartBeat(BatchCommand, tag="HeartBeat"):
 AnyCommand = (
     Put | Delete | Patch | PatchMany | PatchByJson | CheckReads | PutValue | DeleteValue | ForceRevision
     | PutAttachment | DeleteAttachment | CopyAttachment | MoveAttachment | ChangeCounters
-    | ChangeSeries | IncrementSeries | CopySeries | InsertSeries | AppendArrays
+    | ChangeSeries | IncrementSeries | CopySeries | InsertSeries | AppendArrays | GuardReads
 )  # fmt: skip
 BulkCommand = AnyCommand | HeartBeat
 KINDS = frozenset(str(each.__struct_config__.tag) for each in get_args(BulkCommand))

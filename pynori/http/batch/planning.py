@@ -18,12 +18,13 @@ import msgspec
 from pynori_core.bulk import Save
 
 from pynori.documents.database import Batch, Database
+from pynori.documents.guards import GUARDS_COMMAND, Guards
 from pynori.documents.patch import PatchResult
 from pynori.documents.receipts import Receipt
 from pynori.documents.wire import CHECKED_MODE
-from pynori.errors import LimitExceeded, with_our_errors
+from pynori.errors import InvalidArgument, LimitExceeded, with_our_errors
 from pynori.http.batch.command_list import CommandList, parse
-from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Patching, Put, Step
+from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, GuardReads, Patching, Put, Step
 from pynori.http.batch.fast_path import plain_answer, read_save
 from pynori.http.batch.prefixes import NamedIds, prefix_deletion
 from pynori.http.batch.responses import respond_to_commands, respond_to_save, respond_to_steps
@@ -46,6 +47,7 @@ class ParsedBatch(msgspec.Struct, frozen=True):
     commands: list[AnyCommand]
     kind: BatchKind
     deletes_prefix: bool = False  # Planning then reads the ids with that prefix. It is not set for cluster-wide kinds.
+    guards: Guards | None = None
 
     @property
     def is_repeatable(self) -> bool:
@@ -63,11 +65,24 @@ class Plan(msgspec.Struct, frozen=True):
 def classify(batch: CommandList) -> ParsedBatch:
     """Decide the kind of a batch."""
     commands = batch.commands
+    if commands and isinstance(commands[0], GuardReads):
+        return _classify_guarded(batch, commands[0].guards)
     if batch.is_cluster_wide:
         is_checked = batch.transaction_mode == CHECKED_MODE
         return ParsedBatch(commands, BatchKind.CHECKED if is_checked else BatchKind.CLUSTER_WIDE)
     kind = BatchKind.IDENTITIES if puts_with_identities(commands) else BatchKind.ORDINARY
     return ParsedBatch(commands, kind, any(map(_deletes_prefix, commands)))
+
+
+def _classify_guarded(batch: CommandList, guards: Guards) -> ParsedBatch:
+    commands = batch.commands[1:]
+    if batch.transaction_mode == CHECKED_MODE:
+        return ParsedBatch(commands, BatchKind.CHECKED, guards=guards)
+    writes = commands[1:] if commands and isinstance(commands[0], CheckReads) else commands
+    if batch.is_cluster_wide or any(map(_needs_preparing, writes)):
+        raise InvalidArgument(f"a batch with '{GUARDS_COMMAND}' cannot patch, delete by prefix or be ClusterWide")
+    kind = BatchKind.IDENTITIES if puts_with_identities(commands) else BatchKind.ORDINARY
+    return ParsedBatch(commands, kind, guards=guards)
 
 
 def puts_with_identities(commands: Sequence[AnyCommand]) -> list[Put]:
@@ -123,7 +138,7 @@ def repeat_response(database: Database, body: bytes, results: Sequence[Any]) -> 
 
     The body is parsed again, because the refused attempt may have numbered or released its commands.
     """
-    commands = parse(body).commands
+    commands = classify(parse(body)).commands
     has_patches = any(isinstance(command, Patching) for command in commands)
     was_prepared = any(isinstance(result, PatchResult) for result in results)
     if has_patches and not was_prepared and (save := read_save(body)):

@@ -23,7 +23,8 @@ from typing import Any
 from pynori_core.base import let_go
 from pynori_core.bulk import Save
 
-from pynori.documents.database import Database
+from pynori.documents.database import Batch, CommandResult, Database
+from pynori.documents.guards import Guards
 from pynori.documents.other_shards import ForeignDocument
 from pynori.documents.patch import PatchResult
 from pynori.documents.receipts import Receipt
@@ -56,6 +57,7 @@ from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
 from pynori.http.handlers import checked_batches, cluster_batches, request_ids
 from pynori.http.handlers.identities import write_identified
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES, WAIT_FOR_REPLICAS, Waits
+from pynori.http.handlers.transactions import ServerCommitter
 from pynori.limits import GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
 
@@ -119,10 +121,12 @@ class _Saving:
         """Do the same for a long body, which is read in a thread when its database has a turn."""
         request = self._request
         database = self._database
-        async with request.server.turns.turn(database.id):
+        async with request.server.turns.turn(database.id) as end_turn:
             waits = Waits.of(request)
             async with database.parsing:
                 plain = await asyncio.to_thread(plain_batch, request.body, self._separator)
+            if database.precedence.entries:  # The batch may wait for a transaction, which may need the turn.
+                end_turn()
             if plain is not None:
                 return await _finish(self._submit(plan_plain(plain, receipt)), waits)
             async with database.parsing:
@@ -181,7 +185,7 @@ class _Saving:
             case BatchKind.CLUSTER_WIDE:
                 return cluster_batches.post(self._request, batch.commands)
             case BatchKind.CHECKED:
-                return checked_batches.post(self._request, batch.commands)
+                return checked_batches.post(self._request, batch.commands, batch.guards)
 
     def _write_ordinary(self, batch: ParsedBatch, receipt: Receipt | None) -> Reply:
         request = self._request
@@ -229,7 +233,13 @@ class _Saving:
         """Hand a plan to the database. If the write fails, `recover` gets the error and gives the response."""
         if isinstance(plan.writes, list):
             return Deferred(self._database.prepare(plan.writes, self._separator), plan.respond, recover)
+        if self._parsed is not None and self._parsed.guards is not None:
+            return Deferred(asyncio.ensure_future(self._commit(self._parsed.guards, plan.writes)), plan.respond)
         return Deferred(self._database.submit(plan.writes), plan.respond, recover)
+
+    async def _commit(self, guards: Guards, batch: Batch) -> list[CommandResult]:
+        submit = self._database.admission.submit_with_precedence
+        return await ServerCommitter(self._request).commit(guards, batch, lambda add_guards: submit(add_guards(batch)))
 
 
 # ---- wait and respond

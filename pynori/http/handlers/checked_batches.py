@@ -11,28 +11,33 @@ that the batch never commits.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch
+from pynori.documents.guards import Guards
 from pynori.documents.patch import CheckCommand
 from pynori.documents.wire import CHECKED_MODE, LEVELS_UNKNOWN, SETTLE_KEY
 from pynori.errors import BadRequest, InvalidArgument, PynoriError, TimeoutExpired, with_our_errors
-from pynori.http.batch.agreement import Agreement, Trial, is_supported
+from pynori.http.batch.agreement import Agreement, MakeTrial, Trial, is_supported
 from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Put
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response
 from pynori.http.handlers import cluster_batches
 from pynori.http.handlers.cluster_batches import DOCUMENT_COMMANDS, is_long_request
+from pynori.http.handlers.transactions import ServerCommitter
+from pynori.queries.serializable import AddGuards
 from pynori.runtime.scheduling import gil
 from pynori.server.parts.cluster_transactions import Outcome
 
+T = TypeVar("T")
 
-async def post(request: Request, given: Sequence[AnyCommand]) -> Response:
+
+async def post(request: Request, given: Sequence[AnyCommand], guards: Guards | None) -> Response:
     """Check a batch and have the cluster agree on it. One that writes nothing is only checked."""
     state = request.server.state
     await state.driver.read_barrier()
@@ -40,7 +45,7 @@ async def post(request: Request, given: Sequence[AnyCommand]) -> Response:
         raise _unsupported(state)
     is_long = is_long_request(request)
     checks, commands = await gil.run(is_long, partial(_separate, given))
-    batch = _CheckedBatch(request, checks, commands)
+    batch = _CheckedBatch(request, checks, commands, guards)
     index, applied = await (batch.settle() if request.flag(SETTLE_KEY) else batch.commit())
     return await gil.run(is_long, partial(cluster_batches.answer, commands, index, applied))
 
@@ -60,7 +65,10 @@ def _separate(given: Sequence[AnyCommand]) -> tuple[list[CheckCommand], list[Any
 class _CheckedBatch:
     """One request."""
 
-    def __init__(self, request: Request, checks: list[CheckCommand], commands: list[AnyCommand]) -> None:
+    def __init__(
+        self, request: Request, checks: list[CheckCommand], commands: list[AnyCommand], guards: Guards | None
+    ) -> None:
+        self._guards = guards
         self._request = request
         self._opened = request.open_database()
         self._transactions = request.server.state.transactions
@@ -75,7 +83,7 @@ class _CheckedBatch:
     async def commit(self) -> Outcome:
         """Commit the batch, and return its results when the instances that have checked it have applied it."""
         if not self._commands:
-            await self._agreement.hold([check.id for check in self._checks], self._make_trial)
+            await self._with_guards(partial(self._agreement.hold, [check.id for check in self._checks]))
             await self._agreement.end_holds(0)
             return self._request.server.state.raft_index, []
         proposal = await cluster_batches.admit(self._request, self._commands)
@@ -120,6 +128,21 @@ class _CheckedBatch:
             writes[id] = writes.get(id, False) or isinstance(command, Delete)
         return Trial(batch, writes)
 
+    async def _with_guards(self, hold: Callable[[MakeTrial], Awaitable[T]]) -> T:
+        """Call `hold` when the transaction's queries are confirmed, and no other transaction has precedence."""
+        if self._guards is None and not self._opened.database.precedence.entries:
+            return await hold(self._make_trial)
+        committer = ServerCommitter(self._request)
+        guards = self._guards or Guards()
+        positions = range(len(self._checks) + len(self._writes))
+        whole = await gil.run(self._is_long, partial(self._make_trial, positions))
+        locks_all = bool(guards.queries or guards.ids)
+
+        def hold_guarded(add_guards: AddGuards) -> Awaitable[T]:
+            return hold(lambda _: Trial(add_guards(whole.batch), whole.writes, locks_all))
+
+        return await committer.commit(guards, whole.batch, hold_guarded)
+
     async def _agree(self, ids: list[str], values: list[dict[str, Any]]) -> int:
         request_id = self._request.raft_request_id()
 
@@ -128,7 +151,7 @@ class _CheckedBatch:
             return await self._transactions.propose_on(bases, name, values, self._documents, request_id)
 
         try:
-            self._index = await self._agreement.commit_checked(ids, self._make_trial, propose)
+            self._index = await self._with_guards(partial(self._agreement.commit_checked, ids, propose=propose))
         except PynoriError:
             self._index = self._transactions.index_of(request_id)  # a proxy may have repeated the request
             if not self._index:

@@ -26,9 +26,10 @@ from pynori.http.batch.commands import PatchMany
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Reply, Response, encode_json, json_response, settle
 from pynori.http.handlers import operations, request_ids
+from pynori.http.handlers.transactions import NOT_ON_SHARDS
 from pynori.http.sharding.forwarding import run_here, shard_request
 from pynori.http.sharding.orchestrator import Orchestrator, Rule
-from pynori.http.sharding.rules import ANY_SHARD, HERE, Rules, by_id, own
+from pynori.http.sharding.rules import ANY_SHARD, HERE, Rules, by_id, own, refused
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
 from pynori.server.base.operations import Operations
@@ -220,6 +221,8 @@ RULES: Rules = {
     "DELETE /attachments/bulk": _TO_FIRST_DOCUMENT,
     "POST /bulk_docs": own(batch, "any shard"),
     "POST /bulk_docs/outcome": Rule(outcome, "the shard of the request id", is_gated=False),
+    "DELETE /bulk_docs/precedence": refused(NOT_ON_SHARDS),
+    "POST /bulk_docs/precedence": refused(NOT_ON_SHARDS),
     "DELETE /cmpxchg": ANY_SHARD,
     "GET /cmpxchg": ANY_SHARD,
     "PUT /cmpxchg": ANY_SHARD,

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from pynori import limits
+from pynori.documents.guards import GUARDABLE
 from pynori.errors import DatabaseClosed, PreconditionFailed, RequestTimeout
 from pynori.indexes.targets import give_up
 from pynori.queries.pipeline.planned import PlannedQuery, find_shape
@@ -43,7 +44,8 @@ LISTED_STAMPS_MAX: Final = 32  # More are sent as one digest, since a proxy may 
 
 def stamp_of(database: Database, last_etag: int) -> str:
     """Return a string that is equal for two queries only if they have read the same documents."""
-    return f"{database.id}/{last_etag}"
+    separator = GUARDABLE if database.options.buckets is None else "/"
+    return f"{database.id}{separator}{last_etag}"
 
 
 def joint_stamp(stamps: Sequence[str]) -> str:

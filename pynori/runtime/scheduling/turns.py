@@ -63,10 +63,10 @@ class Turns:
         return end
 
     @asynccontextmanager
-    async def turn(self, owner: str) -> AsyncIterator[None]:
-        """Hold a turn of a database for the duration of an `async with` block."""
+    async def turn(self, owner: str) -> AsyncIterator[Callable[[], None]]:
+        """Hold a turn of a database for the duration of an `async with` block, whose value ends it earlier."""
         end = await self.take(owner)
         try:
-            yield
+            yield end
         finally:
             end()

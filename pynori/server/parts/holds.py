@@ -124,13 +124,17 @@ class Holds(Part):
         await asyncio.shield(self._transactions.catch_up())  # one that is cancelled midway would be applied again
         return index
 
-    async def take(self, id: str, index: int, trial: Batch, writes: Mapping[str, bool]) -> Check:
+    async def take(
+        self, id: str, index: int, trial: Batch, writes: Mapping[str, bool], locks_all: bool = False
+    ) -> Check:
         """Lock the documents of the batch `trial` under the hold `id`, and check that the writer would accept it.
 
         The transactions up to the raft index `index` are applied first. `writes` tells for each id that the batch
         writes whether it deletes it. If the writer refuses the batch, its error is raised and nothing is held.
+        With `locks_all`, the hold covers every document.
         """
-        lock = Lock(trial, holder=Holder.CLUSTER_TRANSACTION)
+        holder = Holder.CLUSTER_TRANSACTION
+        lock = Lock.of_all(holder) if locks_all else Lock(trial, holder=holder)
         await self._database.locks.acquire(lock)
         self._taking_count += 1
         try:

@@ -55,6 +55,20 @@ def test_conflicts_are_listed_read_and_resolved(db, receive):
     check_resolutions(db)
 
 
+@pytest.mark.parametrize("connect", ["server", "cluster"], indirect=True)
+def test_a_conflict_that_changes_a_count_makes_a_transaction_run_again(db, receive):
+    db.put("users/1", {"n": 1}, collection="People")
+    counts = []
+
+    def function(session):
+        counts.append(session.where("People").count())
+        if len(counts) == 1:
+            receive(version("users/1", "B", {"n": 2}), version("users/1", "C", {"n": 3}))
+
+    db.transaction(function)
+    assert counts == [1, 0]
+
+
 @pytest.mark.parametrize("is_joined", [False, True])
 def test_the_conflicts_of_a_folder_are_resolved(tmp_path, is_joined):
     import_versions(tmp_path, VERSIONS, "--folder", str(tmp_path / "db"), "--create")

@@ -1,0 +1,395 @@
+"""`Connected` wraps the backend of an open database, and has the logic that is the same for all backends.
+
+That is declaring unique fields, deleting expired documents that are in the way of a write, tracking what the function
+of `Database.transaction` reads (`Running`), and reconnecting after a fork or in another process.
+"""
+
+from __future__ import annotations
+
+import atexit
+import os
+import warnings
+import weakref
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, Protocol
+
+import msgspec
+
+import pynori
+from pynori import limits
+from pynori.api.backend import Backend, Command, Load, LoadResponse, Transaction
+from pynori.api.document import is_due
+from pynori.api.names import folded, is_possible_id
+from pynori.api.options import Options
+from pynori.api.records import ReceivedDocument, Stored, Written
+from pynori.errors import (
+    ConcurrencyError,
+    DuplicateValue,
+    InvalidArgument,
+    OperationFailed,
+)
+from pynori.runtime.scheduling.threads import run_aside
+from pynori.runtime.threadsafe.locking import Locked
+from pynori.runtime.threadsafe.weak_set import SharedWeakSet
+
+if TYPE_CHECKING:
+    from pynori.api.precedence import Precedence
+    from pynori.api.query_guards import QueryGuards
+
+CANDIDATES_COUNTED_AT_CLOSE_MAX = 100_000  # about a second
+NO_SINGLE_VERSION = "missing, then present"  # in place of a change vector; no document has it
+TOO_MANY_OUTSIDE_READS = (
+    "a transaction has read more than TRANSACTION_OUTSIDE_READS_MAX documents past its session, and does not guard "
+    "further ones. Read through the session."
+)
+Declaration = tuple[str, tuple[str, ...]]  # A collection, and fields that are unique together in it.
+WriteCheck = Callable[["Connected", Sequence[Command]], None]
+# The calls of `Database.transaction` whose functions this thread or task is inside, innermost last.
+running_transactions: ContextVar[tuple[Running, ...]] = ContextVar("running_transactions", default=())
+
+
+def note_version(reads: dict[str, str], key: str, change_vector: str) -> None:
+    """Record the first version of a document that a transaction has read.
+
+    A version never returns, but a document can be missing again. So a read that finds it after all dooms the commit.
+    """
+    if not reads.setdefault(key, change_vector) and change_vector:
+        reads[key] = NO_SINGLE_VERSION
+
+
+class Running:
+    """The state of a `Database.transaction` while its function runs.
+
+    `reads` maps the lower-case id of each document that the function has read to its change vector, or to "" if there
+    was no such document. An *outside read* is one that the function made without its session, for example with
+    `db.get`.
+    """
+
+    def __init__(
+        self, database: Connected, reads: dict[str, str], queries: QueryGuards, precedence: Precedence
+    ) -> None:
+        self.database: Connected | None = database  # None once the function has ended, which its tasks may outlive
+        self.reads = reads
+        self.queries = queries
+        self._precedence = precedence
+        self.independent_ids: list[str] = []  # what the function has written outside the transaction
+        # The id of a document that the function has read, and then overwritten outside the transaction.
+        self.overwritten_id = ""
+        self.outside_ids: set[str] = set()  # The ids in `reads` that were first read by an outside read.
+        self._has_warned = False
+
+    def note_outside(self, id: str, change_vector: str) -> None:
+        """Record an outside read, so that the commit checks it.
+
+        A database that cannot guard queries has a limit. Beyond it, warn once and record no more.
+        """
+        if (key := folded(id)) in self.reads:
+            note_version(self.reads, key, change_vector)
+            return
+        if not (change_vector or is_possible_id(key)):
+            return
+        if len(self.outside_ids) < limits.TRANSACTION_OUTSIDE_READS_MAX or self.queries.is_supported():
+            self.reads[key] = change_vector
+            self.outside_ids.add(key)
+        elif not self._has_warned:
+            self._has_warned = True
+            warnings.warn(TOO_MANY_OUTSIDE_READS, RuntimeWarning, stacklevel=1)
+
+    def note_independent_write(self, ids: Sequence[str]) -> None:
+        """Record that the function is about to write outside the transaction."""
+        self._precedence.renounce()
+        self.independent_ids += ids
+        for id in ids:
+            if folded(id) in self.reads:
+                self.overwritten_id = id
+
+
+class Closable(Protocol):
+    def close(self) -> None: ...
+
+
+class PendingCount(Protocol):
+    def settle(self, candidates_max: int) -> int: ...
+
+
+def _close_all(links: SharedWeakSet[Closable]) -> None:
+    for link in links.members():
+        link.close()
+
+
+class Connected(Locked):
+    """An open backend, with the state that all API objects of one database share.
+
+    Every collection, session and scan that needs the backend refers to this object. When the last reference is dropped,
+    the backend is closed.
+    """
+
+    def __init__(self, backend: Backend, options: Options) -> None:
+        super().__init__()  # the lock guards the changes of `unique`, `_has_declared`, `_checks`, `spelt_fields`
+        self.options = options
+        # The unique fields that this program has declared, and whether each declaration is stored yet.
+        self.unique: dict[Declaration, bool] = {}
+        self._has_declared = True
+        self._checks: dict[Declaration, WriteCheck] = {}  # replaced, never changed
+        self.reopen: Callable[[], Backend] | None = None  # Returns a new backend for the child of a fork.
+        # Objects whose attribute `read` comes from the backend, and is replaced with it after a fork.
+        self.users: SharedWeakSet[Any] = SharedWeakSet()
+        self.closers = ExitStack()
+        # The connections of subscription workers, which are closed with the database.
+        self.links: SharedWeakSet[Closable] = SharedWeakSet()
+        # The totals that are not counted yet, of the results that the program still holds.
+        self.late_counts: SharedWeakSet[PendingCount] = SharedWeakSet()
+        self._expires = False
+        self._use(backend)
+        self.closers.callback(_close_all, self.links)
+        self._finalizer = weakref.finalize(self, run_aside, self.closers.close)
+        self._finalizer.atexit = False
+        _in_use.add(self)
+
+    def _use(self, backend: Backend) -> None:
+        backend.spelt_fields = getattr(self, "backend", backend).spelt_fields
+        self.backend = backend
+        self.read = backend.reader(None)
+        self.closers.callback(backend.close)
+        for each in self.users.members():
+            each.read = backend.reader(self)
+
+    def close(self) -> None:
+        try:
+            self._settle_totals()
+        finally:
+            if self._finalizer.detach() is not None:
+                _in_use.discard(self)
+                self.closers.close()
+
+    def _settle_totals(self) -> None:
+        """Count the outstanding totals before the database closes, within a budget, so that they remain readable."""
+        candidates_left = CANDIDATES_COUNTED_AT_CLOSE_MAX
+        for count in self.late_counts.members():
+            self.late_counts.discard(count)
+            candidates_left -= count.settle(candidates_left)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        if self.backend.location.startswith("mem:"):
+            raise TypeError("an in-memory database cannot be passed to another process. Use a folder.")
+        return _reconnected, (self.backend.location, self.options, list(self.unique))
+
+    def running_transaction(self) -> Running | None:
+        """Return the innermost transaction of this database whose function the caller is inside, or None."""
+        for running in reversed(running_transactions.get()):
+            if running.database is self:
+                return running
+        return None
+
+    def query_guards(self) -> QueryGuards | None:
+        """Return where the queries of the caller have to be recorded, or None outside a transaction's function."""
+        running = self.running_transaction()
+        return None if running is None else running.queries
+
+    def guard_scan(self, collection: str | None) -> None:
+        """Inside a transaction's function, guard a whole collection or, for None, all. Call it before the read."""
+        if (guards := self.query_guards()) is not None:
+            guards.guard_scan(collection)
+
+    def is_in_transaction(self) -> bool:
+        return self.running_transaction() is not None
+
+    def note_read(self, *versions: Stored) -> None:
+        """If the caller is inside a transaction's function, make the commit check that these versions are unchanged."""
+        if running_transactions.get() and (running := self.running_transaction()) is not None:
+            for stored in versions:
+                if stored.id and stored.change_vector:
+                    running.note_outside(stored.id, stored.change_vector)
+
+    def refuse_in_transaction(self, ids: Iterable[str] = ()) -> None:
+        """Raise InvalidArgument if the caller is inside the function of a transaction of this database.
+
+        Call it before any write that bypasses a session. Such a write would be repeated with each attempt, and never
+        undone.
+        """
+        if not running_transactions.get():
+            return
+        if self.is_in_transaction():
+            raise InvalidArgument(
+                "a write in the function of a transaction must go through its session. Change the objects that "
+                "the session returns, or use its put(), delete() and where(). Do not call save()."
+            )
+        self.note_independent_write(ids)
+
+    def note_independent_write(self, ids: Iterable[str]) -> None:
+        """Record a write of these ids in each surrounding transaction of the same database that has read one of them.
+
+        Such a transaction conflicts with its own function, so retrying it will not help.
+        """
+        surrounding = [running for running in running_transactions.get() if self._is_same(running.database)]
+        written_ids = list(ids) if surrounding else []
+        for running in surrounding:
+            running.note_independent_write(written_ids)
+
+    def _is_same(self, other: Connected | None) -> bool:
+        location = self.backend.location
+        is_shared = other is not None and other.backend.location == location and not location.startswith("mem:")
+        return other is self or is_shared
+
+    def write(self, transaction: Transaction) -> Sequence[Written]:
+        """Write a transaction, after storing any pending declarations of unique fields and running this program's
+        checks.
+
+        If it fails because an expired document has the id of a new one, delete that document and try once more.
+        """
+        self.refuse_in_transaction(command.id for command in transaction.commands)
+        if not self._has_declared:
+            self.declare()
+        if self._checks:
+            self._check(transaction)
+        try:
+            return self.backend.write(transaction)
+        except ConcurrencyError:
+            if not self._make_room(transaction.commands):
+                raise
+        return self.backend.write(Transaction(transaction.commands, transaction.checks, guards=transaction.guards))
+
+    def write_short_keys(self, transaction: Transaction) -> Sequence[Written]:
+        """Write a transaction whose only checks are that the alternative ids of its short keys are free
+        (`documents.py`).
+
+        If the backend does not support checks, write it without them.
+        """
+        try:
+            return self.write(transaction)
+        except InvalidArgument:
+            if not transaction.checks:
+                raise
+        # The holder of the folder may have version 0.1.0, which knows no checks. Any other error occurs again.
+        return self.write(Transaction(transaction.commands))
+
+    def put(self, command: Command) -> Written:
+        if running_transactions.get():
+            self.refuse_in_transaction([command.id])
+        if not self._has_declared:
+            self.declare()
+        if self._checks:
+            self._check(Transaction([command]))
+        try:
+            return self.backend.put(command)
+        except ConcurrencyError:
+            if not self._make_room([command]):
+                raise
+        return self.backend.put(command)
+
+    def _make_room(self, commands: Sequence[Command]) -> bool:
+        """Delete the expired documents whose ids some commands expect to be free. Return whether there were any."""
+        new_ids = (command.id for command in commands if command.expected == "" and not command.is_generated)
+        if not (ids := tuple(id for id in new_ids if id and not id.endswith(("/", "|")))):
+            return False
+        texts = msgspec.json.decode(self.backend.ask_latest(Load(ids)), type=LoadResponse).results
+        swept = [self.sweep(ReceivedDocument.of(text)) for text in texts if len(text) > len(b"null")]
+        return any(swept)
+
+    def has_expired(self, stored: Stored) -> bool:
+        return (text := stored.json).find(b'"@expires"') >= 0 and is_due(text) and self.expires()
+
+    def sweep(self, stored: Stored) -> bool:
+        """Delete a document now if it has expired, and return whether it has.
+
+        A new document with its id then does not inherit its attachments and other extensions.
+        """
+        if not self.has_expired(stored):
+            return False
+        if not self._look_up_expiration():  # It may have been disabled since the last look.
+            return False
+        self.backend.delete_expired([stored])
+        return True
+
+    def _check(self, transaction: Transaction) -> None:
+        for (collection, fields), check in self._checks.items():
+            try:
+                check(self, transaction.commands)
+            except DuplicateValue:
+                # Otherwise the declaration has been deleted, and duplicates are allowed.
+                if fields in self.unique_fields(collection):
+                    self.backend.require_versions(transaction)
+                    raise
+
+    def checks_field(self, collection: str, names: set[str]) -> bool:
+        """Return whether a check that `note_check` has added concerns one of these fields."""
+        return any(folded(name) == folded(collection) and names & {*fields} for name, fields in self._checks)
+
+    def note_check(self, declaration: Declaration, check: WriteCheck) -> None:
+        """Add a check of a unique field that only this program can make."""
+        with self._lock:
+            self._checks = self._checks | {declaration: check}
+
+    def note_unique(self, declarations: Iterable[Declaration]) -> None:
+        """Remember declarations of unique fields. `declare` stores them, at the latest before the next write."""
+        with self._lock:
+            for declaration in declarations:
+                self.unique.setdefault(declaration, False)
+            self._has_declared = all(self.unique.values())
+
+    def note_spelt(self, fields: set[tuple[str, str]]) -> None:
+        with self._lock:
+            self.backend.spelt_fields |= fields
+
+    def declare(self) -> None:
+        """Store the declarations of unique fields that are not stored yet."""
+        while waiting := [each for each, is_stored in self.unique.copy().items() if not is_stored]:
+            self.backend.declare_unique(*waiting[0])
+            with self._lock:
+                self.unique[waiting[0]] = True
+                self._has_declared = all(self.unique.values())
+
+    def unique_fields(self, collection: str) -> list[tuple[str, ...]]:
+        """Return the unique fields of a collection, whichever program has declared them."""
+        self.declare()
+        return list(self.backend.unique_fields().get(folded(collection), ()))
+
+    def expires(self) -> bool:
+        """Return whether expiration is enabled. Only a positive result is cached."""
+        return self._expires or self._look_up_expiration()
+
+    def _look_up_expiration(self) -> bool:
+        try:
+            known = self.backend.operations.configuration("Expiration")
+        except InvalidArgument:  # the holder of the folder has version 0.1.0, which expires nothing
+            return False
+        is_enabled = known is not None and not known.get("Disabled")
+        self._expires = is_enabled
+        return is_enabled
+
+    def enable_expiration(self) -> None:
+        if not self.expires():
+            if self.backend.operations.configuration("Expiration") is not None and not self.expires():
+                raise OperationFailed("ttl needs expiration, which is disabled in this database. Enable it first.")
+            self.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 1})
+
+
+_in_use: SharedWeakSet[Connected] = SharedWeakSet()
+_unpickled: dict[str, Connected] = {}  # a worker of a pool opens each database once
+
+
+def _reconnected(location: str, options: Options, unique: list[Declaration]) -> Connected:
+    """Open the database for a `Connected` that is being unpickled, or reuse the one that an earlier one has opened."""
+    known = _unpickled.get(location)
+    if known is None or known not in _in_use or known.options.key != options.key:
+        known = _unpickled[location] = pynori.open(location, **msgspec.structs.asdict(options)).connected
+    known.note_unique(unique)
+    return known
+
+
+def _rejoin_all() -> None:
+    """In the child of a fork, give each open folder a new backend, which joins the process that has the files open."""
+    for each in _in_use.members():
+        if each.reopen is not None:
+            each._use(each.reopen())
+
+
+os.register_at_fork(after_in_child=_rejoin_all)
+
+
+@atexit.register
+def _release_all() -> None:
+    for each in _in_use.members():
+        each.backend.release()

@@ -1,0 +1,201 @@
+"""Makes writes wait for the transactions whose reads they would outdate, so that no transaction is starved.
+
+A transaction has *precedence* while its commit confirms its queries, and for a whole attempt after it has lost several.
+It then has an `Entry` in the queue of its database, and so has each write that must wait. An entry waits for the
+earlier ones that read what it writes, or write what it reads. It also waits for the last one that writes the same
+document, so that a write which its client has given up cannot replace the client's next one. It never waits for a later
+entry, so there are no deadlocks. Each entry has a request or a thread, or expires, which bounds their number.
+
+**Precedence decides only who goes first.** The writer checks every commit all the same. So entries may expire, waits
+may be cut short, and some writes bypass the queue: the worst outcome is that a transaction runs again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping, Set
+from concurrent.futures import Future, InvalidStateError, wait
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from pynori_core.documents import Batch, StoredDocument, key_of
+from pynori_core.writer import changed_keys
+
+from pynori import limits
+from pynori.errors import PynoriError
+from pynori.runtime.threadsafe.locking import Locked
+from pynori.runtime.time.clock import Clock
+
+WHOLE_DATABASE: Final = b""  # in place of the key of a collection: any collection
+HILO: Final = b"@hilo"  # A transaction that generates ids writes this collection, and must not wait for itself.
+LOOKUPS_MAX: Final = 1_024  # With more deletions and patches, a batch counts as a write of any collection.
+
+
+class Footprint(NamedTuple):
+    """The keys of the collections and of the documents that something reads, or that it writes."""
+
+    collections: Set[bytes] = frozenset()
+    documents: Set[bytes] = frozenset()
+    has_any_document: bool = False
+
+    def is_outdated_by(self, writes: Footprint) -> bool:
+        if not writes.collections:
+            return False
+        if self.collections and (WHOLE_DATABASE in self.collections or WHOLE_DATABASE in writes.collections):
+            return True
+        if self.documents and writes.has_any_document:
+            return True
+        return not (self.collections.isdisjoint(writes.collections) and self.documents.isdisjoint(writes.documents))
+
+
+NOTHING: Final = Footprint()
+EVERYTHING: Final = Footprint(frozenset([WHOLE_DATABASE]), has_any_document=True)
+
+
+@dataclass(slots=True, eq=False)
+class Entry:
+    """One transaction or write in the queue. The queue's lock guards `expires_ms` and `blockers`."""
+
+    id: str  # "" unless a later request has to find it
+    reads: Footprint
+    writes: Footprint
+    duration_ms: float  # from the end of its wait
+    expires_ms: float
+    blockers: list[Entry]  # the earlier entries that are in its way, until it begins to wait for them
+    has_waited: Future[None] = field(default_factory=Future)  # `expires_ms` is final from then on
+    has_left: Future[None] = field(default_factory=Future)
+
+
+class PrecedenceQueue(Locked):
+    """The entries of one database. Any thread may use it."""
+
+    def __init__(self, clock: Clock, read_head: Callable[[str], StoredDocument | None]) -> None:
+        super().__init__()
+        self._clock = clock
+        self._read_head = read_head
+        # In the order of their arrival. A write may see without the lock that there are none.
+        self.entries: dict[Entry, None] = {}
+        self._readers: dict[Entry, None] = {}  # those of transactions, which are usually few
+        self._last_writers: dict[bytes, Entry] = {}  # by the key of a document
+
+    def writes_of_batch(self, batch: Batch) -> Footprint:
+        keys = changed_keys(batch)
+        return EVERYTHING if keys is None else self.writes_of(keys)
+
+    def writes_of(self, keys: Mapping[bytes, Set[bytes]]) -> Footprint:
+        """Return the footprint of some writes, which are given as `changed_keys` gives them."""
+        collections = keys.keys() - {HILO}
+        documents = set[bytes]().union(*(keys[collection] for collection in collections))
+        without_collection = keys.get(WHOLE_DATABASE, ())
+        if 0 < len(without_collection) <= LOOKUPS_MAX:
+            collections.remove(WHOLE_DATABASE)
+            collections.update(map(self._collection_of, without_collection))
+        return Footprint(collections, documents)
+
+    def _collection_of(self, document_key: bytes) -> bytes:
+        try:
+            head = self._read_head(document_key.decode())
+        except PynoriError:
+            head = None
+        return WHOLE_DATABASE if head is None else key_of(head.collection)
+
+    def enter(self, reads: Footprint, writes: Footprint, duration_ms: float | None = None, id: str = "") -> Entry:
+        """Add an entry at the end. The caller then waits with it, and finally lets it `leave`."""
+        duration_ms = _within_limit(duration_ms)
+        expires_ms = self._clock.monotonic_ms() + limits.PRECEDENCE_MS_MAX + duration_ms
+        with self._lock:
+            entry = Entry(id, reads, writes, duration_ms, expires_ms, self._blockers_of(reads, writes))
+            self.entries[entry] = None
+            if reads is not NOTHING:
+                self._readers[entry] = None
+            self._last_writers.update(dict.fromkeys(writes.documents, entry))
+        return entry
+
+    def enter_if_blocked(self, batch: Batch) -> Entry | None:
+        """Add an entry for an ordinary write and return it, or return None if the write need not wait."""
+        writes = self.writes_of_batch(batch)
+        with self._lock:
+            return self.enter(NOTHING, writes) if self._blockers_of(NOTHING, writes) else None
+
+    def _blockers_of(self, reads: Footprint, writes: Footprint) -> list[Entry]:
+        """Return the entries that a new one has to wait for, and remove those that it finds expired."""
+        now_ms = self._clock.monotonic_ms()
+        blockers = []
+        for entry in list(self._readers if reads is NOTHING else self.entries):
+            if entry.expires_ms <= now_ms:
+                self.leave(entry)
+            elif entry.reads.is_outdated_by(writes) or reads.is_outdated_by(entry.writes):
+                blockers.append(entry)
+        return [*{self._last_writers[key] for key in self._last_writers.keys() & writes.documents}, *blockers]
+
+    def find(self, id: str) -> Entry | None:
+        """Return the entry with an id, unless it has left or expired."""
+        if not id:
+            return None
+        with self._lock:
+            return next((entry for entry in self._readers if entry.id == id and self.has(entry)), None)
+
+    def has(self, entry: Entry) -> bool:
+        return entry in self.entries and self._clock.monotonic_ms() < entry.expires_ms
+
+    def leave(self, entry: Entry) -> None:
+        """Remove an entry and wake those that wait for it. A second call does nothing."""
+        with self._lock:
+            if entry not in self.entries:
+                return
+            del self.entries[entry]
+            self._readers.pop(entry, None)
+            for key in entry.writes.documents:
+                if self._last_writers.get(key) is entry:
+                    del self._last_writers[key]
+        _complete(entry.has_left)
+        _complete(entry.has_waited)
+
+    def end(self, id: str) -> None:
+        if (entry := self.find(id)) is not None:
+            self.leave(entry)
+
+    def end_transactions(self) -> None:
+        """End all precedence. The writes that wait then go on in their order."""
+        with self._lock:
+            for entry in list(self._readers):
+                self.leave(entry)
+
+    # ---- waiting
+
+    async def wait(self, entry: Entry, wait_ms: float | None = None) -> None:
+        """Return when no earlier entry is in the way, or after `wait_ms`, which is at most PRECEDENCE_MS_MAX."""
+        for event, timeout_s in self._waits(entry, wait_ms):
+            await asyncio.wait([asyncio.wrap_future(event)], timeout=timeout_s)
+
+    def block(self, entry: Entry, wait_ms: float | None = None) -> None:
+        """As `wait`, for a thread."""
+        for event, timeout_s in self._waits(entry, wait_ms):
+            wait([event], timeout_s)
+
+    def _waits(self, entry: Entry, wait_ms: float | None) -> Iterator[tuple[Future[None], float]]:
+        """Yield what an entry has to wait for next, with a timeout in seconds. At the end, its duration begins."""
+        end_ms = self._clock.monotonic_ms() + _within_limit(wait_ms)
+        with self._lock:
+            blockers = entry.blockers
+            entry.blockers = []
+        for blocker in reversed(blockers):  # If all waited for the first, each end would wake them all.
+            while blocker in self.entries:
+                event = blocker.has_left if blocker.has_waited.done() else blocker.has_waited
+                left_ms = min(end_ms, blocker.expires_ms) - self._clock.monotonic_ms()
+                if left_ms <= 0:
+                    break
+                yield event, left_ms / 1_000
+        with self._lock:
+            entry.expires_ms = self._clock.monotonic_ms() + entry.duration_ms
+        _complete(entry.has_waited)
+
+
+def _within_limit(time_ms: float | None) -> float:
+    return limits.PRECEDENCE_MS_MAX if time_ms is None else min(time_ms, limits.PRECEDENCE_MS_MAX)
+
+
+def _complete(event: Future[None]) -> None:
+    with suppress(InvalidStateError):  # another thread has come first
+        event.set_result(None)

@@ -1,0 +1,62 @@
+"""Serializable transactions on a server: their commit, and the routes of precedence (`queries/serializable.py`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TypeVar
+
+import msgspec
+
+from pynori.documents.guards import PrecedenceRequest
+from pynori.documents.precedence import Entry
+from pynori.errors import InvalidArgument, NotSupportedInSharding
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
+from pynori.http.handlers.queries import plan_request
+from pynori.limits import KIB
+from pynori.queries.serializable import Committer, read_response, request_in
+from pynori.runtime.scheduling import gil
+
+T = TypeVar("T")
+_LOOP_SIZE_BYTES_MAX = 16 * KIB  # Queries or responses of this size are parsed in a few milliseconds at most.
+NOT_ON_SHARDS = "neither guards the queries of a transaction nor gives it precedence"
+
+
+class ServerCommitter(Committer):
+    """Works for one request, on the event loop."""
+
+    def __init__(self, request: Request) -> None:
+        database = request.open_database().database
+        if database.neighbours is not None:
+            raise NotSupportedInSharding(f"a sharded database {NOT_ON_SHARDS}")
+        super().__init__(database)
+        self._request = request
+
+    async def _wait(self, entry: Entry, wait_ms: int | None = None) -> None:
+        await self._queue.wait(entry, wait_ms)
+
+    async def _run_query(self, body: bytes) -> tuple[bytes, int]:
+        planned = await plan_request(self._request, await self._compute(len(body), partial(request_in, body)))
+        return await self._request.server.query_threads.answer(planned, partial(read_response, planned))
+
+    async def _compute(self, size_bytes: int, call: Callable[[], T]) -> T:
+        return await gil.run(size_bytes > _LOOP_SIZE_BYTES_MAX, call)
+
+    async def _finish_writes(self) -> None:
+        await self._database.finish_writes()
+
+
+async def give_precedence(request: Request) -> Response:
+    """Make the writes wait that would outdate the next attempt of a transaction, and return an `Id` for its commit."""
+    try:
+        wanted = msgspec.convert(request.json_object(), PrecedenceRequest)
+    except msgspec.ValidationError as error:
+        raise InvalidArgument(f"the body must describe the reads and writes of a transaction: {error}") from None
+    return json_response({"Id": await ServerCommitter(request).give_precedence(wanted)})
+
+
+def end_precedence(request: Request) -> Response:
+    """End the precedence `id` without a commit."""
+    request.open_database().database.precedence.end(request.required("id"))
+    return Response(204)

@@ -1,0 +1,42 @@
+"""What a transaction guarantees on every kind of database, and what shards lack."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.api.serial_histories import find_anomalies
+
+
+@pytest.mark.parametrize("connect", ["folder", "cluster"], indirect=True)
+def test_generated_transactions_have_a_serial_order(db):
+    assert find_anomalies(db, seed=2, round_count=8) == []
+
+
+def test_a_count_guards_what_it_has_counted(db):
+    db.put("seats/1", {"is_free": True})
+    db.put("totals/1", {})
+    counts = []
+
+    def function(session):
+        counts.append(session.lazy_count("Seats", "is_free = true").value)
+        with ThreadPoolExecutor(1) as other:
+            if len(counts) == 1:
+                other.submit(db.put, "seats/1", {"is_free": False}).result()
+        session.increment("Totals", 1, runs=1)
+
+    db.transaction(function)
+    assert (counts, db.get("totals/1")) == ([1, 0], {"runs": 1})
+
+
+@pytest.mark.parametrize("connect", ["sharded"], indirect=True)
+def test_a_transaction_on_shards_goes_on_without_precedence(db):
+    reads = []
+
+    def function(session):
+        reads.append(session.get("Seats", 1))
+        with ThreadPoolExecutor(1) as other:
+            if len(reads) < 6:
+                other.submit(db.put, "seats/1", {}).result()
+
+    db.transaction(function)
+    assert len(reads) == 6

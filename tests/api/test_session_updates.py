@@ -1,0 +1,128 @@
+"""`Session.update`, `increment` and `refresh`."""
+
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from decimal import Decimal
+
+import attrs
+import msgspec
+import pydantic
+import pytest
+
+from pynori.errors import ConcurrencyError, DocumentDoesNotExist, InvalidArgument
+
+
+@dataclass
+class Part:
+    stock: int = 5
+    price: Decimal = Decimal("1.10")
+
+
+class PartStruct(msgspec.Struct, frozen=True):
+    stock: int
+
+
+class PartModel(pydantic.BaseModel):
+    stock: int
+
+
+@attrs.define
+class PartWithSlots:
+    stock: int
+
+
+def test_increments_never_make_a_function_run_again(db):
+    db.put("parts/1", {"unknown": "kept"})
+    runs = []
+
+    def function(session):
+        runs.append(session)
+        session.increment(Part, 1, stock=1, price=Decimal("0.10"))
+        session.put({}, collection="Sales")
+
+    with ThreadPoolExecutor(6) as callers:
+        list(callers.map(db.transaction, [function] * 60))
+    assert db.collection(Part)[1] == Part(65, Decimal("7.10"))
+    assert (len(runs), len(db.collection("Sales")), db.get("parts/1")["unknown"]) == (60, 60, "kept")
+
+
+def test_an_update_keeps_what_others_have_written_meanwhile(db):
+    parts = db.collection(Part)
+    parts.put(Part(), id=1)
+    with db.session() as session:
+        session.update(parts, 1, stock=parts.fields.stock * 2)
+        session.increment(parts, 1, stock=1)
+        assert session.changes() == {"parts/1": {}}
+        parts.put(Part(10, Decimal(3)), id=1)
+    assert parts[1] == Part(21, Decimal(3))
+
+
+def test_a_read_shows_the_update_and_makes_it_an_ordinary_change(memory):
+    memory.put("parts/1", {"stock": 1})
+    session = memory.session()
+    session.increment("Parts", 1, stock=1)
+    part = session.get("Parts", 1)
+    session.increment("Parts", 1, stock=1)
+    assert part == {"stock": 3}
+    memory.put("parts/1", {"stock": 9})
+    with pytest.raises(ConcurrencyError):
+        session.save()
+
+
+def test_an_increment_of_a_hook_is_stored_once(memory):
+    memory.put("totals/1", {})
+    memory.put("parts/1", {})
+    tags = {"new"}
+    with memory.session() as session:
+        session.hooks.before_store.append(lambda event: session.increment("Totals", 1, stores=1))
+        session.put({}, id="sales/1")
+        session.update("Parts", 1, tags=tags)
+        tags.clear()
+    assert (memory.get("totals/1"), memory.get("parts/1")) == ({"stores": 1}, {"tags": ["new"]})
+
+
+def test_a_later_put_or_delete_replaces_an_update(memory):
+    memory.put("parts/1", {"stock": 1})
+    with memory.session() as session:
+        session.increment("Parts", 1, stock=1)
+        session.increment("Parts", 2, stock=1)
+        session.delete("parts/1")
+        session.put({"stock": 7}, id="parts/2")
+        with pytest.raises(DocumentDoesNotExist):
+            session.increment("Parts", 1, stock=1)
+    assert list(memory.collection("Parts")) == [{"stock": 7}]
+
+
+def test_an_update_of_a_missing_document_stores_nothing(db):
+    def function(session):
+        session.put({}, id="sales/1")
+        session.update(Part, 1, stock=1)
+
+    with pytest.raises(DocumentDoesNotExist, match="parts/1"):
+        db.transaction(function)
+    assert len(db) == 0
+
+
+@pytest.mark.parametrize("fields", [{}, {"stok": 1}, {"stock": "many"}])
+@pytest.mark.parametrize("method", ["update", "increment"])
+def test_a_wrong_field_is_refused_at_once(memory, method, fields):
+    with pytest.raises(InvalidArgument):
+        getattr(memory.session(), method)(Part, 1, **fields)
+
+
+@pytest.mark.parametrize("kind", [None, Part, PartStruct, PartModel, PartWithSlots])
+def test_a_refreshed_object_can_be_saved_again(memory, kind):
+    parts = memory.collection("Parts") if kind is None else memory.collection(kind, name="Parts")
+    memory.put("parts/1", {"stock": 1})
+    session = memory.session()
+    part = session.get(parts, 1)
+    session.increment(parts, 1, stock=100)
+    memory.put("parts/1", {"stock": 2, "@metadata": {"By": "Ada"}})
+    assert session.refresh(part) is part
+    assert (part, session.changes(), session.metadata(part)["By"]) == (parts[1], {}, "Ada")
+    session.increment(parts, 1, stock=1)
+    session.save()
+    assert memory.get("parts/1")["stock"] == 3
+    memory.delete("parts/1")
+    with pytest.raises(DocumentDoesNotExist):
+        session.refresh(part)
