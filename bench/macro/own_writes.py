@@ -73,14 +73,14 @@ class PynoriConnection:
 
 class PostgresConnection:
     def __init__(self, connection: Any) -> None:
-        self._connection = connection
+        self.connection = connection
 
     def put(self, key: int, user: User) -> None:
         statement = "insert into users values (%s, %s) on conflict (id) do update set body = excluded.body"
-        self._connection.execute(statement, (key, json.dumps(user)))
+        self.connection.execute(statement, (key, json.dumps(user)))
 
     def find(self, email: str) -> list[User]:
-        rows = self._connection.execute("select body from users where body->>'email' = %s", (email,))
+        rows = self.connection.execute("select body from users where body->>'email' = %s", (email,))
         return [body for (body,) in rows]
 
 
