@@ -126,7 +126,9 @@ def test_none_of_several_holders_is_a_founder(tmp_path):
     run(tmp_path, steps)
 
 
-def test_a_folder_that_was_moved_away_makes_no_member_wait(tmp_path):
+def test_a_folder_that_was_moved_away_makes_no_member_wait(tmp_path, monkeypatch):
+    monkeypatch.setattr(kept_folders, "RESPONSE_S_MAX", 60)
+
     async def steps(cluster):
         a, _, _ = await keep_files_on_a(cluster)
         shutil.move(a.server.databases.files.path("db"), tmp_path / "moved")
@@ -176,6 +178,7 @@ def test_shards_are_refused_until_a_holder_that_is_down_has_been_removed(tmp_pat
 
 def test_beside_older_nodes_nothing_is_noted_and_the_responses_decide(tmp_path, monkeypatch):
     monkeypatch.setattr(cluster_state, "LEVEL", 4)
+    monkeypatch.setattr(kept_folders, "RESPONSE_S_MAX", 60)
 
     async def steps(cluster):
         a, _, _ = await keep_files_on_a(cluster)

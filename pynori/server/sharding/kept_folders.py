@@ -52,7 +52,7 @@ async def kept_shards(state: ClusterState, network: Network, name: str) -> list[
 
 async def refuse_unsharded_folder(state: ClusterState, network: Network, name: str) -> None:
     """Raise OperationFailed if a deleted unsharded database may have left its folder, which shards do not use."""
-    if holders := await find_holders(state, network, name, None):
+    if holders := await find_holders(state, network, name, is_patient=True):
         raise OperationFailed(
             f"a deleted database '{name}' has left its folder on node {', '.join(holders)}. To use it, create the "
             "database on that node without shards, and divide it. Otherwise move the folder away."
@@ -64,9 +64,7 @@ async def refuse_unsharded_folder(state: ClusterState, network: Network, name: s
         )
 
 
-async def find_holders(
-    state: ClusterState, network: Network, name: str, timeout_s: float | None = RESPONSE_S_MAX
-) -> list[str]:
+async def find_holders(state: ClusterState, network: Network, name: str, is_patient: bool = False) -> list[str]:
     """Return the nodes that say in time that they have the folder of an unsharded database.
 
     A node that says that it has none is taken out of the cluster's note of kept files. A silent one stays in it, and
@@ -76,7 +74,7 @@ async def find_holders(
 
     async def has_folder(node: str) -> bool | None:
         with suppress(Unavailable, TimeoutError):
-            async with asyncio.timeout(timeout_s):
+            async with asyncio.timeout(None if is_patient else RESPONSE_S_MAX):
                 return bool(await network.send(Instance(node, name, ""), CALL, ()))
         return None
 
