@@ -214,6 +214,7 @@ class Session:
         if stored is None or not collection.holds(stored):
             raise collection.missing(tracked.id)
         replace_state(value, collection.model.read(stored))
+        self._deleted.pop(folded(stored.id), None)
         self._track(Tracked(stored.id, value, collection, stored))
         return value
 

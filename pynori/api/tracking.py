@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Mapping
+from decimal import Decimal
 from types import MemberDescriptorType
 from typing import TYPE_CHECKING, Any
 
@@ -141,9 +142,19 @@ class Tracked:
     def increment(self, amounts: Mapping[str, Any]) -> None:
         from pynori.api.querying.assignments import Assignments
 
-        has_class = self.collection.model.shapes
-        value = self.value if has_class else decode_exactly(body_of(self._unchecked_members(), self.collection.name))
-        self.update(Assignments(self.collection.root, add_amounts(value, amounts)))
+        collection = self.collection
+        if collection.model.shapes:
+            self.update(Assignments(collection.root, add_amounts(self.value, amounts)))
+            return
+        exact_names = {name for name in amounts if Decimal in (type(amounts[name]), type(self.value.get(name)))}
+        sums = add_amounts(decode_exactly(body_of(self._unchecked_members(), collection.name)), amounts)
+        self.update(Assignments(collection.root, sums))
+        # The stored text has all digits, and the dict goes on having floats where the program has used no Decimal.
+        for name in sums.keys() - exact_names:
+            if isinstance(sums[name], Decimal):
+                self.value[name] = float(sums[name])
+        if self._baseline is not None:
+            self._note_baseline(self._baseline.stored, collection.model.dump(self.value))
 
     def note_saved(self, written: Written, body: bytes | None) -> None:
         assert body is not None

@@ -121,8 +121,8 @@ class Attempt:
 
         If this was the last attempt, raise the ConcurrencyError instead.
         """
-        if running_transactions.get():
-            self._database.note_independent_write(self.session.changes())
+        if running_transactions.get() and ((changes := self.session.changes()) or self._running.queries):
+            self._database.note_independent_write(changes)  # A commit with queries may wait like a write.
         self.session._make_room_for_writes(self._running.outside_ids)
         try:
             _call_within((), self.session.save)  # a transaction within another one is independent of it

@@ -20,11 +20,12 @@ from pynori_core.base import EngineError
 from pynori_core.documents import Applied, Batch, CommandResult, StoredDocument
 from pynori_core.writer import Dispatcher, DocumentWriter, first_patched_id
 
+from pynori.documents.guards import NOT_ON_SHARDS
 from pynori.documents.locks import Lock, Locks
 from pynori.documents.other_shards import Neighbours
 from pynori.documents.precedence import Entry, PrecedenceQueue
 from pynori.documents.validation import Schemas
-from pynori.errors import DatabaseClosed, DiskFull, PynoriError, from_engine, with_our_errors
+from pynori.errors import DatabaseClosed, DiskFull, NotSupportedInSharding, PynoriError, from_engine, with_our_errors
 from pynori.runtime.threadsafe.locking import OwningThread
 from pynori.schemas.child import SchemaChild
 from pynori.schemas.schema import Schema
@@ -170,8 +171,8 @@ class WriteAdmission:
     def submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
         """Write a batch as soon as nothing holds it back."""
         if self._precedence.entries and not is_accepted and (entry := self._precedence.enter_if_blocked(batch)):
-            return self._submit_behind(entry, partial(self.submit_with_precedence, batch, False, skips_validation))
-        return self.submit_with_precedence(batch, is_accepted, skips_validation)
+            return self._submit_behind(entry, partial(self._submit_with_precedence, batch, False, skips_validation))
+        return self._submit_with_precedence(batch, is_accepted, skips_validation)
 
     def _submit_behind(self, entry: Entry, submit: Callable[[], asyncio.Future[Result]]) -> asyncio.Future[Result]:
         """Call `submit` when no transaction has precedence over a write any more."""
@@ -186,7 +187,7 @@ class WriteAdmission:
         waiting.add_done_callback(lambda _: self._precedence.leave(entry))
         return waiting
 
-    def submit_with_precedence(
+    def _submit_with_precedence(
         self, batch: Batch, is_accepted: bool = False, skips_validation: bool = False
     ) -> asyncio.Future[list[CommandResult]]:
         """As `submit`, for a batch that has passed the queue of precedence."""
@@ -237,14 +238,17 @@ class WriteAdmission:
 
     async def _submit_when_free(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> list[CommandResult]:
         await self._database.locks.wait_until_free(Lock(batch), is_accepted=is_accepted)
-        return await self.submit_with_precedence(batch, is_accepted, skips_validation)
+        return await self._submit_with_precedence(batch, is_accepted, skips_validation)
 
     async def _validate_and_submit(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
+        await self._validate_with_latest(batch)
+        return await self._submit_with_precedence(batch, is_accepted, skips_validation=True)
+
+    async def _validate_with_latest(self, batch: Batch) -> None:
         schemas = None
         while schemas is not self._schemas:  # they may change while the batch is being validated
             schemas = self._schemas
             await self.validate(batch)
-        return await self.submit_with_precedence(batch, is_accepted, skips_validation=True)
 
     def _start_waiting(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
         name = self._database.name
@@ -256,13 +260,32 @@ class WriteAdmission:
         task.add_done_callback(self._waiting_batches.discard)
         return task
 
+    # ---- batches that guard queries
+
+    @property
+    def takes_guards(self) -> bool:
+        """Whether this instance's writer sees all documents. That ends when a conversion to shards begins."""
+        return self._database.neighbours is None
+
+    def check_takes_guards(self) -> None:
+        if not self.takes_guards:
+            raise NotSupportedInSharding(f"a sharded database {NOT_ON_SHARDS}")
+
+    async def submit_guarded(self, batch: Batch) -> list[CommandResult]:
+        """Write the commit of a transaction that has precedence. It is never passed on to shards."""
+        await self._validate_with_latest(batch)
+        if self._database.locks:
+            await self._database.locks.wait_until_free(Lock(batch))
+        self.check_takes_guards()
+        return await self.submit_here(batch, is_accepted=False, timestamp=0)
+
     # ---- batches of a single command, whose futures get one result instead of a list
 
     def submit_single(self, batch: Batch) -> asyncio.Future[CommandResult]:
         """Write one put or delete as soon as nothing holds it back. Raises the engine's errors."""
         self._database.owner.check()
         if self._precedence.entries and (entry := self._precedence.enter_if_blocked(batch)):
-            submitted = self._submit_behind(entry, partial(self.submit_with_precedence, batch))
+            submitted = self._submit_behind(entry, partial(self._submit_with_precedence, batch))
             return self._loop.create_task(_only(submitted))
         if self._is_held_back(batch, False):
             return self._loop.create_task(_only(self._submit_held_back(batch, False)))
@@ -290,8 +313,11 @@ class WriteAdmission:
     def submit_frame(self, batch: Batch) -> asyncio.Future[Applied]:
         """Write the items that another instance has sent, as soon as nothing holds them back."""
         self._database.owner.check()
-        if self._precedence.entries and (entry := self._precedence.enter_if_blocked(batch)):  # never on a shard
-            return self._submit_behind(entry, partial(self._submit_frame_now, batch))
+        if self._precedence.entries and (entry := self._precedence.enter_if_blocked(batch)):
+            return self._submit_behind(entry, partial(self._submit_frame_with_precedence, batch))
+        return self._submit_frame_with_precedence(batch)
+
+    def _submit_frame_with_precedence(self, batch: Batch) -> asyncio.Future[Applied]:
         if self._is_held_back(batch, True):
             return self._loop.create_task(self._submit_frame_when_unlocked(batch))
         return self._submit_frame_now(batch)

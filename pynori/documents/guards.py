@@ -16,6 +16,7 @@ GUARDS_COMMAND: Final = "Guards"  # the `Type` of the first command of a batch t
 GUARDABLE: Final = "@"
 ANY_CHANGE: Final = ""  # in place of a digest: every change of the query's collection counts as another result
 SCRIPT_FAILS: Final = "script fails"  # in place of a digest: a script of the query has raised an error
+NOT_ON_SHARDS: Final = "neither guards the queries of a transaction nor gives it precedence"  # "a sharded database ..."
 Milliseconds = Annotated[int, msgspec.Meta(ge=0)]
 
 

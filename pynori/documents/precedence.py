@@ -29,6 +29,7 @@ from pynori.runtime.time.clock import Clock
 
 WHOLE_DATABASE: Final = b""  # in place of the key of a collection: any collection
 HILO: Final = b"@hilo"  # A transaction that generates ids writes this collection, and must not wait for itself.
+_NO_COLLECTION: Final = b"@empty"
 LOOKUPS_MAX: Final = 1_024  # With more deletions and patches, a batch counts as a write of any collection.
 
 
@@ -97,8 +98,8 @@ class PrecedenceQueue(Locked):
         try:
             head = self._read_head(document_key.decode())
         except PynoriError:
-            head = None
-        return WHOLE_DATABASE if head is None else key_of(head.collection)
+            return WHOLE_DATABASE
+        return _NO_COLLECTION if head is None else key_of(head.collection)
 
     def enter(self, reads: Footprint, writes: Footprint, duration_ms: float | None = None, id: str = "") -> Entry:
         """Add an entry at the end. The caller then waits with it, and finally lets it `leave`."""
@@ -115,8 +116,9 @@ class PrecedenceQueue(Locked):
     def enter_if_blocked(self, batch: Batch) -> Entry | None:
         """Add an entry for an ordinary write and return it, or return None if the write need not wait."""
         writes = self.writes_of_batch(batch)
+        reads = EVERYTHING if writes.has_any_document else NOTHING  # No later write may overtake a deletion by prefix.
         with self._lock:
-            return self.enter(NOTHING, writes) if self._blockers_of(NOTHING, writes) else None
+            return self.enter(reads, writes) if self._blockers_of(NOTHING, writes) else None
 
     def _blockers_of(self, reads: Footprint, writes: Footprint) -> list[Entry]:
         """Return the entries that a new one has to wait for, and remove those that it finds expired."""

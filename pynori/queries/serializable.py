@@ -52,6 +52,9 @@ from pynori.rql.parser import parse
 T = TypeVar("T")
 AddGuards = Callable[[Batch], Batch]
 ROUNDS_MAX: Final = 8  # Only a write that was on its way already, or that bypasses the queue, makes a round fail.
+# A commit holds up other writes for this long at most, since a query may wait for its index. A transaction with slower
+# queries wins once it has precedence for a whole attempt, because they then need not run again.
+COMMIT_MS: Final = 1_000
 _UNKNOWN_ETAG: Final = -1
 # The functions that are known to read no other collection, in lower case.
 _LOCAL_FUNCTIONS: Final = frozenset((
@@ -108,7 +111,9 @@ class Committer(ABC):
         reads = await self._compute(size_bytes, partial(self._reads_of, guards))
         collection_keys = {read.collection_key for read in reads}
         own_entry = self._queue.find(guards.precedence)
-        entry = own_entry or self._queue.enter(Footprint(collection_keys), self._queue.writes_of_batch(batch))
+        entry = own_entry or self._queue.enter(
+            Footprint(collection_keys), self._queue.writes_of_batch(batch), COMMIT_MS
+        )
         try:
             if own_entry is None:
                 await self._wait(entry)

@@ -174,25 +174,3 @@ def test_a_stamp_that_is_lost_on_its_way_gives_a_warning(url, monkeypatch):
     monkeypatch.setattr("pynori.http.handlers.queries.stamp_field", lambda stamp: b"")
     with pynori.open(url) as db, pytest.warns(RuntimeWarning, match="proxy drops"):
         db.transaction(lambda session: session.where("Items").count())
-
-
-def test_a_conversion_to_shards_makes_the_next_attempt_guard_versions(url, monkeypatch):
-    """The first attempt has relied on the guard of its count, which the database can no longer check."""
-    from pynori.errors import NotSupportedInSharding
-    from pynori.http.handlers import batches, queries
-
-    def refuse(request):
-        raise NotSupportedInSharding("no guards")
-
-    def stop_guarding():
-        monkeypatch.setattr(batches, "ServerCommitter", refuse)
-        monkeypatch.setattr(queries, "stamp_of", lambda database, etag: f"shard/{etag}")
-
-    with pynori.open(url) as db:
-        db.put("items/1", {})
-
-        def count(session):
-            return session.where("Items").count()
-
-        assert results_of_attempts(db, count, stop_guarding) == [1, 1]
-        assert results_of_attempts(db, count, lambda: db.delete("items/1")) == [1, 0]

@@ -81,6 +81,15 @@ def test_an_increment_of_a_hook_is_stored_once(memory):
     assert (memory.get("totals/1"), memory.get("parts/1")) == ({"stores": 1}, {"tags": ["new"]})
 
 
+def test_an_increment_leaves_a_float_in_a_dict(memory):
+    memory.put("parts/1", {"price": 0.1})
+    with memory.session() as session:
+        part = session.get("Parts", 1)
+        session.increment("Parts", 1, price=0.2)
+        assert part["price"] * 1.0 == 0.3
+    assert memory.get("parts/1") == {"price": 0.3}
+
+
 def test_a_later_put_or_delete_replaces_an_update(memory):
     memory.put("parts/1", {"stock": 1})
     with memory.session() as session:

@@ -238,7 +238,7 @@ class _Saving:
         return Deferred(self._database.submit(plan.writes), plan.respond, recover)
 
     async def _commit(self, guards: Guards, batch: Batch) -> list[CommandResult]:
-        submit = self._database.admission.submit_with_precedence
+        submit = self._database.admission.submit_guarded
         return await ServerCommitter(self._request).commit(guards, batch, lambda add_guards: submit(add_guards(batch)))
 
 

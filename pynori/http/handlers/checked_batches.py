@@ -130,7 +130,8 @@ class _CheckedBatch:
 
     async def _with_guards(self, hold: Callable[[MakeTrial], Awaitable[T]]) -> T:
         """Call `hold` when the transaction's queries are confirmed, and no other transaction has precedence."""
-        if self._guards is None and not self._opened.database.precedence.entries:
+        database = self._opened.database
+        if self._guards is None and not (database.precedence.entries and database.admission.takes_guards):
             return await hold(self._make_trial)
         committer = ServerCommitter(self._request)
         guards = self._guards or Guards()
@@ -139,7 +140,12 @@ class _CheckedBatch:
         locks_all = bool(guards.queries or guards.ids)
 
         def hold_guarded(add_guards: AddGuards) -> Awaitable[T]:
-            return hold(lambda _: Trial(add_guards(whole.batch), whole.writes, locks_all))
+            def make_trial(positions: Sequence[int]) -> Trial:
+                if locks_all:  # A conversion to shards may have begun during the wait.
+                    database.admission.check_takes_guards()
+                return Trial(add_guards(whole.batch), whole.writes, locks_all)
+
+            return hold(make_trial)
 
         return await committer.commit(guards, whole.batch, hold_guarded)
 

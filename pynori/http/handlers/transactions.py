@@ -10,7 +10,7 @@ import msgspec
 
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.precedence import Entry
-from pynori.errors import InvalidArgument, NotSupportedInSharding
+from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.queries import plan_request
@@ -20,7 +20,6 @@ from pynori.runtime.scheduling import gil
 
 T = TypeVar("T")
 _LOOP_SIZE_BYTES_MAX = 16 * KIB  # Queries or responses of this size are parsed in a few milliseconds at most.
-NOT_ON_SHARDS = "neither guards the queries of a transaction nor gives it precedence"
 
 
 class ServerCommitter(Committer):
@@ -28,8 +27,7 @@ class ServerCommitter(Committer):
 
     def __init__(self, request: Request) -> None:
         database = request.open_database().database
-        if database.neighbours is not None:
-            raise NotSupportedInSharding(f"a sharded database {NOT_ON_SHARDS}")
+        database.admission.check_takes_guards()
         super().__init__(database)
         self._request = request
 

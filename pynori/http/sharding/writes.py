@@ -17,6 +17,7 @@ import msgspec
 from pynori_core.documents import id_bucket
 
 from pynori.cluster.model.sharding import Shard
+from pynori.documents.guards import NOT_ON_SHARDS
 from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.receipts import RequestId
 from pynori.documents.wire import QUERY_KEY, UNKNOWN
@@ -26,7 +27,6 @@ from pynori.http.batch.commands import PatchMany
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Reply, Response, encode_json, json_response, settle
 from pynori.http.handlers import operations, request_ids
-from pynori.http.handlers.transactions import NOT_ON_SHARDS
 from pynori.http.sharding.forwarding import run_here, shard_request
 from pynori.http.sharding.orchestrator import Orchestrator, Rule
 from pynori.http.sharding.rules import ANY_SHARD, HERE, Rules, by_id, own, refused

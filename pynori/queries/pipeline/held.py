@@ -44,7 +44,7 @@ LISTED_STAMPS_MAX: Final = 32  # More are sent as one digest, since a proxy may 
 
 def stamp_of(database: Database, last_etag: int) -> str:
     """Return a string that is equal for two queries only if they have read the same documents."""
-    separator = GUARDABLE if database.options.buckets is None else "/"
+    separator = GUARDABLE if database.admission.takes_guards else "/"
     return f"{database.id}{separator}{last_etag}"
 
 

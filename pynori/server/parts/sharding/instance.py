@@ -116,6 +116,7 @@ class DatabaseShard(Part):
         self.instance = self._database.neighbours = ShardInstance(
             self._database, shard, shards, self._host.rand, guard, self._host.late_results
         )
+        self._database.precedence.end_transactions()  # Shards give none, and no write may wait beyond the switch.
         self._looking = self._tasks.start(f"batches of {shard.name}", self._look(self.instance))
 
     def _detach(self) -> None:
