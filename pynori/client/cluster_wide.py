@@ -21,9 +21,10 @@ from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
 from pynori.client.writes import await_replicas, check_commands, first_id, shape_of
 from pynori.documents.guards import Guards
-from pynori.documents.wire import CHECKED_MODE, LEVELS_UNKNOWN, SETTLE_KEY, UNIQUE_KEY
+from pynori.documents.wire import CHECKED_MODE, DELETED_MEANWHILE, LEVELS_UNKNOWN, SETTLE_KEY, UNIQUE_KEY
 from pynori.errors import (
     BadRequest,
+    DatabaseDoesNotExist,
     NodesNotReachable,
     OutcomeNotKnown,
     PynoriError,
@@ -119,6 +120,8 @@ class _Batch:
                 return self._router.send(self.call({REQUEST_ID_KEY: request_id, UNIQUE_KEY: unique}), is_once=True)
             except (NoAnswer, OutcomeNotKnown, UnknownOutcome) as error:
                 reason = str(error)
+                if DELETED_MEANWHILE in reason:
+                    raise
             if (response := self._settle(request_id, reason)) is not None:
                 return response
         raise NodesNotReachable(f"the write is not stored, because no attempt reached a node: {reason}")
@@ -137,7 +140,8 @@ class _Batch:
             except PynoriError as error:
                 if _refuses_mode(error) and LEVELS_UNKNOWN not in str(error):
                     raise  # the cluster has refused the attempt too
-                if _now_ms() >= deadline_ms or router.closed.wait(limits.NODE_PROBE_MS / 1_000):
+                is_deleted = isinstance(error, DatabaseDoesNotExist) or DELETED_MEANWHILE in str(error)
+                if is_deleted or _now_ms() >= deadline_ms or router.closed.wait(limits.NODE_PROBE_MS / 1_000):
                     raise OutcomeNotKnown(f"the write may or may not be stored: {reason}. Then: {error}") from error
 
 

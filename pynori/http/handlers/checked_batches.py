@@ -17,12 +17,14 @@ from typing import Any, TypeVar
 
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.compare_exchange import Basis
+from pynori.cluster.model.records import values_id
+from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch
 from pynori.documents.guards import Guards
 from pynori.documents.patch import CheckCommand
-from pynori.documents.wire import CHECKED_MODE, LEVELS_UNKNOWN, SETTLE_KEY
-from pynori.errors import BadRequest, InvalidArgument, PynoriError, TimeoutExpired, with_our_errors
+from pynori.documents.wire import CHECKED_MODE, DELETED_MEANWHILE, LEVELS_UNKNOWN, SETTLE_KEY
+from pynori.errors import BadRequest, InvalidArgument, OutcomeNotKnown, PynoriError, TimeoutExpired, with_our_errors
 from pynori.http.batch.agreement import Agreement, MakeTrial, Trial, is_supported
 from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Put
 from pynori.http.core.request import Request
@@ -71,6 +73,7 @@ class _CheckedBatch:
         self._guards = guards
         self._request = request
         self._opened = request.open_database()
+        self._values_id = values_id(self._opened.record)  # It identifies the database, also across reshardings.
         self._transactions = request.server.state.transactions
         self._is_long = is_long_request(request)
         self._agreement = Agreement(request.server, self._opened, self._is_long)
@@ -168,8 +171,21 @@ class _CheckedBatch:
         try:
             outcome = await cluster_batches.apply_here(self._opened, agreement, self._documents, is_checked=True)
         except PynoriError as error:
-            if not self._index or isinstance(error, TimeoutExpired):
+            if not self._index:
+                raise
+            self._check_not_deleted()
+            if isinstance(error, TimeoutExpired):
                 raise
             raise TimeoutExpired(f"the transaction is committed, but it is not applied yet: {error}") from error
         await self._agreement.end_holds(self._index)
+        self._check_not_deleted()
         return outcome
+
+    def _check_not_deleted(self) -> None:
+        """Raise OutcomeNotKnown if the database is gone, since a deletion drops unapplied transactions."""
+        state = self._request.server.state
+        name = plain_name(self._opened.name)
+        if (shard_map := state.sharded.get(name)) is not None:
+            name = shard_map.record_name
+        if not state.records.has(name) or values_id(state.records.shared(name)) != self._values_id:
+            raise OutcomeNotKnown(f"the write may or may not be in any files that were kept: {DELETED_MEANWHILE}")
