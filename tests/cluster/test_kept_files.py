@@ -6,8 +6,10 @@ import shutil
 
 import pytest
 
+import pynori
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.state import cluster_state
+from pynori.errors import OutcomeNotKnown
 from pynori.server.sharding import kept_folders
 from tests.cluster.cluster_of_nodes import make_leader, run
 from tests.cluster.test_checked_transactions import GOLDEN
@@ -100,7 +102,7 @@ def test_a_node_that_hangs_holds_up_only_the_database_whose_files_it_has_kept(tm
         _, b, _ = await keep_files_on_a(cluster)
         lose_questions(b, "A")
         assert await create(b, "ABC", "other") == "ABC"
-        assert await create(b, "ABC", "DB") == ""
+        assert await create(b, "ABC") == ""
 
     run(tmp_path, steps)
 
@@ -122,6 +124,44 @@ def test_none_of_several_holders_is_a_founder(tmp_path):
         await a.server.databases.delete(["db"], hard=False)
         assert a.state.files.kept_on("db").keys() == {"A", "B"}
         assert await create(a, "ABC") == ""
+
+    run(tmp_path, steps)
+
+
+def test_a_database_in_another_case_leaves_kept_files_and_their_note_alone(tmp_path):
+    async def steps(cluster):
+        a, b, c = await start_with_a_document(cluster)
+        await make_leader(b, [a, c])
+        await cluster.stop(a)
+        await b.state.records.delete("db", hard=False)
+        await create(b, "BA", "DB")
+        await b.state.records.delete("DB", hard=True)
+        assert b.state.files.kept_on("db").keys() == {"A"}
+        cluster.nodes.append(await a.start())
+        await until(lambda: not b.state.files.deletions("DB"))
+        assert a.server.databases.files.exist("db")
+
+    run(tmp_path, steps)
+
+
+def test_a_write_that_the_deletion_overtakes_is_not_called_committed(tmp_path):
+    def write(url):
+        with pynori.open(url, cluster_wide=True, topology_cache=False) as db:
+            db.put("users/2", {})
+
+    async def steps(cluster):
+        node = await cluster.add()
+        await node.server.databases.create({"DatabaseName": "db"}, 1)
+        propose_on = node.state.transactions.propose_on
+
+        async def propose_and_delete(*arguments):
+            index = await propose_on(*arguments)
+            await node.state.records.delete("db", hard=False)
+            return index
+
+        node.state.transactions.propose_on = propose_and_delete
+        with pytest.raises(OutcomeNotKnown, match="deleted meanwhile"):
+            await asyncio.to_thread(write, f"http://127.0.0.1:{node.port}/db")
 
     run(tmp_path, steps)
 

@@ -19,7 +19,7 @@ from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 
-PREFIX: Final = "kept_files/"  # before the lower-case name of a database, in the table `cluster`
+PREFIX: Final = "kept_files/"  # before the name of the folders, which is case-sensitive, in the table `cluster`
 
 
 def note(view: View, record: Record, nodes: Collection[str], index: int) -> None:
@@ -27,7 +27,7 @@ def note(view: View, record: Record, nodes: Collection[str], index: int) -> None
     if not nodes or sharding.is_shard(record):
         return
     name = record["DatabaseName"]
-    view.put("cluster", PREFIX + name.lower(), _deletions(view, name) | dict.fromkeys(nodes, index))
+    view.put("cluster", PREFIX + name, _deletions(view, name) | dict.fromkeys(nodes, index))
     levels.note_level(view, Feature.KEPT_FILES)
 
 
@@ -75,10 +75,10 @@ def forget(view: View, name: str, nodes: Collection[str]) -> None:
     deletions = _deletions(view, name)
     remaining = {tag: index for tag, index in deletions.items() if tag not in nodes}
     if not remaining:
-        view.delete("cluster", PREFIX + name.lower())
+        view.delete("cluster", PREFIX + name)
     elif remaining != deletions:
-        view.put("cluster", PREFIX + name.lower(), remaining)
+        view.put("cluster", PREFIX + name, remaining)
 
 
 def _deletions(view: View, name: str) -> dict[str, int]:
-    return view.get("cluster", PREFIX + name.lower()) or {}
+    return view.get("cluster", PREFIX + name) or {}

@@ -66,7 +66,7 @@ class InstanceFiles:
 
     def kept_on(self, name: str) -> dict[str, int]:
         """Return the nodes on which a deletion has kept files of an unsharded database, each with its raft index."""
-        return dict(self._replica.tables["cluster"].get(kept_files.PREFIX + name.lower(), {}))
+        return dict(self._replica.tables["cluster"].get(kept_files.PREFIX + name, {}))
 
     async def forget_kept(self, name: str, deletions: dict[str, int]) -> None:
         """Tell the cluster that the files of these entries of `kept_on` are gone."""

@@ -205,9 +205,15 @@ class Instances:
         """
         name = self._state.files.deleted_here(key)
         if name is not None:
-            await self._remove_deleted(name, database or await self._databases.close(key))
+            database = database or await self._databases.close(key)
+            if database is not None and database.name != name and self._has_kept(database.name):
+                database = None  # A node that catches up may have had an earlier database open, in another folder.
+            await self._remove_deleted(name, database)
             self._databases.forget_failure(key)  # it was that of these files, and a new instance may be wanted by now
             await self._state.files.removed(name)
+
+    def _has_kept(self, name: str) -> bool:
+        return self._state.node_tag in self._state.files.kept_on(name)
 
     async def _remove_deleted(self, name: str, database: Database | None) -> None:
         """Remove the files of a deleted instance, unless they hold writes that were not handed over.
