@@ -64,6 +64,7 @@ class Entry:
     duration_ms: float  # from the end of its wait
     expires_ms: float
     blockers: list[Entry]  # the earlier entries that are in its way, until it begins to wait for them
+    is_transaction: bool = True
     has_waited: Future[None] = field(default_factory=Future)  # `expires_ms` is final from then on
     has_left: Future[None] = field(default_factory=Future)
 
@@ -118,7 +119,11 @@ class PrecedenceQueue(Locked):
         writes = self.writes_of_batch(batch)
         reads = EVERYTHING if writes.has_any_document else NOTHING  # No later write may overtake a deletion by prefix.
         with self._lock:
-            return self.enter(reads, writes) if self._blockers_of(NOTHING, writes) else None
+            if not self._blockers_of(NOTHING, writes):
+                return None
+            entry = self.enter(reads, writes)
+            entry.is_transaction = False
+            return entry
 
     def _blockers_of(self, reads: Footprint, writes: Footprint) -> list[Entry]:
         """Return the entries that a new one has to wait for, and remove those that it finds expired."""
@@ -162,7 +167,8 @@ class PrecedenceQueue(Locked):
         """End all precedence. The writes that wait then go on in their order."""
         with self._lock:
             for entry in list(self._readers):
-                self.leave(entry)
+                if entry.is_transaction:
+                    self.leave(entry)
 
     # ---- waiting
 

@@ -18,8 +18,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
@@ -30,7 +29,6 @@ from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.locks import Holder, Lock
 from pynori.documents.other_shards import DeferredReads
 from pynori.documents.patch import CheckCommand, DeleteCommand, DeletePrefixCommand, PatchCommand, PutCommand
-from pynori.documents.precedence import Entry
 from pynori.documents.receipts import Receipt
 from pynori.documents.requests import (
     Command,
@@ -90,7 +88,6 @@ class Preparer:
         self._loop = asyncio.get_running_loop()
         self._waiting: deque[PatchRequest] = deque()
         self._running: asyncio.Task[None] | None = None
-        self._put_off_tasks: set[asyncio.Task[None]] = set()  # of the requests that wait for transactions
         self._closed = False
         self._on_its_way: PreparedView | None = None  # The changes of the group that is being written.
         self.repeated = 0  # how many requests were prepared again because a document had changed
@@ -117,25 +114,14 @@ class Preparer:
             )
         tries = PREPARE_TRIES_MAX if repeats else 0
         request = PatchRequest(commands, self._loop.create_future(), job=job, tries_left=tries, separator=separator)
-        self._enqueue(request)
-        return request.future
-
-    def _enqueue(self, request: PatchRequest) -> None:
         self._waiting.append(request)
         if self._running is None:
             self._running = self._loop.create_task(self._run(), name=f"patches of {self._database.name}")
-
-    async def finish_writes(self) -> None:
-        """Wait, for a short while at most, until the requests that are queued or prepared now have been written."""
-        if self._running is not None:
-            with suppress(PynoriError, TimeoutError):
-                await asyncio.wait_for(self.submit([]), RETRY_TURN_MS / 1_000)
+        return request.future
 
     async def close(self) -> None:
         """Finish the requests that wait, and refuse new ones."""
         self._closed = True
-        if self._put_off_tasks:
-            await asyncio.wait(self._put_off_tasks)
         while self._running is not None:
             await asyncio.wait([self._running])
 
@@ -166,7 +152,7 @@ class Preparer:
 
     async def _write_group(self, group: list[PatchRequest], batch: Batch) -> None:
         try:
-            results = await self._submit(batch) if len(batch) else []
+            results = await self._database.submit(batch) if len(batch) else []
         except PynoriError as error:
             if len(group) == 1 and not isinstance(error, ConcurrencyError):
                 group[0].fail(error)
@@ -184,33 +170,6 @@ class Preparer:
         for request in group:
             await self._settle(request, results[position : position + len(request.simple)])
             position += len(request.simple)
-
-    @property
-    def _submit(self) -> Callable[..., asyncio.Future[list[CommandResult]]]:
-        """What writes a batch without waiting for transactions, which would hold up all patches. See `_put_off`."""
-        database = self._database
-        return database.admission.submit_with_precedence if database.precedence.entries else database.submit
-
-    async def _put_off(self, request: PatchRequest) -> bool:
-        """If a transaction has precedence over a prepared request, queue that again afterwards, and return True."""
-        if request.has_waited:
-            return False
-        batch = await gil.run(request.is_large, partial(batch_of, [request]))
-        if self._closed or (entry := self._database.precedence.enter_if_blocked(batch)) is None:
-            return False
-        request.has_waited = True
-        request.clear()
-        task = self._loop.create_task(self._enqueue_behind(entry, request))
-        self._put_off_tasks.add(task)
-        task.add_done_callback(self._put_off_tasks.discard)
-        return True
-
-    async def _enqueue_behind(self, entry: Entry, request: PatchRequest) -> None:
-        try:
-            await self._database.precedence.wait(entry)
-            self._enqueue(request)
-        finally:
-            self._database.precedence.leave(entry)
 
     async def _settle(self, request: PatchRequest, results: Sequence[CommandResult]) -> None:
         if len(results) <= GIL_STEP_ITEMS:
@@ -244,8 +203,6 @@ class Preparer:
             above = PreparedView(view)
             try:
                 await self._prepare(request, above)
-                if self._database.precedence.entries and await self._put_off(request):
-                    continue
                 await gil.run(request.is_large, partial(append, batch, request))
             except BaseException as error:
                 depends = above.saw_unwritten or self._is_on_its_way(above)
@@ -311,7 +268,7 @@ class Preparer:
                 batch = await self._prepare_locked(request)
                 try:
                     # Nothing was awaited since the lock ended, so no write that waited for it comes first.
-                    results = await self._submit(batch, skips_validation=True) if len(batch) else []
+                    results = await self._database.submit(batch, skips_validation=True) if len(batch) else []
                     await self._settle(request, results)
                     return
                 except PynoriError as error:

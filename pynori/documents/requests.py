@@ -77,7 +77,6 @@ class PatchRequest:
     rested_on: dict[bytes, tuple[str, str]] = field(default_factory=dict)
     job: Job | None = None  # ends the scripts when it is cancelled
     tries_left: int = 1  # How often it may still be prepared again after losing a race.
-    has_waited: bool = False  # for transactions with precedence, which it does only once
     separator: str = "/"  # like a slash, it asks for a number at the end of the id of a put command
 
     def clear(self) -> None:

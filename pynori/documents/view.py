@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from typing import Protocol
 
 from pynori_core.base import EngineError
-from pynori_core.documents import CommandResult, DocumentSnapshot, StoredDocument, key_of
+from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, StoredDocument, key_of
 
 from pynori.documents.admission import WriteAdmission
 from pynori.documents.deleted_prefixes import DeletedPrefixes
@@ -25,7 +25,6 @@ from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.locks import Locks
 from pynori.documents.other_shards import DeferredReads, Neighbours
 from pynori.documents.patch import CheckCommand, overlaid
-from pynori.documents.precedence import PrecedenceQueue
 from pynori.errors import DocumentConflict, InvalidArgument, PynoriError, WrongShard, from_engine
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.time.clock import SystemClock, wire_time
@@ -40,7 +39,6 @@ class PreparedDatabase(Protocol):
     id_separator: str
     neighbours: Neighbours | None
     locks: Locks
-    precedence: PrecedenceQueue
     admission: WriteAdmission
 
     @property

@@ -52,8 +52,7 @@ def test_a_transaction_with_a_rival_in_every_attempt_commits(db, blocked_writes,
         read(session)
         writes.append(others.submit(write, items, len(writes)))
         wait_until(lambda: writes[-1].done() or blocked_writes)
-        others.submit(db.put, "unrelated/1", {}, collection="Unrelated").result(60)
-        others.submit(db.collection("Unrelated").increment, "unrelated/1", n=1).result(60)
+        others.submit(db.put, "unrelated/1", {}).result(60)
         session.put({}, collection="Reports")
 
     with ThreadPoolExecutor(2) as others:

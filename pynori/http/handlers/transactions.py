@@ -42,7 +42,6 @@ class ServerCommitter(Committer):
         return await gil.run(size_bytes > _LOOP_SIZE_BYTES_MAX, call)
 
     async def _finish_writes(self) -> None:
-        await self._database.patches.finish_writes()
         await self._database.finish_writes()
 
 
