@@ -24,7 +24,6 @@ from pynori.documents.guards import Guards
 from pynori.documents.wire import CHECKED_MODE, DELETED_MEANWHILE, LEVELS_UNKNOWN, SETTLE_KEY, UNIQUE_KEY
 from pynori.errors import (
     BadRequest,
-    DatabaseDoesNotExist,
     NodesNotReachable,
     OutcomeNotKnown,
     PynoriError,
@@ -140,7 +139,7 @@ class _Batch:
             except PynoriError as error:
                 if _refuses_mode(error) and LEVELS_UNKNOWN not in str(error):
                     raise  # the cluster has refused the attempt too
-                is_deleted = isinstance(error, DatabaseDoesNotExist) or DELETED_MEANWHILE in str(error)
+                is_deleted = DELETED_MEANWHILE in str(error)
                 if is_deleted or _now_ms() >= deadline_ms or router.closed.wait(limits.NODE_PROBE_MS / 1_000):
                     raise OutcomeNotKnown(f"the write may or may not be stored: {reason}. Then: {error}") from error
 

@@ -144,6 +144,22 @@ def test_a_database_in_another_case_leaves_kept_files_and_their_note_alone(tmp_p
     run(tmp_path, steps)
 
 
+def test_a_pending_removal_elsewhere_does_not_choose_the_folder_to_remove(tmp_path):
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        await make_leader(a, [b, c])
+        await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A"]}}, 1)
+        await a.server.databases.delete(["db"], hard=False)
+        await cluster.stop(c)
+        for members, name in (("C", "db"), ("A", "DB")):
+            await create(a, members, name)
+            await a.state.records.delete(name, hard=True)
+        await until(lambda: a.state.files.deletions("db").keys() == {"C"})
+        assert a.server.databases.files.exist("db")
+
+    run(tmp_path, steps)
+
+
 def test_a_write_that_the_deletion_overtakes_is_not_called_committed(tmp_path):
     def write(url):
         with pynori.open(url, cluster_wide=True, topology_cache=False) as db:

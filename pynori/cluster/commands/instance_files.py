@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from pynori.cluster.commands import levels
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.records import group_id, instances
 
@@ -28,6 +30,11 @@ def unremoved(note: Mapping[str, Any] | None) -> dict[str, int]:
     """
     nodes = {} if note is None else note.get("nodes", {})
     return dict.fromkeys(nodes, 0) if isinstance(nodes, list) else dict(nodes)
+
+
+def folder_of(note: Mapping[str, Any], tag: str) -> str:
+    """Return the name of the folder that a node has to remove. One note covers all spellings of a name."""
+    return str(note.get("folders", {}).get(tag, note["name"]))
 
 
 # ---------------------------------------------------------------- commands
@@ -92,6 +99,13 @@ def note_unremoved(
         "nodes": {**unremoved(note), **deletions},
         "covered": {**other_vectors, **covered},
     }
+    if (view.get("cluster", levels.KEY) or 0) >= Feature.KEPT_FILES:  # Older nodes would store another note.
+        # A node creates no files while it has some to remove, so its earlier folder is still the one to go.
+        folders = dict.fromkeys(deletions, record["DatabaseName"]) | {
+            tag: folder_of(note, tag) for tag in unremoved(note)
+        }
+        if other_spellings := {tag: name for tag, name in folders.items() if name != note["name"]}:
+            new_note["folders"] = other_spellings
     view.put("deleting", key, new_note)
 
 

@@ -43,7 +43,7 @@ class InstanceFiles:
         """Return a database's name in its own spelling if this node still has to remove its files, or None."""
         if self._replica.node_tag not in self.deletions(name):
             return None
-        return str(self._replica.tables["deleting"][name.lower()]["name"])
+        return instance_files.folder_of(self._replica.tables["deleting"][name.lower()], self._replica.node_tag)
 
     def covered(self, name: str) -> str | None:
         """Return the change vector that other instances have of the one that was deleted here.
