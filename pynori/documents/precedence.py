@@ -76,6 +76,7 @@ class PrecedenceQueue(Locked):
         super().__init__()
         self._clock = clock
         self._read_head = read_head
+        self.is_replicated = False  # set by the server, from the database's record
         # In the order of their arrival. A write may see without the lock that there are none.
         self.entries: dict[Entry, None] = {}
         self._readers: dict[Entry, None] = {}  # those of transactions, which are usually few
@@ -104,8 +105,8 @@ class PrecedenceQueue(Locked):
 
     def enter(self, reads: Footprint, writes: Footprint, duration_ms: float | None = None, id: str = "") -> Entry:
         """Add an entry at the end. The caller then waits with it, and finally lets it `leave`."""
-        duration_ms = _within_limit(duration_ms)
-        expires_ms = self._clock.monotonic_ms() + limits.PRECEDENCE_MS_MAX + duration_ms
+        duration_ms = self._within_limit(duration_ms)
+        expires_ms = self._clock.monotonic_ms() + self._within_limit(None) + duration_ms
         with self._lock:
             entry = Entry(id, reads, writes, duration_ms, expires_ms, self._blockers_of(reads, writes))
             self.entries[entry] = None
@@ -184,7 +185,7 @@ class PrecedenceQueue(Locked):
 
     def _waits(self, entry: Entry, wait_ms: float | None) -> Iterator[tuple[Future[None], float]]:
         """Yield what an entry has to wait for next, with a timeout in seconds. At the end, its duration begins."""
-        end_ms = self._clock.monotonic_ms() + _within_limit(wait_ms)
+        end_ms = self._clock.monotonic_ms() + self._within_limit(wait_ms)
         with self._lock:
             blockers = entry.blockers
             entry.blockers = []
@@ -199,9 +200,14 @@ class PrecedenceQueue(Locked):
             entry.expires_ms = self._clock.monotonic_ms() + entry.duration_ms
         _complete(entry.has_waited)
 
+    def _within_limit(self, time_ms: float | None) -> float:
+        """Return a duration or a wait, or else the longest that is allowed.
 
-def _within_limit(time_ms: float | None) -> float:
-    return limits.PRECEDENCE_MS_MAX if time_ms is None else min(time_ms, limits.PRECEDENCE_MS_MAX)
+        A client takes a long wait for a failure of the node. If there is another instance, it then writes there, and
+        its write conflicts with the transaction.
+        """
+        limit_ms = limits.PRECEDENCE_REPLICATED_MS_MAX if self.is_replicated else limits.PRECEDENCE_MS_MAX
+        return limit_ms if time_ms is None else min(time_ms, limit_ms)
 
 
 def _complete(event: Future[None]) -> None:

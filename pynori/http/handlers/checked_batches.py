@@ -73,7 +73,8 @@ class _CheckedBatch:
         self._guards = guards
         self._request = request
         self._opened = request.open_database()
-        self._values_id = values_id(self._opened.record)  # It identifies the database, also across reshardings.
+        # This identifies the database, also across reshardings.
+        self._values_id = values_id(request.server.state.records.shared(self._opened.name))
         self._transactions = request.server.state.transactions
         self._is_long = is_long_request(request)
         self._agreement = Agreement(request.server, self._opened, self._is_long)

@@ -144,7 +144,9 @@ class OpenDatabase:
         # Ignore the record of a later database of the same name. This one is about to be closed.
         if record is None or group_id(record) != self.group_id:
             return
-        self.is_retired = Topology.of_record(record).is_retired(self._state.node_tag)
+        topology = Topology.of_record(record)
+        self.is_retired = topology.is_retired(self._state.node_tag)
+        self.database.precedence.is_replicated = len(topology.instances) > 1
         cannot_reopen = self.database.directory is None or bool(self.files_lost)  # closing would lose unsent writes
         self.is_sealed = self.is_retired and (self.is_sealed or cannot_reopen)
         self._seal_in_memory()

@@ -4,6 +4,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from pynori import limits
+from pynori.documents.guards import PrecedenceRequest
 from tests.api.serial_histories import find_anomalies
 
 
@@ -26,6 +28,16 @@ def test_a_count_guards_what_it_has_counted(db):
 
     db.transaction(function)
     assert (counts, db.get("totals/1")) == ([1, 0], {"runs": 1})
+
+
+@pytest.mark.parametrize("connect", ["cluster"], indirect=True)
+def test_precedence_does_not_drive_a_writer_to_another_node(db, monkeypatch):
+    hour_ms = 3_600_000
+    monkeypatch.setattr(limits, "PRECEDENCE_MS_MAX", hour_ms)
+    assert len(db.backend.router.nodes) == 3
+    first_node = db.put("seats/1", {}).change_vector[0]
+    assert db.backend.take_precedence(PrecedenceRequest(hour_ms, 0, reads_everything=True))
+    assert db.put("seats/2", {}).change_vector[0] == first_node
 
 
 @pytest.mark.parametrize("connect", ["sharded"], indirect=True)
