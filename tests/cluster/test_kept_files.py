@@ -137,6 +137,7 @@ def test_a_database_in_another_case_leaves_kept_files_and_their_note_alone(tmp_p
         await create(b, "BA", "DB")
         await b.state.records.delete("DB", hard=True)
         assert b.state.files.kept_on("db").keys() == {"A"}
+        await create(b, "A")  # clears the note
         cluster.nodes.append(await a.start())
         await until(lambda: not b.state.files.deletions("DB"))
         assert a.server.databases.files.exist("db")

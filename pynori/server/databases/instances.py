@@ -19,6 +19,7 @@ import asyncio
 import contextlib
 
 from pynori import limits
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state import ClusterState
@@ -206,14 +207,11 @@ class Instances:
         name = self._state.files.deleted_here(key)
         if name is not None:
             database = database or await self._databases.close(key)
-            if database is not None and database.name != name and self._has_kept(database.name):
-                database = None  # A node that catches up may have had an earlier database open, in another folder.
+            if database is not None and database.name != name and self._state.used_level >= Feature.KEPT_FILES:
+                database = None  # The note names the folder. A node that catches up may have had another one open.
             await self._remove_deleted(name, database)
             self._databases.forget_failure(key)  # it was that of these files, and a new instance may be wanted by now
             await self._state.files.removed(name)
-
-    def _has_kept(self, name: str) -> bool:
-        return self._state.node_tag in self._state.files.kept_on(name)
 
     async def _remove_deleted(self, name: str, database: Database | None) -> None:
         """Remove the files of a deleted instance, unless they hold writes that were not handed over.
