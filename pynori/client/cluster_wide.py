@@ -19,9 +19,9 @@ from pynori.api.unanswered import with_whole_id
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
-from pynori.client.writes import await_replicas, check_commands, first_id, shape_of
+from pynori.client.writes import await_replicas, check_commands, first_id, patience_ms, shape_of
 from pynori.documents.guards import Guards
-from pynori.documents.wire import CHECKED_MODE, DELETED_MEANWHILE, LEVELS_UNKNOWN, SETTLE_KEY, UNIQUE_KEY
+from pynori.documents.wire import CHECKED_MODE, DELETED_MEANWHILE, LEVELS_UNKNOWN, PATIENCE_KEY, SETTLE_KEY, UNIQUE_KEY
 from pynori.errors import (
     BadRequest,
     NodesNotReachable,
@@ -115,8 +115,9 @@ class _Batch:
         """Send the batch, and again only after the cluster has agreed that the last attempt is void."""
         for _ in range(limits.WRITE_TRIES_MAX + 1):
             request_id = SystemRand().random_bytes(16).hex()
+            query = {REQUEST_ID_KEY: request_id, UNIQUE_KEY: unique, PATIENCE_KEY: str(patience_ms(self._router))}
             try:
-                return self._router.send(self.call({REQUEST_ID_KEY: request_id, UNIQUE_KEY: unique}), is_once=True)
+                return self._router.send(self.call(query), is_once=True)
             except (NoAnswer, OutcomeNotKnown, UnknownOutcome) as error:
                 reason = str(error)
                 if DELETED_MEANWHILE in reason:

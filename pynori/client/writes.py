@@ -42,6 +42,7 @@ from pynori.documents.guards import GUARDS_COMMAND, Guards
 from pynori.documents.wire import (
     ELSEWHERE,
     NOT_STORED,
+    PATIENCE_KEY,
     QUERY_KEY,
     STORED,
     UNIQUE_KEY,
@@ -62,6 +63,7 @@ from pynori.errors import (
 from pynori.runtime.system.rand import SystemRand
 from pynori.runtime.time.clock import SystemClock
 
+_TIMEOUT_RESERVE_MS = 2_000
 _now_ms = SystemClock().monotonic_ms
 _decode = msgspec.json.Decoder(float_hook=msgspec.Raw).decode  # a returned document keeps its digits
 _random_bytes = SystemRand().random_bytes
@@ -303,6 +305,7 @@ def _send(
     wait_ms = router.options.timeout_ms if router.options.wait_for_replicas and commands else 0
     if wait_ms:
         query_parts.append(_replicas_query(router))
+    query_parts.append(f"{PATIENCE_KEY}={patience_ms(router)}")
     if guards is not None:  # Its queries may run again.
         wait_ms += router.options.timeout_ms
     attempts: list[tuple[Node, Call, str]] = []
@@ -313,7 +316,7 @@ def _send(
         ticket = router.ticket_of(node, document_id) if expired_count < limits.WRITE_TRIES_MAX else ""
         id = ticket and ticket + _random_bytes(16).hex()
         query = "&".join([*query_parts, f"{QUERY_KEY}={id}"] if id else query_parts)
-        target = f"{path}?{query}" if query else path
+        target = f"{path}?{query}"
         call = Call("POST", target, body, wait_ms, tells_ticket=bool(id), document_id=document_id)
         attempts.append((node, call, id))
         return call
@@ -330,6 +333,11 @@ def _send(
             expired_count += 1
         else:
             return _results(router, node, reply)
+
+
+def patience_ms(router: Router) -> int:
+    """Return how long a write may wait for transactions, so that its response still comes well within the timeout."""
+    return max(0, router.options.timeout_ms - _TIMEOUT_RESERVE_MS) // 2
 
 
 def check_commands(checks: Mapping[str, str] | None, guards: Guards | None) -> list[dict[str, Any]]:

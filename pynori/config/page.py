@@ -73,7 +73,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("UPDATE_TRIES_MAX", "attempts of `update` in Python", "Have fewer threads update the same document."),
         Limit("TRANSACTION_OUTSIDE_READS_MAX", "guarded reads past a session, on shards", "Use the session."),
         Limit("PRECEDENCE_MS_MAX", "the precedence of a transaction", "Make its function shorter."),
-        Limit("PRECEDENCE_REPLICATED_MS_MAX", "the same in a replicated database", "Make its function shorter."),
+        Limit("PRECEDENCE_REPLICATED_MS_MAX", "a wait for it in a replicated database", "Make its function shorter."),
         Limit("IDENTITY_COUNT_MAX", "identities of one request", "Send several requests."),
         Limit("IDENTITY_NAME_SIZE_BYTES_MAX", "the name of an identity", "Use a shorter name."),
         Limit("IDENTITY_TRIES_MAX", "attempts to find a free number for an id", "Retry the request."),

@@ -8,6 +8,9 @@ entry, so there are no deadlocks. Each entry has a request or a thread, or expir
 
 **Precedence decides only who goes first.** The writer checks every commit all the same. So entries may expire, waits
 may be cut short, and some writes bypass the queue: the worst outcome is that a transaction runs again.
+
+A client takes a long wait for a failure of its node. If there is another instance, it then writes there, and causes a
+conflict. So in a replicated database a write waits only briefly, unless its client has said how long it may.
 """
 
 from __future__ import annotations
@@ -105,8 +108,8 @@ class PrecedenceQueue(Locked):
 
     def enter(self, reads: Footprint, writes: Footprint, duration_ms: float | None = None, id: str = "") -> Entry:
         """Add an entry at the end. The caller then waits with it, and finally lets it `leave`."""
-        duration_ms = self._within_limit(duration_ms)
-        expires_ms = self._clock.monotonic_ms() + self._within_limit(None) + duration_ms
+        duration_ms = _within_limit(duration_ms)
+        expires_ms = self._clock.monotonic_ms() + limits.PRECEDENCE_MS_MAX + duration_ms
         with self._lock:
             entry = Entry(id, reads, writes, duration_ms, expires_ms, self._blockers_of(reads, writes))
             self.entries[entry] = None
@@ -178,6 +181,16 @@ class PrecedenceQueue(Locked):
         for event, timeout_s in self._waits(entry, wait_ms):
             await asyncio.wait([asyncio.wrap_future(event)], timeout=timeout_s)
 
+    def attempts(self) -> list[Entry]:
+        """Return the entries of the transactions that have precedence for a whole attempt."""
+        with self._lock:
+            return [entry for entry in self._readers if entry.id and self.has(entry)]
+
+    async def wait_for_attempts(self, writes: Footprint, wait_ms: float) -> None:
+        """Let a write wait for the attempts that it would outdate, without an entry that others would wait for."""
+        blockers = [entry for entry in self.attempts() if entry.reads.is_outdated_by(writes)]
+        await self.wait(Entry("", NOTHING, writes, duration_ms=0, expires_ms=0, blockers=blockers), wait_ms)
+
     def block(self, entry: Entry, wait_ms: float | None = None) -> None:
         """As `wait`, for a thread."""
         for event, timeout_s in self._waits(entry, wait_ms):
@@ -185,14 +198,18 @@ class PrecedenceQueue(Locked):
 
     def _waits(self, entry: Entry, wait_ms: float | None) -> Iterator[tuple[Future[None], float]]:
         """Yield what an entry has to wait for next, with a timeout in seconds. At the end, its duration begins."""
-        end_ms = self._clock.monotonic_ms() + self._within_limit(wait_ms)
+        if wait_ms is None and self.is_replicated:
+            wait_ms = limits.PRECEDENCE_REPLICATED_MS_MAX
+        end_ms = self._clock.monotonic_ms() + _within_limit(wait_ms)
         with self._lock:
             blockers = entry.blockers
             entry.blockers = []
         for blocker in reversed(blockers):  # If all waited for the first, each end would wake them all.
             while blocker in self.entries:
                 event = blocker.has_left if blocker.has_waited.done() else blocker.has_waited
-                left_ms = min(end_ms, blocker.expires_ms) - self._clock.monotonic_ms()
+                # An earlier write ends its own wait, and must not be overtaken.
+                until_ms = min(end_ms, blocker.expires_ms) if blocker.is_transaction else blocker.expires_ms
+                left_ms = until_ms - self._clock.monotonic_ms()
                 if left_ms <= 0:
                     break
                 yield event, left_ms / 1_000
@@ -200,14 +217,9 @@ class PrecedenceQueue(Locked):
             entry.expires_ms = self._clock.monotonic_ms() + entry.duration_ms
         _complete(entry.has_waited)
 
-    def _within_limit(self, time_ms: float | None) -> float:
-        """Return a duration or a wait, or else the longest that is allowed.
 
-        A client takes a long wait for a failure of the node. If there is another instance, it then writes there, and
-        its write conflicts with the transaction.
-        """
-        limit_ms = limits.PRECEDENCE_REPLICATED_MS_MAX if self.is_replicated else limits.PRECEDENCE_MS_MAX
-        return limit_ms if time_ms is None else min(time_ms, limit_ms)
+def _within_limit(time_ms: float | None) -> float:
+    return limits.PRECEDENCE_MS_MAX if time_ms is None else min(time_ms, limits.PRECEDENCE_MS_MAX)
 
 
 def _complete(event: Future[None]) -> None:

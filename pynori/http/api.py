@@ -106,6 +106,9 @@ That command has no entry in the response. It lists the transaction's queries wi
 batch gets 409 if one has changed. Such a batch cannot patch or delete by prefix, and a sharded database refuses it.
 `pynori/documents/guards.py` defines the fields, and the body of `POST /bulk_docs/precedence`.
 
+With `patienceMs=N` in its URL, any batch first waits up to N ms for [transactions](python.md#contention) that have
+precedence over it.
+
 ## Errors
 
 An error is a JSON object with `Url`, `Type`, `Message` and `Error`. `Type` is the name of a .NET exception: clients use

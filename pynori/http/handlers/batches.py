@@ -30,7 +30,7 @@ from pynori.documents.patch import PatchResult
 from pynori.documents.receipts import Receipt
 from pynori.documents.uploads import Uploads
 from pynori.documents.view import key
-from pynori.documents.wire import QUERY_KEY, UNIQUE_KEY, UNIQUE_PREFIX, unique_mark
+from pynori.documents.wire import PATIENCE_KEY, QUERY_KEY, UNIQUE_KEY, UNIQUE_PREFIX, unique_mark
 from pynori.errors import BadRequest, Conflict, InvalidArgument, OperationFailed, PreconditionFailed, PynoriError
 from pynori.http.batch.attachment_commands import PutAttachment
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX
@@ -57,7 +57,7 @@ from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
 from pynori.http.handlers import checked_batches, cluster_batches, request_ids
 from pynori.http.handlers.identities import write_identified
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES, WAIT_FOR_REPLICAS, Waits
-from pynori.http.handlers.transactions import ServerCommitter
+from pynori.http.handlers.transactions import ServerCommitter, written_keys
 from pynori.limits import GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
 
@@ -105,6 +105,21 @@ class _Saving:
 
     def run(self, receipt: Receipt | None) -> Reply:
         """Read the body, and take it through the other steps."""
+        precedence = self._database.precedence
+        if precedence.entries and PATIENCE_KEY in self._request.query and precedence.attempts():
+            return self._run_after_attempts(receipt)
+        return self._run(receipt)
+
+    async def _run_after_attempts(self, receipt: Receipt | None) -> Answer:
+        """Wait as long as the client allows for the transactions that this batch would outdate."""
+        precedence = self._database.precedence
+        batch = await gil.run(self.is_long, self.parse)
+        if batch.guards is None or precedence.find(batch.guards.precedence) is None:
+            keys = await gil.run(self.is_long, partial(written_keys, batch.commands))
+            await precedence.wait_for_attempts(precedence.writes_of(keys), self._request.number(PATIENCE_KEY, 0))
+        return await settle(self._run(receipt))
+
+    def _run(self, receipt: Receipt | None) -> Reply:
         request = self._request
         if request.query_text and UNIQUE_KEY in request.query:
             _check_unique_fields(request, self._database)

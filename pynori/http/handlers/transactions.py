@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TypeVar
 
 import msgspec
+from pynori_core.documents import Batch
+from pynori_core.writer import changed_keys
 
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.precedence import Entry
-from pynori.errors import InvalidArgument
+from pynori.documents.view import can_be_stored
+from pynori.errors import InvalidArgument, with_our_errors
+from pynori.http.batch.commands import AnyCommand, Put
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.queries import plan_request
@@ -43,6 +47,18 @@ class ServerCommitter(Committer):
 
     async def _finish_writes(self) -> None:
         await self._database.finish_writes()
+
+
+@with_our_errors
+def written_keys(commands: Sequence[AnyCommand]) -> dict[bytes, set[bytes]]:
+    """Return what `changed_keys` would for the documents that some commands name, without running their scripts."""
+    batch = Batch()
+    for command in commands:
+        if isinstance(command, Put) and not command.needs_identity:
+            command.add(batch)
+        elif command.id and can_be_stored(command.id):
+            batch.delete(command.id)  # The batch is never written. This stands for any change of the document.
+    return changed_keys(batch) or {}
 
 
 async def give_precedence(request: Request) -> Response:

@@ -1,10 +1,11 @@
 """What a transaction guarantees on every kind of database, and what shards lack."""
 
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
 from pynori import limits
+from pynori.api import precedence
 from pynori.documents.guards import PrecedenceRequest
 from tests.api.serial_histories import find_anomalies
 
@@ -36,8 +37,25 @@ def test_precedence_does_not_drive_a_writer_to_another_node(db, monkeypatch):
     monkeypatch.setattr(limits, "PRECEDENCE_MS_MAX", hour_ms)
     assert len(db.backend.router.nodes) == 3
     first_node = db.put("seats/1", {}).change_vector[0]
+    monkeypatch.setattr("pynori.client.writes.patience_ms", lambda router: 10)
     assert db.backend.take_precedence(PrecedenceRequest(hour_ms, 0, reads_everything=True))
     assert db.put("seats/2", {}).change_vector[0] == first_node
+
+
+@pytest.mark.parametrize("connect", ["cluster"], indirect=True)
+def test_a_patient_writer_lets_a_transaction_of_a_replicated_database_win(db, monkeypatch):
+    monkeypatch.setattr(limits, "PRECEDENCE_REPLICATED_MS_MAX", 0)
+    monkeypatch.setattr(precedence, "DURATION_MS_MIN", limits.PRECEDENCE_MS_MAX)
+    writes = []
+
+    def function(session):
+        session.where("Seats").count()
+        writes.append(other.submit(db.collection("Seats").put, {}))
+        wait(writes, timeout=0.3 if len(writes) > precedence.LOSSES_BEFORE_REQUEST else None)
+
+    with ThreadPoolExecutor(1) as other:
+        db.transaction(function)
+    assert len(db.collection("Seats")) == len(writes) == precedence.LOSSES_BEFORE_REQUEST + 1
 
 
 @pytest.mark.parametrize("connect", ["sharded"], indirect=True)
