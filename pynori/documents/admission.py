@@ -171,8 +171,8 @@ class WriteAdmission:
     def submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
         """Write a batch as soon as nothing holds it back."""
         if self._precedence.entries and not is_accepted and (entry := self._precedence.enter_if_blocked(batch)):
-            return self._submit_behind(entry, partial(self._submit_with_precedence, batch, False, skips_validation))
-        return self._submit_with_precedence(batch, is_accepted, skips_validation)
+            return self._submit_behind(entry, partial(self.submit_with_precedence, batch, False, skips_validation))
+        return self.submit_with_precedence(batch, is_accepted, skips_validation)
 
     def _submit_behind(self, entry: Entry, submit: Callable[[], asyncio.Future[Result]]) -> asyncio.Future[Result]:
         """Call `submit` when no transaction has precedence over a write any more."""
@@ -187,7 +187,7 @@ class WriteAdmission:
         waiting.add_done_callback(lambda _: self._precedence.leave(entry))
         return waiting
 
-    def _submit_with_precedence(
+    def submit_with_precedence(
         self, batch: Batch, is_accepted: bool = False, skips_validation: bool = False
     ) -> asyncio.Future[list[CommandResult]]:
         """As `submit`, for a batch that has passed the queue of precedence."""
@@ -238,11 +238,11 @@ class WriteAdmission:
 
     async def _submit_when_free(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> list[CommandResult]:
         await self._database.locks.wait_until_free(Lock(batch), is_accepted=is_accepted)
-        return await self._submit_with_precedence(batch, is_accepted, skips_validation)
+        return await self.submit_with_precedence(batch, is_accepted, skips_validation)
 
     async def _validate_and_submit(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
         await self._validate_with_latest(batch)
-        return await self._submit_with_precedence(batch, is_accepted, skips_validation=True)
+        return await self.submit_with_precedence(batch, is_accepted, skips_validation=True)
 
     async def _validate_with_latest(self, batch: Batch) -> None:
         schemas = None
@@ -285,7 +285,7 @@ class WriteAdmission:
         """Write one put or delete as soon as nothing holds it back. Raises the engine's errors."""
         self._database.owner.check()
         if self._precedence.entries and (entry := self._precedence.enter_if_blocked(batch)):
-            submitted = self._submit_behind(entry, partial(self._submit_with_precedence, batch))
+            submitted = self._submit_behind(entry, partial(self.submit_with_precedence, batch))
             return self._loop.create_task(_only(submitted))
         if self._is_held_back(batch, False):
             return self._loop.create_task(_only(self._submit_held_back(batch, False)))

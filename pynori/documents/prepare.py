@@ -152,7 +152,7 @@ class Preparer:
 
     async def _write_group(self, group: list[PatchRequest], batch: Batch) -> None:
         try:
-            results = await self._database.submit(batch) if len(batch) else []
+            results = await self._submit_group(batch) if len(batch) else []
         except PynoriError as error:
             if len(group) == 1 and not isinstance(error, ConcurrencyError):
                 group[0].fail(error)
@@ -170,6 +170,12 @@ class Preparer:
         for request in group:
             await self._settle(request, results[position : position + len(request.simple)])
             position += len(request.simple)
+
+    def _submit_group(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
+        """A group that waits for a transaction holds up all later ones, which clients of a cluster would not bear."""
+        if self._database.precedence.is_replicated:
+            return self._database.admission.submit_with_precedence(batch)
+        return self._database.submit(batch)
 
     async def _settle(self, request: PatchRequest, results: Sequence[CommandResult]) -> None:
         if len(results) <= GIL_STEP_ITEMS:
@@ -254,6 +260,7 @@ class Preparer:
         refusal: the error with which it was just refused, if there is one.
         """
         began_ms = self._clock.monotonic_ms()
+        submit = self._database.admission.submit_with_precedence  # Waits for transactions would add up here.
         try:
             while request.tries_left > 0 or refusal is None:
                 request.tries_left -= 1
@@ -268,7 +275,7 @@ class Preparer:
                 batch = await self._prepare_locked(request)
                 try:
                     # Nothing was awaited since the lock ended, so no write that waited for it comes first.
-                    results = await self._database.submit(batch, skips_validation=True) if len(batch) else []
+                    results = await submit(batch, skips_validation=True) if len(batch) else []
                     await self._settle(request, results)
                     return
                 except PynoriError as error:

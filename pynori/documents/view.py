@@ -25,6 +25,7 @@ from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.locks import Locks
 from pynori.documents.other_shards import DeferredReads, Neighbours
 from pynori.documents.patch import CheckCommand, overlaid
+from pynori.documents.precedence import PrecedenceQueue
 from pynori.errors import DocumentConflict, InvalidArgument, PynoriError, WrongShard, from_engine
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.time.clock import SystemClock, wire_time
@@ -39,6 +40,7 @@ class PreparedDatabase(Protocol):
     id_separator: str
     neighbours: Neighbours | None
     locks: Locks
+    precedence: PrecedenceQueue
     admission: WriteAdmission
 
     @property

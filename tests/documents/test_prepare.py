@@ -86,6 +86,7 @@ def test_groups_are_prepared_while_others_are_written(monkeypatch: pytest.Monkey
             last_etag = 0
             id_separator = "/"
             neighbours = None
+            precedence = database.precedence
 
             def submit(self, batch: object) -> asyncio.Future[object]:
                 async def late() -> object:

@@ -234,6 +234,7 @@ class OpenDatabase:
 
     async def close(self) -> None:
         """Close the parts, the last one first, then the files."""
+        self.database.precedence.end_transactions()  # Parts finish their writes, which must not wait for those.
         self.held_moments.close()
         await self._parts.close()
         await self.database.close()

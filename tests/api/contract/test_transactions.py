@@ -58,6 +58,18 @@ def test_a_patient_writer_lets_a_transaction_of_a_replicated_database_win(db, mo
     assert len(db.collection("Seats")) == len(writes) == precedence.LOSSES_BEFORE_REQUEST + 1
 
 
+@pytest.mark.parametrize("connect", ["cluster"], indirect=True)
+def test_scripts_of_a_replicated_database_do_not_queue_behind_a_transaction(db, monkeypatch):
+    hour_ms = 3_600_000
+    monkeypatch.setattr(limits, "PRECEDENCE_MS_MAX", hour_ms)
+    monkeypatch.setattr(limits, "PRECEDENCE_REPLICATED_MS_MAX", hour_ms)
+    monkeypatch.setattr("pynori.client.writes.patience_ms", lambda router: 10)
+    first_node = db.put("seats/1", {}).change_vector[0]
+    assert db.backend.take_precedence(PrecedenceRequest(hour_ms, 0, read_ids=["seats/1"]))
+    seat = db.collection("Seats").increment("seats/1", sold=1)
+    assert [entry[0] for entry in seat.change_vector.split(", ")] == [first_node]
+
+
 @pytest.mark.parametrize("connect", ["sharded"], indirect=True)
 def test_a_transaction_on_shards_goes_on_without_precedence(db):
     reads = []
