@@ -44,7 +44,7 @@ HILO_TRIES_MAX: Final = 64  # tries to take a range of ids while others write it
 UPDATE_TRIES_MAX: Final = 1_000  # tries of an embedded update while others write its document
 TRANSACTION_OUTSIDE_READS_MAX: Final = 1_000  # documents read without its session that a transaction on shards guards
 PRECEDENCE_MS_MAX: Final = 20_000  # for which a transaction has precedence, and for which a write waits for such ones
-PRECEDENCE_REPLICATED_MS_MAX: Final = 500  # that wait with several instances, beyond what the client allows
+PRECEDENCE_REPLICATED_MS_MAX: Final = 500  # that wait with several instances, unless the client names another
 TOMBSTONES_PER_PURGE: Final = 1_024  # tombstones of one transaction; other writes wait for it, some milliseconds
 TOMBSTONE_PURGE_INTERVAL_MS: Final = 5 * 60_000
 # With fewer rows left to catch up with, a compaction blocks writes and finishes.

@@ -63,7 +63,7 @@ from pynori.errors import (
 from pynori.runtime.system.rand import SystemRand
 from pynori.runtime.time.clock import SystemClock
 
-_TIMEOUT_RESERVE_MS = 2_000
+_TIMEOUT_PARTS = 3  # A write may spend one of them waiting for transactions.
 _now_ms = SystemClock().monotonic_ms
 _decode = msgspec.json.Decoder(float_hook=msgspec.Raw).decode  # a returned document keeps its digits
 _random_bytes = SystemRand().random_bytes
@@ -337,7 +337,7 @@ def _send(
 
 def patience_ms(router: Router) -> int:
     """Return how long a write may wait for transactions, so that its response still comes well within the timeout."""
-    return max(0, router.options.timeout_ms - _TIMEOUT_RESERVE_MS) // 2
+    return router.options.timeout_ms // _TIMEOUT_PARTS
 
 
 def check_commands(checks: Mapping[str, str] | None, guards: Guards | None) -> list[dict[str, Any]]:

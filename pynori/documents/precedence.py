@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Set
-from concurrent.futures import Future, InvalidStateError, wait
+from concurrent.futures import FIRST_COMPLETED, Future, InvalidStateError, wait
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
@@ -68,6 +68,7 @@ class Entry:
     expires_ms: float
     blockers: list[Entry]  # the earlier entries that are in its way, until it begins to wait for them
     is_transaction: bool = True
+    is_hurried: Future[None] = field(default_factory=Future)  # a later entry cannot wait any longer
     has_waited: Future[None] = field(default_factory=Future)  # `expires_ms` is final from then on
     has_left: Future[None] = field(default_factory=Future)
 
@@ -174,30 +175,25 @@ class PrecedenceQueue(Locked):
                 if entry.is_transaction:
                     self.leave(entry)
 
+    def has_attempts(self) -> bool:
+        """Return whether some transaction has precedence for a whole attempt."""
+        with self._lock:
+            return any(entry.id and self.has(entry) for entry in self._readers)
+
     # ---- waiting
 
     async def wait(self, entry: Entry, wait_ms: float | None = None) -> None:
-        """Return when no earlier entry is in the way, or after `wait_ms`, which is at most PRECEDENCE_MS_MAX."""
-        for event, timeout_s in self._waits(entry, wait_ms):
-            await asyncio.wait([asyncio.wrap_future(event)], timeout=timeout_s)
-
-    def attempts(self) -> list[Entry]:
-        """Return the entries of the transactions that have precedence for a whole attempt."""
-        with self._lock:
-            return [entry for entry in self._readers if entry.id and self.has(entry)]
-
-    async def wait_for_attempts(self, writes: Footprint, wait_ms: float) -> None:
-        """Let a write wait for the attempts that it would outdate, without an entry that others would wait for."""
-        blockers = [entry for entry in self.attempts() if entry.reads.is_outdated_by(writes)]
-        await self.wait(Entry("", NOTHING, writes, duration_ms=0, expires_ms=0, blockers=blockers), wait_ms)
+        """Return when no earlier entry is in the way. Transactions count for `wait_ms` at most."""
+        for events, timeout_s in self._waits(entry, wait_ms):
+            await asyncio.wait(list(map(asyncio.wrap_future, events)), timeout=timeout_s, return_when=FIRST_COMPLETED)
 
     def block(self, entry: Entry, wait_ms: float | None = None) -> None:
         """As `wait`, for a thread."""
-        for event, timeout_s in self._waits(entry, wait_ms):
-            wait([event], timeout_s)
+        for events, timeout_s in self._waits(entry, wait_ms):
+            wait(events, timeout_s, FIRST_COMPLETED)
 
-    def _waits(self, entry: Entry, wait_ms: float | None) -> Iterator[tuple[Future[None], float]]:
-        """Yield what an entry has to wait for next, with a timeout in seconds. At the end, its duration begins."""
+    def _waits(self, entry: Entry, wait_ms: float | None) -> Iterator[tuple[list[Future[None]], float]]:
+        """Yield the events of which an entry awaits the first, with a timeout in seconds. Then its duration begins."""
         if wait_ms is None and self.is_replicated:
             wait_ms = limits.PRECEDENCE_REPLICATED_MS_MAX
         end_ms = self._clock.monotonic_ms() + _within_limit(wait_ms)
@@ -205,14 +201,15 @@ class PrecedenceQueue(Locked):
             blockers = entry.blockers
             entry.blockers = []
         for blocker in reversed(blockers):  # If all waited for the first, each end would wake them all.
-            while blocker in self.entries:
+            while blocker in self.entries and (now_ms := self._clock.monotonic_ms()) < blocker.expires_ms:
                 event = blocker.has_left if blocker.has_waited.done() else blocker.has_waited
-                # An earlier write ends its own wait, and must not be overtaken.
-                until_ms = min(end_ms, blocker.expires_ms) if blocker.is_transaction else blocker.expires_ms
-                left_ms = until_ms - self._clock.monotonic_ms()
-                if left_ms <= 0:
+                if now_ms < end_ms and not entry.is_hurried.done():
+                    yield [event, entry.is_hurried], (min(end_ms, blocker.expires_ms) - now_ms) / 1_000
+                elif blocker.is_transaction:
                     break
-                yield event, left_ms / 1_000
+                else:  # An earlier write must not be overtaken, so it goes ahead too.
+                    _complete(blocker.is_hurried)
+                    yield [event], (blocker.expires_ms - now_ms) / 1_000
         with self._lock:
             entry.expires_ms = self._clock.monotonic_ms() + entry.duration_ms
         _complete(entry.has_waited)

@@ -106,8 +106,8 @@ That command has no entry in the response. It lists the transaction's queries wi
 batch gets 409 if one has changed. Such a batch cannot patch or delete by prefix, and a sharded database refuses it.
 `pynori/documents/guards.py` defines the fields, and the body of `POST /bulk_docs/precedence`.
 
-With `patienceMs=N` in its URL, any batch first waits up to N ms for [transactions](python.md#contention) that have
-precedence over it.
+In a replicated database, `patienceMs=N` in its URL lets a batch wait for N ms instead of 500 for the attempt of a
+[transaction](python.md#contention) that has precedence over the documents which its commands name in `Id`.
 
 ## Errors
 

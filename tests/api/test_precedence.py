@@ -21,7 +21,6 @@ def blocked_writes(monkeypatch):
     """The entries of all writes that have had to wait. No precedence expires during the test."""
     monkeypatch.setattr(limits, "PRECEDENCE_MS_MAX", HOUR_MS)
     monkeypatch.setattr(precedence, "DURATION_MS_MIN", HOUR_MS)
-    monkeypatch.setattr("pynori.client.writes.patience_ms", lambda router: 0)  # so that all waits are in the queue
     entries = []
     enter_if_blocked = PrecedenceQueue.enter_if_blocked
 

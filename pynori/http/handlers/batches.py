@@ -27,10 +27,11 @@ from pynori.documents.database import Batch, CommandResult, Database
 from pynori.documents.guards import Guards
 from pynori.documents.other_shards import ForeignDocument
 from pynori.documents.patch import PatchResult
+from pynori.documents.precedence import Entry
 from pynori.documents.receipts import Receipt
 from pynori.documents.uploads import Uploads
 from pynori.documents.view import key
-from pynori.documents.wire import PATIENCE_KEY, QUERY_KEY, UNIQUE_KEY, UNIQUE_PREFIX, unique_mark
+from pynori.documents.wire import QUERY_KEY, UNIQUE_KEY, UNIQUE_PREFIX, unique_mark
 from pynori.errors import BadRequest, Conflict, InvalidArgument, OperationFailed, PreconditionFailed, PynoriError
 from pynori.http.batch.attachment_commands import PutAttachment
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX
@@ -57,7 +58,7 @@ from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
 from pynori.http.handlers import checked_batches, cluster_batches, request_ids
 from pynori.http.handlers.identities import write_identified
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES, WAIT_FOR_REPLICAS, Waits
-from pynori.http.handlers.transactions import ServerCommitter, written_keys
+from pynori.http.handlers.transactions import ServerCommitter, outline_of, patience_of
 from pynori.limits import GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
 
@@ -92,12 +93,13 @@ async def post_parts(request: Request) -> Answer:
 class _Saving:
     """One request on its way through the steps. A `receipt` is stored with a batch that has a request id."""
 
-    __slots__ = ("_database", "_parsed", "_request", "_separator", "is_long")
+    __slots__ = ("_database", "_entry", "_parsed", "_request", "_separator", "is_long")
 
     def __init__(self, request: Request, database: Database) -> None:
         self._request = request
         self._database = database
         self._separator = request.id_separator(database)
+        self._entry: Entry | None = None  # in the queue of precedence, if the batch has waited there already
         self._parsed: ParsedBatch | None = None
         self.is_long = len(request.body) > LOOP_BODY_SIZE_BYTES_MAX
 
@@ -106,7 +108,7 @@ class _Saving:
     def run(self, receipt: Receipt | None) -> Reply:
         """Read the body, and take it through the other steps."""
         precedence = self._database.precedence
-        if precedence.entries and PATIENCE_KEY in self._request.query and precedence.attempts():
+        if precedence.entries and patience_of(self._request) is not None and precedence.has_attempts():
             return self._run_after_attempts(receipt)
         return self._run(receipt)
 
@@ -114,10 +116,17 @@ class _Saving:
         """Wait as long as the client allows for the transactions that this batch would outdate."""
         precedence = self._database.precedence
         batch = await gil.run(self.is_long, self.parse)
-        if batch.guards is None or precedence.find(batch.guards.precedence) is None:
-            keys = await gil.run(self.is_long, partial(written_keys, batch.commands))
-            await precedence.wait_for_attempts(precedence.writes_of(keys), self._request.number(PATIENCE_KEY, 0))
-        return await settle(self._run(receipt))
+        entry = None
+        if batch.guards is None and batch.kind is BatchKind.ORDINARY:  # A commit gets an entry of its own.
+            entry = precedence.enter_if_blocked(await gil.run(self.is_long, partial(outline_of, batch.commands)))
+        if entry is None:
+            return await settle(self._run(receipt))
+        self._entry = entry
+        try:
+            await precedence.wait(entry, patience_of(self._request))
+            return await settle(self.write_parsed(batch, receipt))
+        finally:
+            precedence.leave(entry)
 
     def _run(self, receipt: Receipt | None) -> Reply:
         request = self._request
@@ -246,11 +255,24 @@ class _Saving:
 
     def _submit(self, plan: Plan, recover: Recover | None = None) -> Deferred:
         """Hand a plan to the database. If the write fails, `recover` gets the error and gives the response."""
+        if self._entry is not None:
+            return Deferred(self._submit_after_wait(plan, self._entry), plan.respond, recover)
         if isinstance(plan.writes, list):
             return Deferred(self._database.prepare(plan.writes, self._separator), plan.respond, recover)
         if self._parsed is not None and self._parsed.guards is not None:
             return Deferred(asyncio.ensure_future(self._commit(self._parsed.guards, plan.writes)), plan.respond)
         return Deferred(self._database.submit(plan.writes), plan.respond, recover)
+
+    def _submit_after_wait(self, plan: Plan, entry: Entry) -> asyncio.Future[Any]:
+        """Submit without a second wait, and let later writes of its documents follow once it is written."""
+        database = self._database
+        written: asyncio.Future[Any]
+        if isinstance(plan.writes, list):
+            written = database.prepare(plan.writes, self._separator)
+        else:
+            written = database.admission.submit_with_precedence(plan.writes)
+        written.add_done_callback(lambda _: database.precedence.leave(entry))
+        return written
 
     async def _commit(self, guards: Guards, batch: Batch) -> list[CommandResult]:
         submit = self._database.admission.submit_guarded

@@ -8,11 +8,11 @@ from typing import TypeVar
 
 import msgspec
 from pynori_core.documents import Batch
-from pynori_core.writer import changed_keys
 
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.precedence import Entry
 from pynori.documents.view import can_be_stored
+from pynori.documents.wire import PATIENCE_KEY
 from pynori.errors import InvalidArgument, with_our_errors
 from pynori.http.batch.commands import AnyCommand, Put
 from pynori.http.core.request import Request
@@ -36,7 +36,7 @@ class ServerCommitter(Committer):
         self._request = request
 
     async def _wait(self, entry: Entry, wait_ms: int | None = None) -> None:
-        await self._queue.wait(entry, wait_ms)
+        await self._queue.wait(entry, patience_of(self._request) if wait_ms is None else wait_ms)
 
     async def _run_query(self, body: bytes) -> tuple[bytes, int]:
         planned = await plan_request(self._request, await self._compute(len(body), partial(request_in, body)))
@@ -49,16 +49,23 @@ class ServerCommitter(Committer):
         await self._database.finish_writes()
 
 
+def patience_of(request: Request) -> int | None:
+    """Return for how many milliseconds a batch may wait for transactions, or None for the database's usual limit."""
+    if PATIENCE_KEY not in request.query or not request.open_database().database.precedence.is_replicated:
+        return None
+    return request.number(PATIENCE_KEY, 0)
+
+
 @with_our_errors
-def written_keys(commands: Sequence[AnyCommand]) -> dict[bytes, set[bytes]]:
-    """Return what `changed_keys` would for the documents that some commands name, without running their scripts."""
+def outline_of(commands: Sequence[AnyCommand]) -> Batch:
+    """Return a batch that changes the documents which some commands name. It is not to be written."""
     batch = Batch()
     for command in commands:
         if isinstance(command, Put) and not command.needs_identity:
             command.add(batch)
         elif command.id and can_be_stored(command.id):
-            batch.delete(command.id)  # The batch is never written. This stands for any change of the document.
-    return changed_keys(batch) or {}
+            batch.delete(command.id)  # This stands for any change of the document.
+    return batch
 
 
 async def give_precedence(request: Request) -> Response:

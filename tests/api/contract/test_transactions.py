@@ -7,7 +7,11 @@ import pytest
 from pynori import limits
 from pynori.api import precedence
 from pynori.documents.guards import PrecedenceRequest
+from pynori.documents.precedence import PrecedenceQueue
 from tests.api.serial_histories import find_anomalies
+from tests.waiting import wait_until
+
+HOUR_MS = 3_600_000
 
 
 @pytest.mark.parametrize("connect", ["folder", "cluster"], indirect=True)
@@ -31,15 +35,42 @@ def test_a_count_guards_what_it_has_counted(db):
     assert (counts, db.get("totals/1")) == ([1, 0], {"runs": 1})
 
 
+@pytest.fixture
+def waiting_writes(db, monkeypatch):
+    """The entries of the writes that have waited for a transaction whose precedence over `seats/1` does not end."""
+    monkeypatch.setattr(limits, "PRECEDENCE_MS_MAX", HOUR_MS)
+    db.put("seats/1", {})
+    entries = []
+    wait_in_queue = PrecedenceQueue.wait
+
+    async def note_and_wait(queue, entry, wait_ms=None):
+        if wait_ms is not None:  # Replication names no time.
+            entries.append(entry)
+        await wait_in_queue(queue, entry, wait_ms)
+
+    assert db.backend.take_precedence(PrecedenceRequest(HOUR_MS, 0, read_ids=["seats/1"]))
+    monkeypatch.setattr(PrecedenceQueue, "wait", note_and_wait)
+    return entries
+
+
 @pytest.mark.parametrize("connect", ["cluster"], indirect=True)
-def test_precedence_does_not_drive_a_writer_to_another_node(db, monkeypatch):
-    hour_ms = 3_600_000
-    monkeypatch.setattr(limits, "PRECEDENCE_MS_MAX", hour_ms)
-    assert len(db.backend.router.nodes) == 3
-    first_node = db.put("seats/1", {}).change_vector[0]
+def test_precedence_does_not_drive_a_writer_to_another_node(db, waiting_writes, monkeypatch):
     monkeypatch.setattr("pynori.client.writes.patience_ms", lambda router: 10)
-    assert db.backend.take_precedence(PrecedenceRequest(hour_ms, 0, reads_everything=True))
-    assert db.put("seats/2", {}).change_vector[0] == first_node
+    db.put("seats/1", {"sold": 1})
+    assert db.collection("Seats").increment("seats/1", sold=1) == {"sold": 2}
+    assert [entry.has_waited.done() for entry in waiting_writes] == [True, True]
+    assert not any(node.has_failed for node in db.backend.router.nodes)
+
+
+@pytest.mark.parametrize("connect", ["cluster"], indirect=True)
+def test_an_impatient_write_takes_an_earlier_one_of_its_document_along(db, waiting_writes, monkeypatch):
+    monkeypatch.setattr("pynori.client.writes.patience_ms", lambda router: 10 if waiting_writes else HOUR_MS)
+    with ThreadPoolExecutor(1) as other:
+        earlier = other.submit(db.put, "seats/1", {"order": 1})
+        wait_until(lambda: waiting_writes)
+        db.put("seats/1", {"order": 2})
+        earlier.result()
+    assert db.get("seats/1") == {"order": 2}
 
 
 @pytest.mark.parametrize("connect", ["cluster"], indirect=True)
@@ -56,18 +87,6 @@ def test_a_patient_writer_lets_a_transaction_of_a_replicated_database_win(db, mo
     with ThreadPoolExecutor(1) as other:
         db.transaction(function)
     assert len(db.collection("Seats")) == len(writes) == precedence.LOSSES_BEFORE_REQUEST + 1
-
-
-@pytest.mark.parametrize("connect", ["cluster"], indirect=True)
-def test_scripts_of_a_replicated_database_do_not_queue_behind_a_transaction(db, monkeypatch):
-    hour_ms = 3_600_000
-    monkeypatch.setattr(limits, "PRECEDENCE_MS_MAX", hour_ms)
-    monkeypatch.setattr(limits, "PRECEDENCE_REPLICATED_MS_MAX", hour_ms)
-    monkeypatch.setattr("pynori.client.writes.patience_ms", lambda router: 10)
-    first_node = db.put("seats/1", {}).change_vector[0]
-    assert db.backend.take_precedence(PrecedenceRequest(hour_ms, 0, read_ids=["seats/1"]))
-    seat = db.collection("Seats").increment("seats/1", sold=1)
-    assert [entry[0] for entry in seat.change_vector.split(", ")] == [first_node]
 
 
 @pytest.mark.parametrize("connect", ["sharded"], indirect=True)
