@@ -90,7 +90,11 @@ def create(url: str, name: str, replication_factor: int, nodes: tuple[str, ...],
 @command.command()
 @URL
 @click.argument("name")
-@click.option("--keep-files", is_flag=True, help="Keep the files. A new database with the same spelling uses them.")
+@click.option(
+    "--keep-files",
+    is_flag=True,
+    help="Keep the files. A new database with the same spelling and nodes gets their documents, but no indexes.",
+)
 @YES
 @DRY_RUN
 @SHARD
