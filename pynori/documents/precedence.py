@@ -72,6 +72,11 @@ class Entry:
     has_waited: Future[None] = field(default_factory=Future)  # `expires_ms` is final from then on
     has_left: Future[None] = field(default_factory=Future)
 
+    def may_overtake(self, earlier: Entry) -> bool:
+        """Return whether this may go first when its wait is over. Writes of one document keep their order."""
+        is_attempt = bool(earlier.id)
+        return is_attempt or (earlier.is_transaction and self.writes.documents.isdisjoint(earlier.writes.documents))
+
 
 class PrecedenceQueue(Locked):
     """The entries of one database. Any thread may use it."""
@@ -205,7 +210,7 @@ class PrecedenceQueue(Locked):
                 event = blocker.has_left if blocker.has_waited.done() else blocker.has_waited
                 if now_ms < end_ms and not entry.is_hurried.done():
                     yield [event, entry.is_hurried], (min(end_ms, blocker.expires_ms) - now_ms) / 1_000
-                elif blocker.is_transaction:
+                elif entry.may_overtake(blocker):
                     break
                 else:  # An earlier write must not be overtaken, so it goes ahead too.
                     _complete(blocker.is_hurried)

@@ -107,7 +107,8 @@ batch gets 409 if one has changed. Such a batch cannot patch or delete by prefix
 `pynori/documents/guards.py` defines the fields, and the body of `POST /bulk_docs/precedence`.
 
 In a replicated database, `patienceMs=N` in its URL lets a batch wait for N ms instead of 500 for the attempt of a
-[transaction](python.md#contention) that has precedence over the documents which its commands name in `Id`.
+[transaction](python.md#contention) that has precedence over the documents which its commands name in `Id`. A batch
+with attachments or identities ignores it.
 
 ## Errors
 

@@ -60,6 +60,7 @@ from pynori.http.handlers.identities import write_identified
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES, WAIT_FOR_REPLICAS, Waits
 from pynori.http.handlers.transactions import ServerCommitter, outline_of, patience_of
 from pynori.limits import GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
+from pynori.queries.serializable import AddGuards
 from pynori.runtime.scheduling import gil
 
 Recover = Callable[[BaseException], Coroutine[Any, Any, Response]]
@@ -124,14 +125,14 @@ class _Saving:
         self._entry = entry
         try:
             await precedence.wait(entry, patience_of(self._request))
+            _check_unique_fields(self._request, self._database)
             return await settle(self.write_parsed(batch, receipt))
         finally:
             precedence.leave(entry)
 
     def _run(self, receipt: Receipt | None) -> Reply:
         request = self._request
-        if request.query_text and UNIQUE_KEY in request.query:
-            _check_unique_fields(request, self._database)
+        _check_unique_fields(request, self._database)
         if self.is_long:
             return self._run_long(receipt)
         save = read_save(request.body, self._separator)
@@ -268,6 +269,8 @@ class _Saving:
         database = self._database
         written: asyncio.Future[Any]
         if isinstance(plan.writes, list):
+            if not database.precedence.is_replicated:  # Its group would now wait for this very entry.
+                database.precedence.leave(entry)
             written = database.prepare(plan.writes, self._separator)
         else:
             written = database.admission.submit_with_precedence(plan.writes)
@@ -275,8 +278,11 @@ class _Saving:
         return written
 
     async def _commit(self, guards: Guards, batch: Batch) -> list[CommandResult]:
-        submit = self._database.admission.submit_guarded
-        return await ServerCommitter(self._request).commit(guards, batch, lambda add_guards: submit(add_guards(batch)))
+        async def write(add_guards: AddGuards) -> list[CommandResult]:
+            _check_unique_fields(self._request, self._database)  # One may have been declared during the wait.
+            return await self._database.admission.submit_guarded(add_guards(batch))
+
+        return await ServerCommitter(self._request).commit(guards, batch, write)
 
 
 # ---- wait and respond
@@ -359,6 +365,8 @@ async def _receive_attachments(commands: Sequence[AnyCommand], parts: Parts, upl
 
 def _check_unique_fields(request: Request, database: Database) -> None:
     """Tell the Python client, which keeps values unique itself, about a field that another one has declared."""
+    if not request.query_text or UNIQUE_KEY not in request.query:
+        return
     for name in request.server.state.definitions.index_tables(database.name)[0]:
         if name.startswith(UNIQUE_PREFIX) and unique_mark(name) not in request.text(UNIQUE_KEY).split("-"):
             raise PreconditionFailed(f"the batch was not checked against the index '{name}'. Retry the write.")

@@ -4,10 +4,12 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
+import pynori
 from pynori import limits
 from pynori.api import precedence
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.precedence import PrecedenceQueue
+from pynori.errors import DuplicateValue
 from tests.api.serial_histories import find_anomalies
 from tests.waiting import wait_until
 
@@ -63,10 +65,12 @@ def test_precedence_does_not_drive_a_writer_to_another_node(db, waiting_writes, 
 
 
 @pytest.mark.parametrize("connect", ["cluster"], indirect=True)
-def test_an_impatient_write_takes_an_earlier_one_of_its_document_along(db, waiting_writes, monkeypatch):
+@pytest.mark.parametrize("cluster_wide", [False, True])
+def test_an_impatient_write_takes_an_earlier_one_of_its_document_along(db, waiting_writes, monkeypatch, cluster_wide):
     monkeypatch.setattr("pynori.client.writes.patience_ms", lambda router: 10 if waiting_writes else HOUR_MS)
-    with ThreadPoolExecutor(1) as other:
-        earlier = other.submit(db.put, "seats/1", {"order": 1})
+    monkeypatch.setattr("pynori.queries.serializable.COMMIT_MS", HOUR_MS)
+    with pynori.open(db.backend.location, cluster_wide=cluster_wide) as patient, ThreadPoolExecutor(1) as other:
+        earlier = other.submit(patient.put, "seats/1", {"order": 1})
         wait_until(lambda: waiting_writes)
         db.put("seats/1", {"order": 2})
         earlier.result()
@@ -87,6 +91,15 @@ def test_a_patient_writer_lets_a_transaction_of_a_replicated_database_win(db, mo
     with ThreadPoolExecutor(1) as other:
         db.transaction(function)
     assert len(db.collection("Seats")) == len(writes) == precedence.LOSSES_BEFORE_REQUEST + 1
+
+
+@pytest.mark.parametrize("connect", ["cluster"], indirect=True)
+def test_a_write_that_has_waited_learns_of_a_unique_field(db, connect, waiting_writes, monkeypatch):
+    monkeypatch.setattr("pynori.client.writes.patience_ms", lambda router: 10)
+    connect().collection("Seats", unique=["number"]).put({"number": 7}, id="seats/2")
+    with pytest.raises(DuplicateValue):
+        db.put("seats/1", {"number": 7})
+    assert waiting_writes
 
 
 @pytest.mark.parametrize("connect", ["sharded"], indirect=True)
