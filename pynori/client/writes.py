@@ -306,8 +306,6 @@ def _send(
     if wait_ms:
         query_parts.append(_replicas_query(router))
     query_parts.append(f"{PATIENCE_KEY}={patience_ms(router)}")
-    if guards is not None:  # Its queries may run again.
-        wait_ms += router.options.timeout_ms
     attempts: list[tuple[Node, Call, str]] = []
     expired_count = 0
     document_id = first_id(shapes, checks)

@@ -73,7 +73,10 @@ class Entry:
     has_left: Future[None] = field(default_factory=Future)
 
     def may_overtake(self, earlier: Entry) -> bool:
-        """Return whether this may go first when its wait is over. Writes of one document keep their order."""
+        """Return whether this may go first when its wait is over.
+
+        Writes of one document keep their order, unless the earlier one is an attempt or its entry has expired.
+        """
         is_attempt = bool(earlier.id)
         return is_attempt or (earlier.is_transaction and self.writes.documents.isdisjoint(earlier.writes.documents))
 
@@ -121,7 +124,8 @@ class PrecedenceQueue(Locked):
             self.entries[entry] = None
             if reads is not NOTHING:
                 self._readers[entry] = None
-            self._last_writers.update(dict.fromkeys(writes.documents, entry))
+            if not id:  # An attempt may be overtaken, so it must not hide an earlier write.
+                self._last_writers.update(dict.fromkeys(writes.documents, entry))
         return entry
 
     def enter_if_blocked(self, batch: Batch) -> Entry | None:

@@ -9,7 +9,9 @@ import pynori
 from pynori import limits
 from pynori.api import precedence
 from pynori.documents.guards import PrecedenceRequest
-from pynori.documents.precedence import PrecedenceQueue
+from pynori.documents.precedence import NOTHING, Footprint, PrecedenceQueue
+from pynori.errors import DuplicateValue
+from pynori.runtime.time.clock import SystemClock
 from tests.waiting import until, wait_until
 
 HOUR_MS = 3_600_000
@@ -91,6 +93,25 @@ def test_a_write_does_not_overtake_a_waiting_one_of_its_document(db, blocked_wri
         wait_until(lambda: later.done() or len(blocked_writes) == 2)
         db.backend.end_precedence(id)
     assert (db.get("items/guarded"), db.get("items/other")) == ({}, {"order": 2})
+
+
+def test_no_write_waits_beyond_the_declaration_of_a_unique_field(url, blocked_writes):
+    with pynori.open(url) as db, ThreadPoolExecutor(1) as other:
+        db.backend.take_precedence(PrecedenceRequest(HOUR_MS, 0, read_ids=["seats/1"]))
+        waiting = other.submit(db.put, "seats/1", {"number": 7})
+        wait_until(lambda: blocked_writes)
+        seats = db.collection("Seats", unique=["number"])
+        waiting.result(30)
+        with pytest.raises(DuplicateValue):
+            seats.put({"number": 7})
+
+
+def test_an_attempt_does_not_hide_an_earlier_write_of_its_document():
+    queue = PrecedenceQueue(SystemClock(), read_head=lambda id: None)
+    writes = Footprint({b"seats"}, {b"seats/1"})
+    earlier = queue.enter(NOTHING, writes)
+    queue.enter(writes, writes, id="attempt")
+    assert earlier in queue.enter(NOTHING, writes).blockers
 
 
 def test_the_precedence_of_a_vanished_client_expires(db, blocked_writes):

@@ -31,8 +31,8 @@ from pynori.documents.precedence import Entry
 from pynori.documents.receipts import Receipt
 from pynori.documents.uploads import Uploads
 from pynori.documents.view import key
-from pynori.documents.wire import QUERY_KEY, UNIQUE_KEY, UNIQUE_PREFIX, unique_mark
-from pynori.errors import BadRequest, Conflict, InvalidArgument, OperationFailed, PreconditionFailed, PynoriError
+from pynori.documents.wire import QUERY_KEY
+from pynori.errors import BadRequest, Conflict, InvalidArgument, OperationFailed, PynoriError
 from pynori.http.batch.attachment_commands import PutAttachment
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX
 from pynori.http.batch.command_list import parse
@@ -58,9 +58,8 @@ from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
 from pynori.http.handlers import checked_batches, cluster_batches, request_ids
 from pynori.http.handlers.identities import write_identified
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES, WAIT_FOR_REPLICAS, Waits
-from pynori.http.handlers.transactions import ServerCommitter, outline_of, patience_of
+from pynori.http.handlers.transactions import ServerCommitter, check_unique_fields, outline_of, patience_of
 from pynori.limits import GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
-from pynori.queries.serializable import AddGuards
 from pynori.runtime.scheduling import gil
 
 Recover = Callable[[BaseException], Coroutine[Any, Any, Response]]
@@ -125,14 +124,14 @@ class _Saving:
         self._entry = entry
         try:
             await precedence.wait(entry, patience_of(self._request))
-            _check_unique_fields(self._request, self._database)
+            check_unique_fields(self._request, self._database)
             return await settle(self.write_parsed(batch, receipt))
         finally:
             precedence.leave(entry)
 
     def _run(self, receipt: Receipt | None) -> Reply:
         request = self._request
-        _check_unique_fields(request, self._database)
+        check_unique_fields(request, self._database)
         if self.is_long:
             return self._run_long(receipt)
         save = read_save(request.body, self._separator)
@@ -278,11 +277,8 @@ class _Saving:
         return written
 
     async def _commit(self, guards: Guards, batch: Batch) -> list[CommandResult]:
-        async def write(add_guards: AddGuards) -> list[CommandResult]:
-            _check_unique_fields(self._request, self._database)  # One may have been declared during the wait.
-            return await self._database.admission.submit_guarded(add_guards(batch))
-
-        return await ServerCommitter(self._request).commit(guards, batch, write)
+        submit = self._database.admission.submit_guarded
+        return await ServerCommitter(self._request).commit(guards, batch, lambda add_guards: submit(add_guards(batch)))
 
 
 # ---- wait and respond
@@ -361,15 +357,6 @@ async def _receive_attachments(commands: Sequence[AnyCommand], parts: Parts, upl
     if await parts.next():
         raise BadRequest("the body has more parts than its AttachmentPUT commands need")
     await uploads.store()
-
-
-def _check_unique_fields(request: Request, database: Database) -> None:
-    """Tell the Python client, which keeps values unique itself, about a field that another one has declared."""
-    if not request.query_text or UNIQUE_KEY not in request.query:
-        return
-    for name in request.server.state.definitions.index_tables(database.name)[0]:
-        if name.startswith(UNIQUE_PREFIX) and unique_mark(name) not in request.text(UNIQUE_KEY).split("-"):
-            raise PreconditionFailed(f"the batch was not checked against the index '{name}'. Retry the write.")
 
 
 def _survey_identities(commands: Sequence[AnyCommand]) -> tuple[list[Put], list[str], set[bytes]]:

@@ -9,11 +9,12 @@ from typing import TypeVar
 import msgspec
 from pynori_core.documents import Batch
 
+from pynori.documents.database import Database
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.precedence import Entry
 from pynori.documents.view import can_be_stored
-from pynori.documents.wire import PATIENCE_KEY
-from pynori.errors import InvalidArgument, with_our_errors
+from pynori.documents.wire import PATIENCE_KEY, UNIQUE_KEY, UNIQUE_PREFIX, unique_mark
+from pynori.errors import InvalidArgument, PreconditionFailed, with_our_errors
 from pynori.http.batch.commands import AnyCommand, Put
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
@@ -37,6 +38,7 @@ class ServerCommitter(Committer):
 
     async def _wait(self, entry: Entry, wait_ms: int | None = None) -> None:
         await self._queue.wait(entry, patience_of(self._request) if wait_ms is None else wait_ms)
+        check_unique_fields(self._request, self._database)  # One may have been declared during the wait.
 
     async def _run_query(self, body: bytes) -> tuple[bytes, int]:
         planned = await plan_request(self._request, await self._compute(len(body), partial(request_in, body)))
@@ -47,6 +49,15 @@ class ServerCommitter(Committer):
 
     async def _finish_writes(self) -> None:
         await self._database.finish_writes()
+
+
+def check_unique_fields(request: Request, database: Database) -> None:
+    """Tell the Python client, which keeps values unique itself, about a field that another one has declared."""
+    if not request.query_text or UNIQUE_KEY not in request.query:
+        return
+    for name in request.server.state.definitions.index_tables(database.name)[0]:
+        if name.startswith(UNIQUE_PREFIX) and unique_mark(name) not in request.text(UNIQUE_KEY).split("-"):
+            raise PreconditionFailed(f"the batch was not checked against the index '{name}'. Retry the write.")
 
 
 def patience_of(request: Request) -> int | None:

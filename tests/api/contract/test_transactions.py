@@ -97,6 +97,8 @@ def test_a_patient_writer_lets_a_transaction_of_a_replicated_database_win(db, mo
 def test_a_write_that_has_waited_learns_of_a_unique_field(db, connect, waiting_writes, monkeypatch):
     monkeypatch.setattr("pynori.client.writes.patience_ms", lambda router: 10)
     connect().collection("Seats", unique=["number"]).put({"number": 7}, id="seats/2")
+    assert db.backend.take_precedence(PrecedenceRequest(HOUR_MS, 0, read_ids=["seats/1"]))
+    waiting_writes.clear()
     with pytest.raises(DuplicateValue):
         db.put("seats/1", {"number": 7})
     assert waiting_writes
