@@ -1,5 +1,6 @@
 """`db.transaction` guards the results of its queries, and only those."""
 
+import asyncio
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 import pynori
 from pynori import limits
 from pynori.api.query_guards import QueryGuards
-from pynori.errors import ConcurrencyError, JavaScriptError
+from pynori.errors import ConcurrencyError, DuplicateValue, JavaScriptError
 from pynori.queries import serializable
 from tests.api.serial_histories import Item, find_anomalies
 
@@ -168,6 +169,29 @@ def test_a_function_that_outdates_its_own_query_gives_up(memory):
     with pytest.raises(ConcurrencyError, match="past its session"):
         memory.transaction(function)
     assert len(memory) == 10
+
+
+@pytest.mark.parametrize("cluster_wide", [False, True])
+def test_a_commit_respects_a_unique_field_that_is_declared_while_it_confirms(url, monkeypatch, cluster_wide):
+    confirm = serializable.Committer._confirm_query
+
+    def take_the_value():
+        with pynori.open(url) as other:
+            other.collection("Seats", unique=["number"]).put({"number": 7}, id="seats/2")
+
+    async def confirm_late(committer, guard):
+        monkeypatch.setattr(serializable.Committer, "_confirm_query", confirm)
+        await asyncio.to_thread(take_the_value)
+        return await confirm(committer, guard)
+
+    def function(session):
+        session.query("Items", "n = 1")
+        elsewhere(db.put, "items/1", {})
+        session.put({"number": 7}, id="seats/1")
+
+    monkeypatch.setattr(serializable.Committer, "_confirm_query", confirm_late)
+    with pynori.open(url, cluster_wide=cluster_wide) as db, pytest.raises(DuplicateValue):
+        db.transaction(function)
 
 
 def test_a_stamp_that_is_lost_on_its_way_gives_a_warning(url, monkeypatch):

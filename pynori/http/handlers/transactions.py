@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TypeVar
 
@@ -10,7 +10,7 @@ import msgspec
 from pynori_core.documents import Batch
 
 from pynori.documents.database import Database
-from pynori.documents.guards import PrecedenceRequest
+from pynori.documents.guards import Guards, PrecedenceRequest
 from pynori.documents.precedence import Entry
 from pynori.documents.view import can_be_stored
 from pynori.documents.wire import PATIENCE_KEY, UNIQUE_KEY, UNIQUE_PREFIX, unique_mark
@@ -20,7 +20,7 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.queries import plan_request
 from pynori.limits import KIB
-from pynori.queries.serializable import Committer, read_response, request_in
+from pynori.queries.serializable import AddGuards, Committer, read_response, request_in
 from pynori.runtime.scheduling import gil
 
 T = TypeVar("T")
@@ -36,9 +36,15 @@ class ServerCommitter(Committer):
         super().__init__(database)
         self._request = request
 
+    async def commit(self, guards: Guards, batch: Batch, write: Callable[[AddGuards], Awaitable[T]]) -> T:
+        def check_and_write(add_guards: AddGuards) -> Awaitable[T]:
+            check_unique_fields(self._request, self._database)  # One may have been declared since the request came.
+            return write(add_guards)
+
+        return await super().commit(guards, batch, check_and_write)
+
     async def _wait(self, entry: Entry, wait_ms: int | None = None) -> None:
         await self._queue.wait(entry, patience_of(self._request) if wait_ms is None else wait_ms)
-        check_unique_fields(self._request, self._database)  # One may have been declared during the wait.
 
     async def _run_query(self, body: bytes) -> tuple[bytes, int]:
         planned = await plan_request(self._request, await self._compute(len(body), partial(request_in, body)))

@@ -149,7 +149,7 @@ class OpenDatabase:
         topology = Topology.of_record(record)
         self.is_retired = topology.is_retired(self._state.node_tag)
         self.database.precedence.is_replicated = len(topology.instances) > 1
-        self._follow_unique_fields()
+        self._follow_unique_fields(record)
         cannot_reopen = self.database.directory is None or bool(self.files_lost)  # closing would lose unsent writes
         self.is_sealed = self.is_retired and (self.is_sealed or cannot_reopen)
         self._seal_in_memory()
@@ -169,9 +169,9 @@ class OpenDatabase:
         else:
             self.database.tombstones.release(UNFOLLOWED)
 
-    def _follow_unique_fields(self) -> None:
+    def _follow_unique_fields(self, record: Record) -> None:
         """Let the waiting writes go before anybody relies on a new unique field, for which they were not checked."""
-        names = {name for name in self._state.definitions.index_tables(self.name)[0] if name.startswith(UNIQUE_PREFIX)}
+        names = {name for name in record.get("Indexes") or () if name.startswith(UNIQUE_PREFIX)}
         if names - self._unique_indexes:
             self.database.precedence.end_transactions()
         self._unique_indexes = names
