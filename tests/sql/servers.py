@@ -181,6 +181,8 @@ class MariaDb(SqlServer):
         super().__init__()
         common = f"--no-defaults --datadir={self.folder}/data --skip-name-resolve --innodb-log-file-size=8M".split()
         common += ["--innodb-flush-log-at-trx-commit=2", "--innodb-buffer-pool-size=32M", "--debug-no-sync"]
+        # A server that starts deletes all temporary tables in this folder, also those of other servers.
+        common += [f"--tmpdir={self.folder}"]
         self.prepare(["mariadb-install-db", *common, "--skip-test-db", "--force"])
         password = PASSWORD.replace("'", "''")
         grant = (
