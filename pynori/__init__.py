@@ -46,6 +46,7 @@ if TYPE_CHECKING:
         SubscriptionItem,
         SubscriptionState,
     )
+    from pynori.api.unique import Duplicates, Unique
     from pynori.api.watch import Change, Watch
     from pynori.embed import EmbeddedDatabase
 
@@ -53,7 +54,7 @@ __version__ = "0.4.0"
 # In the order of the reference.
 __all__ = [  # noqa: RUF022
     "open", "aopen", "restore", "register_type", "schema_of", "errors", "__version__",
-    "Database", "Collection", "Results", "Document", "Batch", "WriteResult", "SchemaReport",
+    "Database", "Collection", "Results", "Document", "Batch", "WriteResult", "SchemaReport", "Unique", "Duplicates",
     "Selection", "Fields", "Field", "Condition", "Computed", "Vector", "Match",
     "Aggregate", "Count", "Sum", "Avg", "Min", "Max",
     "Session", "Lazy", "Hooks", "DocumentEvent", "QueryEvent", "Watch", "Change", "Scan", "Snapshot",
@@ -73,7 +74,7 @@ _MODULES = {
     "extensions": "Attachment Attachments Counters Entries IndexState Revision TimeSeries",
     "schemas": "SchemaReport schema_of", "conflicts": "ConflictedDocument ConflictVersion",
     "querying.fields": "Condition Field Fields", "querying.selection": "Match Selection",
-    "querying.aggregates": "Aggregate Avg Count Max Min Sum", "computed": "Computed",
+    "querying.aggregates": "Aggregate Avg Count Max Min Sum", "computed": "Computed", "unique": "Duplicates Unique",
     "subscriptions": "Subscription SubscriptionBatch SubscriptionItem SubscriptionState "
     "AsyncSubscription AsyncSubscriptionBatch",
 }  # fmt: skip

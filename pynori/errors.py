@@ -20,7 +20,7 @@ import errno
 import functools
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, ParamSpec, TypeVar
 
 if TYPE_CHECKING:
@@ -362,14 +362,33 @@ class AlreadyExists(Conflict):
 
 
 class DuplicateValue(AlreadyExists):
-    """The document `document_id` already has this value in the unique `fields`."""
+    """The document `document_id` already has this value in the `fields` of the unique `rule`."""
 
     code = "duplicate_value"
+    rule = ""
+    has_more_owners = False  # The writer has found further documents with the value.
 
     def __init__(self, message: str, document_id: str = "", fields: list[str] | None = None) -> None:
         super().__init__(message)
         self.document_id = document_id
         self.fields = fields or []
+
+    @classmethod
+    def of(cls, rule: str, fields: Sequence[str], texts: Sequence[bytes], owner: str) -> DuplicateValue:
+        """Return the error for the values whose JSON is `texts`."""
+        shown = ", ".join(text.decode()[:60] for text in texts)
+        message = f"{', '.join(fields)} must be unique, got {shown}, which document '{owner}' already has"
+        error = cls(f"{message} (rule '{rule}')", owner, list(fields))
+        error.rule = rule
+        return error
+
+    def body_fields(self) -> dict[str, Any]:
+        return {
+            "Id": self.document_id,
+            "Rule": self.rule,
+            "UniqueFields": self.fields,
+            "HasMoreOwners": self.has_more_owners,
+        }
 
 
 class RaftConcurrency(Conflict):
@@ -892,6 +911,31 @@ def lacks_space(error: BaseException) -> bool:
     return isinstance(error, DiskFull | engine.DiskFull) or any(each in str(error) for each in causes)
 
 
+def unique_container_error(fields: Sequence[str], texts: Sequence[bytes]) -> InvalidArgument | None:
+    """Return the error for a unique field whose JSON is a list or an object, unless an earlier field is null."""
+    for field, text in zip(fields, texts, strict=True):
+        if text == b"null":
+            break
+        if text.startswith((b"[", b"{")):
+            return InvalidArgument(
+                f"the unique field '{field}' must hold a string or a number, got {text.decode():.60}"
+            )
+    return None
+
+
+def _from_unique_refusal(description: bytes) -> PynoriError:
+    """Return the error that `ext/pynori_core/writer/unique_checks.pyx` describes."""
+    import msgspec
+
+    form = tuple[dict[str, Any], list[msgspec.Raw], str, bool]
+    rule, values, owner, has_more_owners = msgspec.json.decode(description, type=form)
+    fields = [".".join(path) for path in rule["Paths"]]
+    texts = list(map(bytes, values))
+    duplicate = DuplicateValue.of(rule["Name"], fields, texts, owner)
+    duplicate.has_more_owners = has_more_owners
+    return unique_container_error(fields, texts) or duplicate
+
+
 def from_engine(error: engine.EngineError) -> PynoriError:
     """The error that stands for one of the engine. It has the same message, and the engine's error as its cause."""
     from pynori_core import base as engine
@@ -899,6 +943,8 @@ def from_engine(error: engine.EngineError) -> PynoriError:
     if isinstance(error, engine.ConflictError):
         advice = "In Python, see db.conflict() and db.resolve_conflict()."
         ours: PynoriError = DocumentConflict(f"{str(error).rstrip('.')}. {advice}", error.document_id, error.offset)
+    elif description := getattr(error, "unique_refusal", b""):
+        ours = _from_unique_refusal(description)
     elif (refusal := getattr(error, "refusal", 0)) in REFUSALS:
         ours = REFUSALS[refusal](str(error))
     elif isinstance(error, engine.ConcurrencyError):

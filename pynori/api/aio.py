@@ -11,7 +11,7 @@ from typing import Any, Self, TypeVar, overload
 from pynori.api.aio_calls import AsyncWatch, Calls, awaited, has_precedence, immediate, like
 from pynori.api.aio_collection import AsyncBatch, AsyncCollection
 from pynori.api.aio_session import AsyncSession
-from pynori.api.collection import Unique, collection_of
+from pynori.api.collection import UniqueFields, collection_of
 from pynori.api.database import Database
 from pynori.api.document import Document
 from pynori.api.querying.conditions import Condition
@@ -74,13 +74,17 @@ class AsyncDatabase:
         await self.close()
 
     @overload
-    def collection(self, kind: str, *, unique: Unique = ()) -> AsyncCollection[Document]: ...
+    def collection(self, kind: str, *, unique: UniqueFields = ()) -> AsyncCollection[Document]: ...
     @overload
-    def collection(self, kind: type[T], name: str | None = None, *, unique: Unique = ()) -> AsyncCollection[T]: ...
+    def collection(
+        self, kind: type[T], name: str | None = None, *, unique: UniqueFields = ()
+    ) -> AsyncCollection[T]: ...
     @overload
-    def collection(self, kind: UnionType, name: str | None = None, *, unique: Unique = ()) -> AsyncCollection[Any]: ...
+    def collection(
+        self, kind: UnionType, name: str | None = None, *, unique: UniqueFields = ()
+    ) -> AsyncCollection[Any]: ...
     @like(Database.collection)
-    def collection(self, kind: Any, name: str | None = None, *, unique: Unique = ()) -> AsyncCollection[Any]:
+    def collection(self, kind: Any, name: str | None = None, *, unique: UniqueFields = ()) -> AsyncCollection[Any]:
         return AsyncCollection(collection_of(self.sync.connected, kind, name, unique), self._calls)
 
     @like(Database.get)

@@ -24,6 +24,7 @@ from pynori.api.querying.fields import Condition, Field, Fields
 from pynori.api.querying.selection import Match
 from pynori.api.records import Written
 from pynori.api.results import Results
+from pynori.api.unique import Duplicates
 from pynori.errors import DocumentDoesNotFit, OperationCanceled
 
 if TYPE_CHECKING:
@@ -183,6 +184,10 @@ class AsyncCollection(Generic[T]):
     @like(Collection.migrate)
     async def migrate(self, function: Callable[[Document], object], *, name: str | None = None) -> int:
         return await self._calls(self.sync.migrate, function, name=name)
+
+    @like(Collection.duplicates)
+    async def duplicates(self) -> list[Duplicates]:
+        return await self._calls(self.sync.duplicates)
 
     @like(Collection.attachments)
     def attachments(self, id: Key) -> AsyncAttachments:

@@ -46,12 +46,10 @@ if TYPE_CHECKING:
 
     from pynori.documents.guards import Guards, PrecedenceRequest
     from pynori.documents.statistics import DatabaseStatistics
+    from pynori.documents.unique_rules import UniqueRule
 
 T = TypeVar("T")
 HANDED_OVER = "the batch is already committed. Start a new batch."
-# The unique rules of a database. By lower-case collection, each tuple of fields that are unique together, with the name
-# of its index.
-Rules = dict[str, dict[tuple[str, ...], str]]
 Amounts = Sequence[tuple[str, float, float]]  # a property, what is added to it, and its value while it has none
 
 
@@ -259,9 +257,6 @@ class Backend(ABC):
     # The size of each transaction, when a call divides many writes into several.
     batch_size_bytes = limits.PUT_MANY_SIZE_BYTES
     operations: Operations
-    # The unique fields that hold strings, as (lower-case collection, field). In them, two spellings of one time are two
-    # values.
-    spelt_fields: frozenset[tuple[str, str]] = frozenset()
 
     def __init__(self, timeout_ms: int) -> None:
         self.timeout_ms = timeout_ms  # the `timeout` with which the database was opened
@@ -523,11 +518,11 @@ class Backend(ABC):
     def delete_index(self, name: str) -> None: ...
 
     @abstractmethod
-    def unique_fields(self) -> Rules:
-        """Return the unique fields that are declared now. Every write of the backend keeps their values unique."""
+    def unique_rules(self) -> list[UniqueRule]:
+        """Return the unique rules that are declared now. Every write of the backend keeps their values unique."""
 
     @abstractmethod
-    def declare_unique(self, collection: str, fields: Sequence[str]) -> None: ...
+    def declare_rule(self, rule: UniqueRule) -> None: ...
 
     # ---- what only an embedded database offers
 

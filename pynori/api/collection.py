@@ -31,7 +31,9 @@ from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument
 from pynori.api.results import Results
 from pynori.api.tracing import trace_if_wanted
+from pynori.api.unique import Duplicates, Unique, find_duplicates, rule_of, rules_on
 from pynori.api.watch import Watch
+from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import (
     AlreadyExists,
     ConcurrencyError,
@@ -49,7 +51,7 @@ if TYPE_CHECKING:
     from pynori.api.schemas import SchemaReport
 
 T = TypeVar("T")
-Unique = Sequence[str | Sequence[str]]
+UniqueFields = Sequence[str | Sequence[str] | Unique] | Unique
 
 
 class Table(Protocol):
@@ -332,15 +334,24 @@ class Collection(Generic[T]):
         """
         from pynori.api.upsert import Upsert
 
-        fields, database = _stored_names(self.model, on), self._database
-        if (self.name, fields) not in database.unique and fields not in database.unique_fields(self.name):
+        wanted = rule_of(self.documents, on)
+        database = self._database
+        rules = rules_on(wanted, database.unique.copy()) or rules_on(wanted, database.unique_rules(self.name))
+        if not rules:
             raise InvalidArgument(
                 f"upsert() needs a unique field, got {on!r}. Pass unique=[{on!r}] to db.collection()."
             )
         members = self._members(value, ttl)
         key = self.documents.given_key(value, None)
-        upsert = Upsert(self.documents, fields, value, members)
+        upsert = Upsert(self.documents, rules[0], value, members)
         return upsert.run(lambda: self._put_by_key(value, members, key, None))
+
+    def duplicates(self) -> list[Duplicates]:
+        """Return the groups of documents that share a unique value, such as those from before the declaration.
+
+        This reads the whole collection.
+        """
+        return find_duplicates(self.documents)
 
     def put_many(self, values: Iterable[T | Mapping[str, Any]] | Table, *, id: str | None = None) -> list[str]:
         """Store many objects, or the rows of a data frame, and return their ids.
@@ -594,7 +605,9 @@ def _valid(objects: Iterator[T], on_error: Callable[[DocumentDoesNotFit], object
             yield value
 
 
-def collection_of(database: Connected, kind: Any, name: str | None = None, unique: Unique = ()) -> Collection[Any]:
+def collection_of(
+    database: Connected, kind: Any, name: str | None = None, unique: UniqueFields = ()
+) -> Collection[Any]:
     """Build a collection and record its unique fields. `Database.collection` describes the arguments."""
     if isinstance(kind, str):
         if name is not None:
@@ -604,41 +617,25 @@ def collection_of(database: Connected, kind: Any, name: str | None = None, uniqu
         model = model_of(kind)
         made = Collection(database, name or model.collection or "", model)
     if unique:
-        rules = [unique] if isinstance(unique, str) else unique
-        database.note_unique([(made.name, _stored_names(made.model, each)) for each in rules])
-        database.note_spelt(_spelt_fields(made))
+        entries = [unique] if isinstance(unique, str | Unique) else unique
+        rules = [rule_of(made.documents, entry) for entry in entries]
+        database.note_unique(rules)
         for rule in rules:
-            _note_defaults(made, _stored_names(made.model, rule))
+            _note_defaults(made, rule)
     frameworks.teach(Collection)
     trace_if_wanted()
     return made
 
 
-def _note_defaults(collection: Collection[Any], fields: tuple[str, ...]) -> None:
+def _note_defaults(collection: Collection[Any], rule: UniqueRule) -> None:
     """Let writes check a unique field against the documents that lack it, if it has a default."""
     model = collection.model
-    if any(field.default is not None and field.name in fields for shape in model.shapes for field in shape.fields):
+    with_defaults = {field.name for shape in model.shapes for field in shape.fields if field.default is not None}
+    if rule.is_plain and with_defaults.intersection(rule.fields):
         from pynori.api.unique_defaults import DefaultsCheck
 
-        if (check := DefaultsCheck(collection.name, model, fields)).defaults:
-            collection.documents.database.note_check((collection.name, fields), check)
-
-
-def _spelt_fields(collection: Collection[Any]) -> set[tuple[str, str]]:
-    """Return the unique fields that are read as strings. In those, two spellings of one time are two different
-    values.
-    """
-    declared = (fields for name, fields in collection.documents.database.unique.copy() if name == collection.name)
-    kinds = {field.name: shapes.sole(field.kind) for shape in collection.model.shapes for field in shape.fields}
-    return {(folded(collection.name), name) for fields in declared for name in fields if kinds.get(name, str) is str}
-
-
-def _stored_names(model: Model[Any], fields: str | Sequence[str]) -> tuple[str, ...]:
-    """Return the names that some top-level attributes have in documents, sorted. Raises InvalidArgument."""
-    names = [fields] if isinstance(fields, str) else list(fields) if isinstance(fields, Sequence) else []
-    if not names or not all(isinstance(each, str) and each and "." not in each for each in names):
-        raise InvalidArgument(f"expected the name of a top-level field, or a tuple of such names, got {fields!r:.60}")
-    return tuple(sorted(model.field(each).name for each in names))
+        if (check := DefaultsCheck(rule, model)).defaults:
+            collection.documents.database.note_check(rule, check)
 
 
 def several(ids: Iterable[Key]) -> Iterable[Key]:

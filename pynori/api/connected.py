@@ -37,6 +37,7 @@ from pynori.runtime.threadsafe.weak_set import SharedWeakSet
 if TYPE_CHECKING:
     from pynori.api.precedence import Precedence
     from pynori.api.query_guards import QueryGuards
+    from pynori.documents.unique_rules import UniqueRule
 
 CANDIDATES_COUNTED_AT_CLOSE_MAX = 100_000  # about a second
 NO_SINGLE_VERSION = "missing, then present"  # in place of a change vector; no document has it
@@ -44,7 +45,7 @@ TOO_MANY_OUTSIDE_READS = (
     "a transaction has read more than TRANSACTION_OUTSIDE_READS_MAX documents past its session, and does not guard "
     "further ones. Read through the session."
 )
-Declaration = tuple[str, tuple[str, ...]]  # A collection, and fields that are unique together in it.
+
 WriteCheck = Callable[["Connected", Sequence[Command]], None]
 # The calls of `Database.transaction` whose functions this thread or task is inside, innermost last.
 running_transactions: ContextVar[tuple[Running, ...]] = ContextVar("running_transactions", default=())
@@ -127,12 +128,12 @@ class Connected(Locked):
     """
 
     def __init__(self, backend: Backend, options: Options) -> None:
-        super().__init__()  # the lock guards the changes of `unique`, `_has_declared`, `_checks`, `spelt_fields`
+        super().__init__()  # the lock guards the changes of `unique`, `_has_declared` and `_checks`
         self.options = options
         # The unique fields that this program has declared, and whether each declaration is stored yet.
-        self.unique: dict[Declaration, bool] = {}
+        self.unique: dict[UniqueRule, bool] = {}
         self._has_declared = True
-        self._checks: dict[Declaration, WriteCheck] = {}  # replaced, never changed
+        self._checks: dict[UniqueRule, WriteCheck] = {}  # replaced, never changed
         self.reopen: Callable[[], Backend] | None = None  # Returns a new backend for the child of a fork.
         # Objects whose attribute `read` comes from the backend, and is replaced with it after a fork.
         self.users: SharedWeakSet[Any] = SharedWeakSet()
@@ -149,7 +150,6 @@ class Connected(Locked):
         _in_use.add(self)
 
     def _use(self, backend: Backend) -> None:
-        backend.spelt_fields = getattr(self, "backend", backend).spelt_fields
         self.backend = backend
         self.read = backend.reader(None)
         self.closers.callback(backend.close)
@@ -304,47 +304,43 @@ class Connected(Locked):
         return True
 
     def _check(self, transaction: Transaction) -> None:
-        for (collection, fields), check in self._checks.items():
+        for rule, check in self._checks.items():
             try:
                 check(self, transaction.commands)
             except DuplicateValue:
                 # Otherwise the declaration has been deleted, and duplicates are allowed.
-                if fields in self.unique_fields(collection):
+                if any(stored.paths == rule.paths for stored in self.unique_rules(rule.collection)):
                     self.backend.require_versions(transaction)
                     raise
 
     def checks_field(self, collection: str, names: set[str]) -> bool:
         """Return whether a check that `note_check` has added concerns one of these fields."""
-        return any(folded(name) == folded(collection) and names & {*fields} for name, fields in self._checks)
+        return any(folded(rule.collection) == folded(collection) and names & {*rule.fields} for rule in self._checks)
 
-    def note_check(self, declaration: Declaration, check: WriteCheck) -> None:
+    def note_check(self, declaration: UniqueRule, check: WriteCheck) -> None:
         """Add a check of a unique field that only this program can make."""
         with self._lock:
             self._checks = self._checks | {declaration: check}
 
-    def note_unique(self, declarations: Iterable[Declaration]) -> None:
+    def note_unique(self, declarations: Iterable[UniqueRule]) -> None:
         """Remember declarations of unique fields. `declare` stores them, at the latest before the next write."""
         with self._lock:
             for declaration in declarations:
                 self.unique.setdefault(declaration, False)
             self._has_declared = all(self.unique.values())
 
-    def note_spelt(self, fields: set[tuple[str, str]]) -> None:
-        with self._lock:
-            self.backend.spelt_fields |= fields
-
     def declare(self) -> None:
         """Store the declarations of unique fields that are not stored yet."""
         while waiting := [each for each, is_stored in self.unique.copy().items() if not is_stored]:
-            self.backend.declare_unique(*waiting[0])
+            self.backend.declare_rule(waiting[0])
             with self._lock:
                 self.unique[waiting[0]] = True
                 self._has_declared = all(self.unique.values())
 
-    def unique_fields(self, collection: str) -> list[tuple[str, ...]]:
-        """Return the unique fields of a collection, whichever program has declared them."""
+    def unique_rules(self, collection: str) -> list[UniqueRule]:
+        """Return the unique rules of a collection, whichever program has declared them."""
         self.declare()
-        return list(self.backend.unique_fields().get(folded(collection), ()))
+        return [rule for rule in self.backend.unique_rules() if folded(rule.collection) == folded(collection)]
 
     def expires(self) -> bool:
         """Return whether expiration is enabled. Only a positive result is cached."""
@@ -370,12 +366,13 @@ _in_use: SharedWeakSet[Connected] = SharedWeakSet()
 _unpickled: dict[str, Connected] = {}  # a worker of a pool opens each database once
 
 
-def _reconnected(location: str, options: Options, unique: list[Declaration]) -> Connected:
+def _reconnected(location: str, options: Options, unique: list[UniqueRule]) -> Connected:
     """Open the database for a `Connected` that is being unpickled, or reuse the one that an earlier one has opened."""
     known = _unpickled.get(location)
     if known is None or known not in _in_use or known.options.key != options.key:
         known = _unpickled[location] = pynori.open(location, **msgspec.structs.asdict(options)).connected
-    known.note_unique(unique)
+    # A pickle of version 0.3.0 has tuples, for rules that its program has stored.
+    known.note_unique(rule for rule in unique if type(rule) is not tuple)  # type: ignore[comparison-overlap]
     return known
 
 

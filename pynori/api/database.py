@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 from pynori.api.backend import Backend, Command, Transaction
 from pynori.api.batch import Batch, plain_id, put_command, with_stored_collections, write
 from pynori.api.closing import Closing
-from pynori.api.collection import Collection, Unique, collection_of
+from pynori.api.collection import Collection, UniqueFields, collection_of
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import Document
 from pynori.api.documents import Documents
@@ -104,12 +104,12 @@ class Database(Closing):
         return self.backend.database_id()
 
     @overload
-    def collection(self, kind: str, *, unique: Unique = ()) -> Collection[Document]: ...
+    def collection(self, kind: str, *, unique: UniqueFields = ()) -> Collection[Document]: ...
     @overload
-    def collection(self, kind: type[T], name: str | None = None, *, unique: Unique = ()) -> Collection[T]: ...
+    def collection(self, kind: type[T], name: str | None = None, *, unique: UniqueFields = ()) -> Collection[T]: ...
     @overload
-    def collection(self, kind: UnionType, name: str | None = None, *, unique: Unique = ()) -> Collection[Any]: ...
-    def collection(self, kind: Any, name: str | None = None, *, unique: Unique = ()) -> Collection[Any]:
+    def collection(self, kind: UnionType, name: str | None = None, *, unique: UniqueFields = ()) -> Collection[Any]: ...
+    def collection(self, kind: Any, name: str | None = None, *, unique: UniqueFields = ()) -> Collection[Any]:
         """Return a collection. It needs no creating: a collection exists as soon as it has a document.
 
         Args:
@@ -117,7 +117,7 @@ class Database(Closing):
                 pydantic model. A union of classes, such as `Cat | Dog`, stores each object with its class.
             name: The collection name for a class. Default: the plural of the class name, such as `Products`.
             unique: Fields whose values must be unique in the collection. A tuple of fields is unique as a
-                combination. The declaration is stored, and applies to all later writes of every Python program.
+                combination, and `Unique` adds options. The declaration is stored, and applies to all later writes.
         """
         made = collection_of(self.connected, kind, name, unique)
         if unique:

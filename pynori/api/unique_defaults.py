@@ -27,19 +27,21 @@ from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rql import any_of
 from pynori.api.records import ReceivedDocument, Stored
 from pynori.api.values import to_json
+from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import DocumentDoesNotFit, DuplicateValue
 
 
 class DefaultsCheck:
-    """The check for one declaration of unique fields, which `fields` gives by their stored names.
+    """The check for one rule.
 
     `defaults` has the JSON value of each field that has a default other than None. If it is empty, no check is needed.
     """
 
-    def __init__(self, collection: str, model: Model[Any], fields: tuple[str, ...]) -> None:
-        self._collection = collection
+    def __init__(self, rule: UniqueRule, model: Model[Any]) -> None:
+        self._rule = rule
+        self._collection = rule.collection
         self._model = model
-        self._fields = fields
+        self._fields = fields = rule.fields
         declaring_shapes = {name: shape for shape in reversed(model.shapes) for name in fields if name in shape.by_name}
         self._attributes = {name: shape.by_name[name].attribute for name, shape in declaring_shapes.items()}
         defaults = {name: codec.default_of(shape, shape.by_name[name]) for name, shape in declaring_shapes.items()}
@@ -75,9 +77,7 @@ class DefaultsCheck:
                 ids = (row.stored.id for row in matching(AllOf(tests)).stream(wanted=2))
                 owner = next((id for id in ids if folded(id) not in rewritten), owner)
             if owner != version.id:
-                shown = ", ".join(to_json(value).decode()[:60] for value in values)
-                message = f"{', '.join(self._fields)} must be unique, got {shown}, which document '{owner}' already has"
-                raise DuplicateValue(message, owner, list(self._fields))
+                raise DuplicateValue.of(self._rule.name, self._fields, list(map(to_json, values)), owner)
 
     def _with_defaults(self, commands: Sequence[Command]) -> Iterator[Stored]:
         """Yield the documents of those puts in which one of the fields is missing, or has its default."""

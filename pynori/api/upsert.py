@@ -14,17 +14,19 @@ from typing import Any
 from pynori.api.backend import Command, Transaction
 from pynori.api.document import Members, body_of, members_of
 from pynori.api.documents import Documents
-from pynori.api.unique import are_alike
+from pynori.api.unique_values import are_alike
+from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import ConcurrencyError, DuplicateValue
 
 
 class Upsert:
-    """One call of `Collection.upsert`, for the unique `fields` of a value whose JSON has these `members`."""
+    """One call of `Collection.upsert`, by a unique rule, for a value whose JSON has these `members`."""
 
-    def __init__(self, documents: Documents[Any], fields: tuple[str, ...], value: Any, members: Members) -> None:
+    def __init__(self, documents: Documents[Any], rule: UniqueRule, value: Any, members: Members) -> None:
         self._documents = documents
         self._database = documents.database
-        self._fields = fields
+        self._rule = rule
+        self._fields = rule.fields
         self._value = value
         self._members = members
         self._unconfirmed: dict[str, str] = {}  # the id and change vector of an owner that may not have the value
@@ -42,6 +44,8 @@ class Upsert:
         try:
             return put_alone()
         except DuplicateValue as error:
+            if error.has_more_owners and tuple(error.fields) == self._fields:
+                raise
             duplicate = error
         id = duplicate.document_id
         owner = self._database.backend.read_latest(id)
@@ -49,7 +53,7 @@ class Upsert:
             raise ConcurrencyError(f"document '{id}' has expired")
         version = {id: "" if owner is None else owner.change_vector}
         owner_members = {} if owner is None else members_of(owner.json)
-        if not are_alike(self._database.backend, self._documents.name, self._fields, owner_members, self._members):
+        if not are_alike(self._rule, owner_members, self._members):
             # The owner may have changed since the error. It may also have the value by default, or on another node.
             # If the same error occurs again without a change of the owner, it is about this version.
             if version != self._unconfirmed:

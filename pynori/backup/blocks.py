@@ -28,6 +28,8 @@ from pynori.documents import receipts
 from pynori.security.keys import Key
 
 DIGEST_SIZE_BYTES: Final = 12
+_UNIQUE_PREFIX: Final = b"unique/"
+_AFTER_UNIQUE: Final = b"unique0"  # the first key after all with that prefix
 NUMBER: Final = struct.Struct("<Q")  # A bitmap's block begins with its number in this form, and each row with its etag.
 
 Entries = list[tuple[bytes, bytes]]
@@ -79,11 +81,15 @@ def digests_in(listed: bytes) -> set[bytes]:
 
 
 def _records(snapshot: DocumentSnapshot, of_collections: bool) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the entries of the tree `collections` or `database` in key order, without the receipts of requests."""
+    """Yield the entries of the tree `collections` or `database` in key order.
+
+    The receipts of requests are left out, and so are the entries of unique rules, which the writer makes again.
+    """
     start = b"\0"
     while found := backup_records(snapshot, of_collections, start, limits.BACKUP_BLOCK_ENTRIES):
-        yield from (each for each in found if not each[0].startswith(receipts.PREFIX))
-        start = found[-1][0] + b"\0"
+        yield from (each for each in found if not each[0].startswith((receipts.PREFIX, _UNIQUE_PREFIX)))
+        last_key = found[-1][0]
+        start = _AFTER_UNIQUE if last_key.startswith(_UNIQUE_PREFIX) else last_key + b"\0"
 
 
 def _cut(piece: Piece, entries: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[Piece, bytes]]:

@@ -30,6 +30,7 @@ from pynori.errors import (
     ConcurrencyError,
     CounterOverflow,
     DocumentDoesNotExist,
+    DuplicateValue,
     Unavailable,
     with_our_errors,
 )
@@ -39,7 +40,7 @@ from pynori.text.filters import lower
 
 Result = TypeVar("Result")
 # The errors by which the database refuses the contents of a commit.
-REFUSALS = (BadRequest, CollectionMismatch, CounterOverflow, DocumentDoesNotExist)
+REFUSALS = (BadRequest, CollectionMismatch, CounterOverflow, DocumentDoesNotExist, DuplicateValue)
 _ERROR_LENGTH_MAX = 500  # characters; the cluster stores them
 
 

@@ -3,10 +3,6 @@
 `ServerBackend` implements `api/backend.py` with HTTP requests. `Router` chooses the node for each request, reads go
 through `Cache`, and `writes.py` or `cluster_wide.py` stores each transaction exactly once.
 
-A unique field is declared by an index, and a *mark* is a short string that identifies such an index. Each write sends
-the marks of the unique fields that this client has checked. A node that knows of more refuses the write, and the client
-then reloads the declarations.
-
 Servers keep their counters for new ids in the collection `@hilo`. Scans and counts leave it out, because an embedded
 database has no such documents.
 """
@@ -18,13 +14,13 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from itertools import islice
-from typing import Any, NoReturn, TypeVar, Unpack
+from typing import Any, NoReturn, Unpack
 from urllib.parse import urlencode
 
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Amounts, Backend, Command, Load, Query, Question, Rules, Transaction
+from pynori.api.backend import Amounts, Backend, Command, Load, Query, Question, Transaction
 from pynori.api.connected import running_transactions
 from pynori.api.database import Database
 from pynori.api.document import WRITE_ID, Document
@@ -41,13 +37,14 @@ from pynori.client.ids import ServerIds
 from pynori.client.node import Call, NoAnswer, Reply
 from pynori.client.operations import ServerOperations
 from pynori.client.router import Router
+from pynori.client.unique_writes import Duties, UniqueWrites
 from pynori.documents.guards import Guards, PrecedenceRequest
-from pynori.documents.wire import KNOWN_INDEX_FIELD, LATEST_INDEX, STAMP_FIELD, UNIQUE_PREFIX, ChangePage, unique_mark
+from pynori.documents.unique_rules import UniqueRule
+from pynori.documents.wire import KNOWN_INDEX_FIELD, LATEST_INDEX, STAMP_FIELD, ChangePage
 from pynori.errors import (
     ConcurrencyError,
     Forbidden,
     GuardsNotSupported,
-    IndexDoesNotExist,
     InvalidArgument,
     NotSupportedInSharding,
     OperationFailed,
@@ -57,11 +54,7 @@ from pynori.errors import (
     UnknownCommand,
 )
 from pynori.runtime.net.address import UPGRADE, Address, is_secure
-from pynori.runtime.scheduling import threads
 
-T = TypeVar("T")
-# The pauses between attempts while a node opens the index of a unique field.
-UNIQUE_WAITS_MS = (0, 10, 30, 100, 300, 1_000, 3_000)
 HILO = "@hilo"
 NOT_OWN_EMBED = "a server embeds strings itself and does not use embed=. Start it with --embedding-url."
 MISSING = b'{"Results":[null]}'
@@ -99,8 +92,7 @@ class ServerBackend(Backend):
         if options.cluster_wide:
             self.batch_size_bytes = CLUSTER_WIDE_BATCH_SIZE_BYTES
         self._cache = Cache(self.router, options.cache, self.changes_after)
-        # The unique fields as last read from the server, and the marks that identify their indexes ("0": none).
-        self._unique: tuple[Rules, str] = {}, "0"
+        self._unique = UniqueWrites(self.router, self)
         self._loses_stamps: bool | None = None  # None until a stamp has been missing
         self._ids = ServerIds(self.router, self.name)
         self.operations = ServerOperations(self.router, self.name, self._cache.note_change)
@@ -339,51 +331,13 @@ class ServerBackend(Backend):
 
     def write(self, transaction: Transaction) -> list[ReceivedResult]:
         self.router.check_open()
+        return self._unique.write(transaction, partial(self._write, transaction))
 
-        def attempt(rules: Rules, marks: str) -> list[ReceivedResult]:
-            if not rules:
-                return self._write(transaction, marks)
-            from pynori.client.reservations import write_unique
+    def unique_rules(self) -> list[UniqueRule]:
+        return self._unique.read_rules()
 
-            return write_unique(self.router, self, rules, transaction, lambda: self._write(transaction, marks))
-
-        return self._with_unique_fields(attempt)
-
-    def _with_unique_fields(self, attempt: Callable[[Rules, str], T]) -> T:
-        """Call `attempt` with the known unique fields and their marks. If it is refused, reload them and try again.
-
-        A write names the unique fields that it was checked for, and a node that knows of more refuses it.
-        """
-        for wait_ms in UNIQUE_WAITS_MS:
-            with suppress(PreconditionFailed, IndexDoesNotExist):
-                return attempt(*self._unique)
-            threads.sleep(wait_ms)
-            self.unique_fields()
-        return attempt(*self._unique)
-
-    def unique_fields(self) -> Rules:
-        from pynori.api.unique import rules_of
-
-        indexes = [index for index in self.indexes() if index["Name"].startswith(UNIQUE_PREFIX)]
-        rules = rules_of(indexes)
-        marks = "-".join(unique_mark(index["Name"]) for index in indexes) or "0"
-        self._unique = rules, marks
-        return rules
-
-    def declare_unique(self, collection: str, fields: Sequence[str]) -> None:
-        """Create the index for unique fields, and wait until all nodes that respond have it."""
-        from pynori.api.unique import declare
-
-        if (name := declare(self, collection, fields)) is None:
-            return
-        call = Call("GET", database_path(self.name, "/indexes", {"name": name}))
-        for node in [each for each in self.router.nodes if not each.has_failed]:
-            with suppress(NoAnswer):
-                for wait_ms in UNIQUE_WAITS_MS:
-                    threads.sleep(wait_ms)
-                    if node.send(call, limits.NODE_CONNECT_MS).status != 404:
-                        break
-        self.unique_fields()
+    def declare_rule(self, rule: UniqueRule) -> None:
+        self._unique.declare(rule)
 
     def _write(self, transaction: Transaction, marks: str) -> list[ReceivedResult]:
         commands, checks = transaction.commands, transaction.checks
@@ -469,12 +423,13 @@ class ServerBackend(Backend):
             "ReturnDocument": True,
         }
 
-        def attempt(rules: Rules, marks: str) -> dict[str, Any]:
-            unique = {name for fields in rules.get(folded(collection), ()) for name in fields}
+        def attempt(duties: Duties) -> dict[str, Any]:
+            rules, marks = duties
+            unique = {path[0] for rule in rules if folded(rule.collection) == folded(collection) for path in rule.paths}
             changes_no_unique_field = unique.isdisjoint(name for name, _, _ in amounts)
             return self.operations.write(patch, marks) if changes_no_unique_field else {"PatchStatus": "Skipped"}
 
-        patch_result = self._with_unique_fields(attempt)
+        patch_result = self._unique.with_duties(attempt)
         if patch_result["PatchStatus"] == "Patched":
             return ReceivedDocument.of(msgspec.json.encode(patch_result["ModifiedDocument"]))
         if patch_result["PatchStatus"] == "DocumentDoesNotExist":

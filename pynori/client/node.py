@@ -30,6 +30,7 @@ from pynori.runtime.threadsafe.idle_pool import IdlePool
 # Maps the properties of an error response to the attributes of the exception.
 ATTRIBUTES = {
     "DocumentPath": "path", "SchemaPath": "rule",
+    "Rule": "rule", "UniqueFields": "fields", "HasMoreOwners": "has_more_owners",
     "Id": "document_id", "DocId": "document_id", "ExpectedChangeVector": "expected", "ActualChangeVector": "actual",
     "LargestEtag": "largest_etag", "IndexDefinitionProperty": "property_name", "ProblematicText": "problematic_text",
 }  # fmt: skip

@@ -7,11 +7,12 @@ cluster agrees. A client writes in four steps:
 1. It reserves all unique values of its transaction. The reservations have a *lease*, and other clients wait until they
    are released or the lease ends, which covers a client that has died.
 2. It queries its node for documents that already have the values. If a reservation names an earlier write that this
-   node lacks, the value counts as taken.
+   node lacks, or was never released, the value is *in doubt*, and every instance of the database is asked. It counts as
+   taken while one of them is silent. So a stored write keeps its value until it is replicated, or its instance removed.
 3. It writes the transaction.
 4. It releases the reservations, and records in them the id and the change vector of its write.
 
-Reservations expire after a time in which replication has long brought their writes to every node.
+Released reservations expire after a time in which replication has long brought their writes to every node.
 """
 
 from __future__ import annotations
@@ -20,21 +21,33 @@ import contextlib
 import hashlib
 from collections.abc import Callable
 from datetime import timedelta
-from typing import Any, NoReturn
+from typing import Any
 from urllib.parse import urlencode
 
 import msgspec
 
 from pynori import limits
-from pynori.api import unique
-from pynori.api.backend import Backend, Rules, Transaction
+from pynori.api.backend import Backend, Transaction
 from pynori.api.names import folded
+from pynori.api.queries import waiting
 from pynori.api.records import ReceivedResult
+from pynori.api.unique_values import Value
+from pynori.client import unique_checks
 from pynori.client.http import database_path
 from pynori.client.node import Call, Node
 from pynori.client.router import Router
+from pynori.client.unique_checks import Claim
+from pynori.documents.unique_rules import UniqueRule
 from pynori.documents.wire import counts_of, covers, merged
-from pynori.errors import ClusterTransactionConcurrency, OutcomeNotKnown, PynoriError, RequestTimeout, TimeoutExpired
+from pynori.errors import (
+    ClusterTransactionConcurrency,
+    NodesNotReachable,
+    OutcomeNotKnown,
+    PynoriError,
+    RequestTimeout,
+    RouteNotFound,
+    TimeoutExpired,
+)
 from pynori.runtime.scheduling import threads
 from pynori.runtime.system.rand import SystemRand
 from pynori.runtime.time.backoff import Backoff
@@ -49,59 +62,98 @@ class Reservation(msgspec.Struct, rename="pascal"):
     id: str = ""  # of the document that was last written with the value
     change_vector: str = ""  # of that write
     until: float = 0  # The end of the lease of the client that is writing the value, in seconds since 1970.
+    pending_id: str = ""  # of the document that is being written. "": unknown, or there were several attempts.
 
 
-def write_unique(
+class _Found(msgspec.Struct, rename="pascal"):
+    results: list[msgspec.Raw]
+    is_stale: bool = False
+    silent_nodes: list[str] = []
+
+
+def write_reserved(
     router: Router,
     backend: Backend,
-    rules: Rules,
     transaction: Transaction,
+    claims: dict[Value, Claim],
     write: Callable[[], list[ReceivedResult]],
 ) -> list[ReceivedResult]:
     """Reserve and check the unique values of a transaction, then call `write` and return its results.
 
     Raises DuplicateValue if another document has one of the values, and whatever `write` raises.
     """
-    claims = unique.claims_of(backend, rules, transaction)
-    if not claims:
-        return write()
-    values = {  # by the key of their reservation
-        f"pynori/unique/{hashlib.sha256(msgspec.json.encode(value[:3])).hexdigest()[:32]}": value for value in claims
-    }
-    database, timeout_ms = backend.name, router.options.timeout_ms
-    exchange = _Exchange(router, database)
-    earlier, index = exchange.reserve(list(values))
+    ids = {_key_of(value): claim.id for value, claim in claims.items()}
+    exchange = _Exchange(router, backend.name, ids)
+    earlier, index = exchange.reserve(list(ids))
     released = earlier  # What the release stores. Unless the write succeeds, it restores the earlier reservations.
     try:
-        rewritten = {folded(command.id) for command in transaction.commands}
-        # The reservations that name an earlier write of a document outside this transaction.
-        others = {
-            key: reservation
-            for key, reservation in earlier.items()
-            if reservation.change_vector and folded(reservation.id) not in rewritten
-        }
-
-        def refuse_missing(key: str) -> NoReturn:
-            backend.require_versions(transaction)
-            raise unique.duplicate(values[key], claims[values[key]], others[key].id)
-
-        checker = _Checker(router, database, others, refuse_missing)
-        unique.check(lambda query: checker.ask(query.body), backend, rules, transaction, claims, timeout_ms)
+        _check(router, backend, transaction, claims, earlier)
         index = exchange.extend_if_late(earlier, index)
         results = write()
         written = {
             folded(command.id) or str(position): result
             for position, (command, result) in enumerate(zip(transaction.commands, results, strict=True))
         }
-        owners = {key: written[folded(claims[value].id)] for key, value in values.items()}
+        owners = {key: written[folded(id)] for key, id in ids.items()}
         released = {key: Reservation(owner.id, owner.change_vector) for key, owner in owners.items()}
         return results
     except (OutcomeNotKnown, TimeoutExpired):
-        released = {}  # The write may be stored. Keep the lease, which gives it time to become visible.
+        released = {}  # The write may be stored, so its values stay in doubt.
         raise
     finally:
-        with contextlib.suppress(PynoriError):  # If the release fails, the leases run out by themselves.
+        with contextlib.suppress(PynoriError):  # If the release fails, the values stay in doubt too.
             exchange.put({key: (index, reservation) for key, reservation in released.items()})
+
+
+def _key_of(value: Value) -> str:
+    rule = value.rule
+    fields = rule.fields if rule.is_plain else rule.name
+    digest = hashlib.sha256(msgspec.json.encode([folded(rule.collection), fields, value.parts]))
+    return f"pynori/unique/{digest.hexdigest()[:32]}"
+
+
+def _check(
+    router: Router,
+    backend: Backend,
+    transaction: Transaction,
+    claims: dict[Value, Claim],
+    earlier: dict[str, Reservation],
+) -> None:
+    """Raise DuplicateValue if another document has a claimed value, or may have it on an instance that is silent."""
+    rewritten = {folded(command.id) for command in transaction.commands if command.id[-1:] not in ("", "/", "|")}
+    written = {key: last for key, last in earlier.items() if last.change_vector and folded(last.id) not in rewritten}
+    lacking: set[str] = set()
+    checker = _Checker(router, backend.name, written, lacking.add)
+    unique_checks.check(checker.find, backend, transaction, claims)
+    unreleased = {key for key, last in earlier.items() if last.until and folded(last.pending_id) not in rewritten}
+    if not (lacking or unreleased):
+        return
+    keys = {value: key for value in claims if (key := _key_of(value)) in lacking or key in unreleased}
+    everywhere = _AllInstances(router, backend.name)
+    try:
+        unique_checks.check(everywhere.find, backend, transaction, {value: claims[value] for value in keys})
+        in_doubt = list(keys) if everywhere.silent_nodes else []
+    except RouteNotFound:  # A server of version 0.3.0 cannot ask its instances, so the end of a lease has to do.
+        in_doubt = [value for value, key in keys.items() if key in lacking]
+    if in_doubt:
+        backend.require_versions(transaction)
+        value = in_doubt[0]
+        last = earlier[keys[value]]
+        raise _doubt(
+            value, claims[value], last.id if keys[value] in lacking else last.pending_id, everywhere.silent_nodes
+        )
+
+
+def _doubt(value: Value, claim: Claim, owner: str, silent_nodes: set[str]) -> PynoriError:
+    """Return the refusal of a value that the document `owner` was last written with."""
+    nodes = ", ".join(sorted(silent_nodes))
+    reason = f"an earlier write of the value may be stored on node {nodes}, which does not respond"
+    if owner[-1:] in ("", "/", "|"):
+        return NodesNotReachable(f"the write is not stored, because of the rule '{value.rule.name}': {reason}")
+    error = unique_checks.duplicate(value, claim, owner)
+    if silent_nodes:
+        error.args = (f"{error.message}: {reason}",)
+    return error
 
 
 class _Exchange:
@@ -111,7 +163,9 @@ class _Exchange:
     the value must not exist.
     """
 
-    def __init__(self, router: Router, database: str) -> None:
+    def __init__(self, router: Router, database: str, ids: dict[str, str]) -> None:
+        """`ids` has the id of the document that is to be written, for the key of each reservation."""
+        self._ids = ids
         self._router = router
         self._database = database
         self._leased_at_ms = 0.0
@@ -148,12 +202,12 @@ class _Exchange:
         """Reserve the values from now on if they still have these indexes, and return their new index."""
         self._leased_at_ms = _clock.monotonic_ms()
         until = _clock.now().timestamp() + limits.UNIQUE_LEASE_TIMEOUTS * self._router.options.timeout
-        return self.put(
-            {
-                key: (index, msgspec.structs.replace(reservation, until=until))
-                for key, (index, reservation) in found.items()
-            }
-        )
+        leases = {}
+        for key, (index, last) in found.items():
+            is_only_attempt = not last.until or folded(last.pending_id) == folded(self._ids[key])
+            pending_id = self._ids[key] if is_only_attempt else ""
+            leases[key] = index, msgspec.structs.replace(last, until=until, pending_id=pending_id)
+        return self.put(leases)
 
     def _read(self, keys: list[str]) -> dict[str, tuple[int, Reservation]]:
         """Return the index and the reservation of each key; 0 and an empty reservation if it has none."""
@@ -176,14 +230,8 @@ class _Exchange:
 
         A reservation with neither a lease nor an id is deleted.
         """
-        expiration = {
-            "@metadata": {"@expires": wire_time(_clock.now() + timedelta(seconds=limits.UNIQUE_RESERVATION_KEPT_S))}
-        }
-        commands: list[dict[str, Any]] = [
-            {"Type": "CompareExchangePUT", "Id": key, "Index": index, "Document": {"Object": reservation, **expiration}}
-            if reservation.until or reservation.id else {"Type": "CompareExchangeDELETE", "Id": key, "Index": index}
-            for key, (index, reservation) in values.items()
-        ]  # fmt: skip
+        expires = wire_time(_clock.now() + timedelta(seconds=limits.UNIQUE_RESERVATION_KEPT_S))
+        commands = [_command(key, index, reservation, expires) for key, (index, reservation) in values.items()]
         if not commands:
             return 0
         path = database_path(self._database, "/bulk_docs", {"raft-request-id": SystemRand().random_bytes(16).hex()})
@@ -191,21 +239,54 @@ class _Exchange:
         return int(self._router.send(Call("POST", path, body))[0].json()["TransactionIndex"])
 
 
+def _command(key: str, index: int, reservation: Reservation, expires: str) -> dict[str, Any]:
+    if not (reservation.until or reservation.id):
+        return {"Type": "CompareExchangeDELETE", "Id": key, "Index": index}
+    metadata = {} if reservation.until else {"@metadata": {"@expires": expires}}
+    return {"Type": "CompareExchangePUT", "Id": key, "Index": index, "Document": {"Object": reservation, **metadata}}
+
+
+class _AllInstances:
+    """Looks for the documents with some unique values on every instance of a database."""
+
+    def __init__(self, router: Router, database: str) -> None:
+        self._router = router
+        self._path = database_path(database, "/unique/owners")
+        self.silent_nodes: set[str] = set()
+
+    def find(self, rule: UniqueRule, values: list[list[msgspec.Raw]]) -> list[msgspec.Raw]:
+        body = msgspec.json.encode({"Rule": rule.name, "Values": values})
+        reply, _ = self._router.send(Call("POST", self._path, body, self._router.options.timeout_ms))
+        if reply.status != 200:
+            raise reply.error()
+        found = msgspec.json.decode(reply.body, type=_Found)
+        self.silent_nodes.update(found.silent_nodes)
+        return found.results
+
+
 class _Checker:
     """Sends the queries that look for documents with the unique values.
 
-    It accepts a response only from a node that has the writes which the earlier reservations name.
+    It accepts a response only from a node that it has asked for the writes which the earlier reservations name.
     """
 
     def __init__(
-        self, router: Router, database: str, earlier: dict[str, Reservation], refuse: Callable[[str], NoReturn]
+        self, router: Router, database: str, earlier: dict[str, Reservation], note_lacking: Callable[[str], None]
     ) -> None:
-        """`refuse` is called with the key of a reservation whose write the node lacks, and must raise."""
+        """`note_lacking` is called with the key of each reservation whose write the node lacks."""
         self._router = router
         self._database = database
         self._earlier = earlier
-        self._refuse = refuse
-        self._node: Node | None = None  # The node that is known to have those writes.
+        self._note_lacking = note_lacking
+        self._node: Node | None = None  # The node that was asked for those writes.
+
+    def find(self, rule: UniqueRule, values: list[list[msgspec.Raw]]) -> list[msgspec.Raw]:
+        """Raises RequestTimeout if the index does not catch up in time, and IndexDoesNotExist if it was deleted."""
+        query = {**rule.owners_query(values), **waiting(self._router.options.timeout_ms)}
+        found = msgspec.json.decode(self.ask(msgspec.json.encode(query)), type=_Found)
+        if found.is_stale:
+            raise RequestTimeout(f"the index '{rule.name}' is still stale. Retry the write.")
+        return found.results
 
     def ask(self, query: bytes) -> bytes:
         """Return the response to a query. The router may change nodes at any time, as it does in a resharding."""
@@ -223,7 +304,7 @@ class _Checker:
                 raise RequestTimeout("requests changed nodes while a unique value was being checked. Retry the write.")
 
     def _check_node(self) -> Node:
-        """Return the node that takes requests now. Refuse the write unless that node has the earlier writes."""
+        """Return the node that takes requests now, after noting the earlier writes that it lacks."""
         reply, node = self._router.send(Call("GET", database_path(self._database, "/stats", {"clusterWide": "true"})))
         statistics = reply.json()
         node_vector = counts_of(statistics["DatabaseChangeVector"] or "")
@@ -232,5 +313,5 @@ class _Checker:
         )  # An older node has none.
         for key, reservation in self._earlier.items():
             if not covers(node_vector, counts_of(reservation.change_vector)):
-                self._refuse(key)
+                self._note_lacking(key)
         return node

@@ -57,6 +57,7 @@ from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.tombstones import TombstoneCleaner
+from pynori.documents.unique_rules import UniqueRule, encode_rules
 from pynori.errors import Overloaded, PynoriError, from_engine, with_our_errors
 from pynori.js.scripts import Scripts
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
@@ -583,6 +584,16 @@ class Database:
         Versions that were written before that time neither create nor purge revisions (see EXTENSIONS.md).
         """
         self._writer.exempt_versions_before(ticks)
+
+    @with_our_errors
+    def enforce_unique(self, rules: Sequence[UniqueRule]) -> None:
+        """Check all later batches against these rules. The next one waits until a new rule's documents are read."""
+        self._writer.enforce_unique(encode_rules(rules))
+
+    @with_our_errors
+    def enable_expiration(self, is_enabled: bool) -> None:
+        """Tell the writer whether a document counts as gone once its `@expires` has come."""
+        self._writer.enable_expiration(is_enabled)
 
     @with_our_errors
     def limit_ages(self, ticks: int) -> None:

@@ -22,6 +22,7 @@ import msgspec
 from pynori_core.base import EngineError
 
 from pynori.cluster.commands import indexes as commands
+from pynori.documents.unique_rules import UniqueRule, rules_of
 from pynori.embed.store import CONFIGURATION, DEFINITIONS, INDEXES, NODE_TAG
 from pynori.errors import Corrupt, OperationFailed, StorageFailed
 from pynori.indexes.folders import IndexFolders
@@ -81,6 +82,7 @@ class FolderDefinitions:
 
     def __init__(self, directory: Path | None, database_id: str, key: Key | None = None) -> None:
         self._key = key
+        self._enforce: Callable[[list[UniqueRule]], None] = lambda rules: None
         self.index_directory = None if directory is None else directory / INDEXES
         self._path = None if directory is None else directory / DEFINITIONS
         self._saved = Saved(FORMAT)
@@ -111,6 +113,14 @@ class FolderDefinitions:
     def index_tables(self, name: str) -> tuple[Table, Table]:
         return self._saved.indexes, self._saved.auto_indexes
 
+    def unique_rules(self) -> list[UniqueRule]:
+        return rules_of(self._saved.indexes.values())
+
+    def give_rules_to(self, enforce: Callable[[list[UniqueRule]], None]) -> None:
+        """Call `enforce` with the unique rules now, and after each change of the definitions."""
+        self._enforce = enforce
+        enforce(self.unique_rules())
+
     def registered(self, kind: str, db: str | None) -> Mapping[str, str]:
         return self._analyzers if kind == "Analyzers" else {}
 
@@ -129,6 +139,7 @@ class FolderDefinitions:
         if self._path is not None and saved != self._saved:
             _write(self._path, saved, self._key)
         self._saved = saved
+        self._enforce(self.unique_rules())
         return 0, result
 
 

@@ -68,6 +68,7 @@ class OpenFolder:
 
     async def _open_indexes(self) -> Indexes:
         definitions, threads = self._definitions, IndexThreads(self._thread.pool)
+        definitions.give_rules_to(self.database.enforce_unique)
         indexes = Indexes(self.database, definitions, definitions.index_directory, threads, SystemClock())
         self._opened.push_async_callback(indexes.close)
         await indexes.open()

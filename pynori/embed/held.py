@@ -6,8 +6,7 @@ also serves other processes on the same folder.
 So that opening a database stays quick, everything else is imported and started at its first use:
 
 - the *parts*, such as expiration and revisions, which run on an event loop in a thread (`parts.py`);
-- the indexes and the query service (`queries.py`);
-- the checks of unique fields (`unique_writes.py`).
+- the indexes and the query service (`queries.py`).
 
 Code that waits for the next commit, such as a watch, registers a callback that is called a *sleeper*.
 """
@@ -37,17 +36,27 @@ from pynori_core.documents import (
 from pynori_core.writer import DocumentWriter
 
 from pynori import limits
-from pynori.api.backend import Backend, Command, Load, Query, Question, Rules, Transaction
+from pynori.api.backend import Backend, Command, Load, Query, Question, Transaction
 from pynori.api.options import Options
 from pynori.api.snapshot import sizes
+from pynori.api.unique import declare
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
+from pynori.documents.unique_rules import UniqueRule, encode_rules
 from pynori.documents.watching import changes_after
 from pynori.documents.wire import UNIQUE_PREFIX, ChangePage
 from pynori.embed.ids import NewIds
 from pynori.embed.operations import HeldOperations
 from pynori.embed.startup import many_imports
 from pynori.embed.store import CONFIGURATION, DEFINITIONS, MEMORY
-from pynori.errors import ConcurrencyError, Corrupt, DatabaseClosed, PynoriError, from_engine, with_our_errors
+from pynori.errors import (
+    ConcurrencyError,
+    Corrupt,
+    DatabaseClosed,
+    PynoriError,
+    StorageFailed,
+    from_engine,
+    with_our_errors,
+)
 from pynori.runtime.scheduling import threads
 from pynori.runtime.time.clock import SystemClock
 
@@ -58,7 +67,6 @@ if TYPE_CHECKING:
     from pynori.embed.commits import EmbeddedCommitter
     from pynori.embed.parts import EmbeddedParts
     from pynori.embed.queries import EmbeddedQueries
-    from pynori.embed.unique_writes import UniqueWriter
 
 with contextlib.suppress(RuntimeError):
     # Queries need this module, and it cannot be imported any more once the main thread has ended.
@@ -93,20 +101,20 @@ class Held(Backend):
         self._lock = threading.RLock()
         self._snapshots: WeakSet[DocumentSnapshot] = WeakSet()
         self._closing = False
-        self._loading = threading.RLock()  # guards _parts, _queries and the change of _unique
+        self._loading = threading.RLock()  # guards _parts and _queries
         self._parts: EmbeddedParts | None = None
         self._precedence: PrecedenceQueue | None = None  # that of the parts
-        self._unique: Rules | None = None if directory else {}  # None: not read yet
-        self._unique_writes: UniqueWriter | None = None
         self._queries: EmbeddedQueries | None = None
         self._sleepers: set[Callable[[], object]] = set()  # callbacks, each called once after the next commit
-        if self._directory is not None and (self._directory / CONFIGURATION).exists():
-            try:
+        try:
+            if (rules := self._read_unique_rules()) is not None:
+                self._writer.enforce_unique(encode_rules(rules))
+            if self._directory is not None and (self._directory / CONFIGURATION).exists():
                 self.parts()
-            except BaseException:
-                self._writer.close()
-                store.close()
-                raise
+        except BaseException:
+            self._writer.close()
+            store.close()
+            raise
 
     @property
     def is_forked(self) -> bool:
@@ -283,21 +291,13 @@ class Held(Backend):
         return Transaction(checks=checks, is_native=True)
 
     def put(self, command: Command) -> CommandResult:
-        """Write one document. This fast path builds no `Transaction`, unless unique fields or the precedence of a
-        transaction require the general `write`.
-        """
-        rules, unique_writes = self._unique, self._unique_writes
-        if rules is None or (rules and unique_writes is None) or (self._precedence and self._precedence.entries):
+        """Write one document. This fast path builds no `Transaction`, unless a transaction may have precedence."""
+        if self._precedence and self._precedence.entries:
             return self.write(Transaction([command]))[0]
         batch = Batch()
         try:
             batch.put(command.id, command.body or b"", command.expected)
-            if not rules or unique_writes is None:
-                result = self._writer.execute(batch)[0]
-            elif (written := unique_writes.put_if_free(rules, command, batch)) is not None:
-                result = written
-            else:
-                return self.write(Transaction([command]))[0]
+            result = self._writer.execute(batch)[0]
         except EngineError as error:
             raise from_engine(error) from error
         if self._sleepers:
@@ -344,20 +344,7 @@ class Held(Backend):
 
     @with_our_errors
     def _write_now(self, transaction: Transaction) -> list[CommandResult]:
-        if not (rules := self.unique_fields()):
-            return self.execute(transaction.native)[len(transaction.checks) :]
-        return self._unique_writer().write(rules, transaction)[len(transaction.checks) :]
-
-    def _unique_writer(self) -> UniqueWriter:
-        if self._unique_writes is None:
-            from pynori.embed.unique_writes import UniqueWriter
-
-            self._check_open()
-            with self._loading:
-                self._unique_writes = self._unique_writes or UniqueWriter(
-                    self, self, self.store, self._writer, self._options.timeout_ms
-                )
-        return self._unique_writes
+        return self.execute(transaction.native)[len(transaction.checks) :]
 
     @with_our_errors
     def execute(self, batch: Batch) -> list[CommandResult]:
@@ -413,45 +400,30 @@ class Held(Backend):
         return self.loaded_queries().definitions()
 
     def put_indexes(self, definitions: list[dict[str, Any]]) -> None:
-        try:
-            self.loaded_queries().put(definitions)
-        finally:
-            self._forget_unique()
+        self.loaded_queries().put(definitions)
 
     def delete_index(self, name: str) -> None:
-        try:
-            self.loaded_queries().delete(name)
-        finally:
-            self._forget_unique()
+        self.loaded_queries().delete(name)
 
-    def _forget_unique(self) -> None:
+    def unique_rules(self) -> list[UniqueRule]:
         self._check_open()
-        with self._loading:
-            self._unique = None
+        if (queries := self._queries) is not None:
+            return queries.unique_rules()
+        return self._read_unique_rules() or []
 
-    def unique_fields(self) -> Rules:
-        if (rules := self._unique) is None:
-            self._check_open()
-            with self._loading:
-                rules = self._unique = self._read_unique()
-        return rules
-
-    def _read_unique(self) -> Rules:
-        """Read the unique fields from the index definitions, without starting the query service.
+    def _read_unique_rules(self) -> list[UniqueRule] | None:
+        """Read the rules from the index definitions without starting the query service. None: they are damaged.
 
         Most folders have none, and then no further module is imported.
         """
-        if self._queries is None and not self._may_declare_unique():
-            return {}
-        from pynori.api.unique import rules_of
+        if not self._may_declare_unique():
+            return []
         from pynori.embed.definitions import FolderDefinitions
 
-        if self._queries is not None:
-            return rules_of(self.indexes())
         try:
-            return rules_of(FolderDefinitions(self._directory, self.id, self.key).index_tables("")[0].values())
-        except Corrupt:  # queries report it, and documents can still be written
-            return {}
+            return FolderDefinitions(self._directory, self.id, self.key).unique_rules()
+        except (Corrupt, StorageFailed):  # Queries report it, and the writer keeps the rules that it has stored.
+            return None
 
     def _may_declare_unique(self) -> bool:
         """Return False if the folder certainly has no unique index. An encrypted file of definitions may have one."""
@@ -459,13 +431,13 @@ class Held(Backend):
             return False
         try:
             return UNIQUE_PREFIX.encode() in (self._directory / DEFINITIONS).read_bytes() or self.key is not None
-        except OSError:
+        except FileNotFoundError:
             return self._directory.parent.name == "Databases"  # a server keeps the definitions elsewhere
+        except OSError:
+            return True
 
-    def declare_unique(self, collection: str, fields: Sequence[str]) -> None:
-        from pynori.api.unique import declare
-
-        declare(self, collection, fields)
+    def declare_rule(self, rule: UniqueRule) -> None:
+        declare(self, rule)
 
     def loaded_queries(self) -> EmbeddedQueries:
         """Return the query service with its indexes. The first call starts it."""

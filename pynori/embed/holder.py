@@ -33,6 +33,7 @@ from pynori.api.options import Options
 from pynori.api.records import Stored, Written
 from pynori.api.unanswered import result_of, shows
 from pynori.documents.guards import Guards, PrecedenceRequest
+from pynori.documents.unique_rules import UniqueRule
 from pynori.embed.channel import SOCKET, VERSION, Channel
 from pynori.embed.held import Held
 from pynori.errors import DatabaseClosed, InternalError, InvalidArgument, OutcomeNotKnown, PynoriError, with_our_errors
@@ -46,7 +47,7 @@ from pynori.security.keys import check_value
 T = TypeVar("T")
 OF_BACKEND = frozenset((
     "checkpoint", "collections", "count", "delete_index", "head", "indexes", "last_etag", "new_ids", "parcel_after",
-    "parcel_of_chunks", "put_indexes", "put_parcel", "read", "statistics", "back_up", "declare_unique",
+    "parcel_of_chunks", "put_indexes", "put_parcel", "read", "statistics", "back_up",
     "release_moment", "end_precedence",
 ))  # fmt: skip
 OF_OPERATIONS = frozenset((
@@ -56,7 +57,7 @@ OF_OPERATIONS = frozenset((
 ))  # fmt: skip
 OF_GUEST = frozenset((
     "ask", "begin_scan", "begin_snapshot", "changes_after", "end_abandoned", "of_snapshot", "put_attachment", "scan_on",
-    "become_worker", "ask_stamped", "hold_moment", "ask_held", "take_precedence",
+    "become_worker", "ask_stamped", "hold_moment", "ask_held", "take_precedence", "declare_rule", "declare_unique",
 ))  # fmt: skip
 _asking: dict[Channel, Cancellation] = {}  # the queries that run for other processes
 _asking_lock = threading.Lock()
@@ -188,6 +189,13 @@ class Guest:
 
     def take_precedence(self, request: Any) -> str:
         return self._held.take_precedence(msgspec.convert(request, PrecedenceRequest))
+
+    def declare_rule(self, rule: Any) -> None:
+        self._held.declare_rule(msgspec.convert(rule, UniqueRule))
+
+    def declare_unique(self, collection: str, fields: Sequence[str]) -> None:
+        """Declare a rule for a process of version 0.3.0."""
+        self._held.declare_rule(UniqueRule(collection, tuple((field,) for field in fields)))
 
     def _cancellable(self, call: Callable[[], T]) -> T:
         """Make a call that `end_abandoned` can cancel."""

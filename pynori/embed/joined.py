@@ -24,15 +24,17 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Amounts, Backend, Command, Operations, Query, Question, Rules, Transaction
+from pynori.api.backend import Amounts, Backend, Command, Operations, Query, Question, Transaction
 from pynori.api.cancellation import on_cancel
 from pynori.api.document import Document
 from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, ReceivedResult, Stored, Written
 from pynori.api.snapshot import Scan, SnapshotSource
 from pynori.api.unanswered import with_whole_id
+from pynori.api.unique import declare
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.statistics import DatabaseStatistics
+from pynori.documents.unique_rules import UniqueRule, rules_of
 from pynori.documents.wire import ChangePage
 from pynori.embed.channel import SOCKET, VERSION, Channel
 from pynori.embed.held import CLOSED, Held
@@ -487,13 +489,16 @@ class Joined(Backend):
     def delete_index(self, name: str) -> None:
         self._call(type(None), "delete_index", name)
 
-    def unique_fields(self) -> Rules:
-        from pynori.api.unique import rules_of
-
+    def unique_rules(self) -> list[UniqueRule]:
         return rules_of(self.indexes())
 
-    def declare_unique(self, collection: str, fields: Sequence[str]) -> None:
-        self._call(type(None), "declare_unique", collection, fields)
+    def declare_rule(self, rule: UniqueRule) -> None:
+        try:
+            self._call(type(None), "declare_rule", rule)
+        except InvalidArgument as error:
+            if "does not support 'declare_rule'" not in error.message or not rule.is_plain:
+                raise
+            declare(self, rule)  # A holder of version 0.3.0 enforces such a rule once it has the index.
 
     def last_etag(self) -> int:
         return self._call(int, "last_etag")

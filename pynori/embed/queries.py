@@ -68,6 +68,8 @@ class EmbeddedQueries(Part):
     async def _open(self) -> None:
         database = self._database
         definitions = FolderDefinitions(database.directory, database.id, database.options.key)
+        definitions.give_rules_to(database.enforce_unique)
+        self.unique_rules = definitions.unique_rules
         threads = IndexThreads(self._thread.pool)
         self.indexes = Indexes(database, definitions, definitions.index_directory, threads, self._clock)
         try:
@@ -168,13 +170,20 @@ class EmbeddedQueries(Part):
         return self._on_loop(read)
 
     def put(self, definitions: list[dict[str, Any]]) -> None:
-        self._on_loop(lambda: self.indexes.put(*definitions))
+        self._change_definitions(lambda: self.indexes.put(*definitions))
 
     def while_still(self, index: Path, call: Callable[[], object]) -> bool:
         return self._on_loop(lambda: self.indexes.while_still(index, call))
 
     def delete(self, name: str) -> None:
-        self._on_loop(lambda: self.indexes.delete(name))
+        self._change_definitions(lambda: self.indexes.delete(name))
+
+    def _change_definitions(self, change: Callable[[], Awaitable[object]]) -> None:
+        """Make a change, and wait until the writer has adopted the unique rules, and so stored them for the C API."""
+        rules = self.unique_rules()
+        self._on_loop(change)
+        if self.unique_rules() != rules:
+            self._on_loop(self._database.finish_writes)
 
 
 def _timeout_error() -> Exception:

@@ -76,6 +76,7 @@ from pynori.http.handlers import (
     tokens,
     topology,
     transactions,
+    unique,
     workers,
 )
 from pynori.http.sharding import administration as sharding
@@ -409,6 +410,8 @@ _ROWS: tuple[Route, ...] = (
     audited(whole("POST", "/databases/{db}/timeseries/names/config", series_configuration.post_names, WRITE)),
     Route("GET", "/databases/{db}/timeseries/ranges", series.ranges, READ, operation="timeseries"),
     Route("GET", "/databases/{db}/timeseries/stats", series.statistics, READ, operation="timeseries"),
+    Route("GET", "/databases/{db}/unique", unique.get, READ),
+    Route("POST", "/databases/{db}/unique/owners", unique.owners, WRITE),
     Route("GET", "/debug/is-loaded", diagnostics.is_loaded, READ),
     Route("GET", "/debug/routes", monitoring.routes, READ),
     Route("GET", "/debug/sharding/find/bucket", sharding.find_bucket, READ),

@@ -50,6 +50,7 @@ class TimeRules(Part):
 
     def follow(self, record: Record) -> None:
         wanted = {rule: checked_configuration(rule, record[rule.record_field]) for rule in rules_of(record)}
+        self._database.enable_expiration(EXPIRATION in wanted)
         host = self._tasks.host
         sweeps = (Sweep(self._database, host, rule, configuration) for rule, configuration in wanted.items())
         self._tasks.assign(self, sweeps)

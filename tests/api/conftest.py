@@ -52,3 +52,21 @@ def db(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[pynori.Databa
     else:
         with pynori.open("mem://" if request.param == "memory" else request.getfixturevalue("url")) as database:
             yield database
+
+
+@pytest.fixture
+def requests_of(monkeypatch: pytest.MonkeyPatch):
+    """Returns a list that receives the route of each later request of a database."""
+
+    def record(db: pynori.Database) -> list[str]:
+        routes = []
+        exchange = db.backend.router.exchange
+
+        def noted(node, call, *arguments, **keywords):
+            routes.append(call.path.partition("?")[0].removeprefix(f"/databases/{db.name}/"))
+            return exchange(node, call, *arguments, **keywords)
+
+        monkeypatch.setattr(db.backend.router, "exchange", noted)
+        return routes
+
+    return record

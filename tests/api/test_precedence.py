@@ -95,15 +95,15 @@ def test_a_write_does_not_overtake_a_waiting_one_of_its_document(db, blocked_wri
     assert (db.get("items/guarded"), db.get("items/other")) == ({}, {"order": 2})
 
 
-def test_no_write_waits_beyond_the_declaration_of_a_unique_field(url, blocked_writes):
+def test_a_write_that_waits_beyond_the_declaration_of_a_unique_field_obeys_it(url, blocked_writes):
     with pynori.open(url) as db, ThreadPoolExecutor(1) as other:
-        db.backend.take_precedence(PrecedenceRequest(HOUR_MS, 0, read_ids=["seats/1"]))
+        precedence = db.backend.take_precedence(PrecedenceRequest(HOUR_MS, 0, read_ids=["seats/1"]))
         waiting = other.submit(db.put, "seats/1", {"number": 7})
         wait_until(lambda: blocked_writes)
-        seats = db.collection("Seats", unique=["number"])
-        waiting.result(30)
+        db.collection("Seats", unique=["number"]).put({"number": 7}, id="seats/2")
+        db.backend.end_precedence(precedence)
         with pytest.raises(DuplicateValue):
-            seats.put({"number": 7})
+            waiting.result(30)
 
 
 def test_an_attempt_does_not_hide_an_earlier_write_of_its_document():

@@ -96,6 +96,8 @@ def test_an_upsert_whose_response_is_lost_is_recognised_by_its_document(relays: 
         send = writes._send
 
         def send_without_request_id(router, *arguments):
+            if arguments[-1][0].id != id:  # the attempt under a new id, which the writer refuses
+                return send(router, *arguments)
             monkeypatch.undo()
             router.nodes[0].ticket = ""
             a.lose = "answer"

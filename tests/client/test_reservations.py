@@ -7,9 +7,9 @@ import pytest
 
 import pynori
 from pynori import errors, limits
-from pynori.api import unique
-from pynori.client import reservations
+from pynori.client import reservations, unique_checks
 from pynori.runtime.time.clock import SystemClock
+from pynori.server.parts.unique_rules import DatabaseUniqueRules
 from pynori.testing.server import LocalServer
 
 TIMEOUT_S = 60
@@ -24,6 +24,12 @@ class LateClock(SystemClock):
         return super().monotonic_ms() + LATE_S * 1_000
 
 
+@pytest.fixture(autouse=True)
+def several_writers(monkeypatch):
+    """Have clients reserve values on a single server too."""
+    monkeypatch.setattr(DatabaseUniqueRules, "has_one_writer", False)
+
+
 @pytest.fixture(scope="module")
 def local_server():
     with LocalServer() as server:
@@ -34,16 +40,16 @@ def local_server():
 def test_a_lease_that_has_ended_is_renewed_unless_a_rival_has_taken_the_value(local_server, monkeypatch, has_rival):
     with local_server.database() as name, pynori.open(f"{local_server.url}/{name}", timeout=TIMEOUT_S) as db:
         users = db.collection("Users", unique=["email"])
-        check = unique.check
+        check = unique_checks.check
 
         def check_slowly(*arguments):
             check(*arguments)
-            monkeypatch.setattr(unique, "check", check)
+            monkeypatch.setattr(unique_checks, "check", check)
             monkeypatch.setattr(reservations, "_clock", LateClock())
             if has_rival:
                 users.put({"email": "ada@example.com", "by": "rival"})
 
-        monkeypatch.setattr(unique, "check", check_slowly)
+        monkeypatch.setattr(unique_checks, "check", check_slowly)
         with pytest.raises(errors.RequestTimeout, match="another client has reserved") if has_rival else nullcontext():
             users.put({"email": "ada@example.com", "by": "first"})
         assert [user["by"] for user in users] == ["rival" if has_rival else "first"]

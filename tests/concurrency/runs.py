@@ -46,7 +46,7 @@ PUBLISHED = {
     "Router._next_return_ms",
     "Router._used_ms",
     "RowResults._projector",
-    "ServerBackend._unique",
+    "UniqueWrites._duties",
     "ServerBackend.guards_queries",
     "_Asker.free",
 }

@@ -9,14 +9,20 @@ from libc.stdint cimport uint32_t, uint64_t
 from pynori_core.base cimport E_FOREIGN, E_TOO_LARGE, OK, error_set, output_clear, unlikely
 from pynori_core.documents cimport (
     COMMAND_CHECK, COMMAND_DELETE, COMMAND_DELETE_PREFIX, COMMAND_DEPART, COMMAND_EXTEND, COMMAND_GUARD, COMMAND_KNOWN,
-    COMMAND_POSITION, COMMAND_PUT, COMMAND_RECEIPT, COMMAND_RESOLVE, COMMAND_VERSION, Command, command_bucket,
-    command_decode, has_bucket,
+    COMMAND_POSITION, COMMAND_PUT, COMMAND_RECEIPT, COMMAND_RESOLVE, COMMAND_VERSION, ITEM_NOTE, Command,
+    ExtensionOrder, command_blamed, command_bucket, command_decode, has_bucket,
 )
 
 
 cdef inline bint is_misplaced(const Writer* writer, const Command* command) noexcept nogil:
     cdef int bucket = command_bucket(command)
     return bucket >= 0 and not has_bucket(writer.tables.buckets, <uint32_t>bucket)
+
+
+cdef inline bint is_last_note(const Command* command, size_t size_left) noexcept nogil:
+    """A trial (`pynori/documents/trial.py`) ends with a note that fails, so all other refusals must come before."""
+    return command.header.size == size_left and command.header.kind == COMMAND_EXTEND \
+        and (<const ExtensionOrder*>command.body).kind == ITEM_NOTE
 
 
 cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Output* results,
@@ -28,8 +34,14 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
     cdef int code
     output_clear(&writer.former)
     output_clear(&writer.deferred)
+    output_clear(&writer.unique.suspects)
     while position < size:
         command_decode(commands + position, &command)
+        writer.unique.command_index = index
+        if unlikely(writer.unique.suspects.size != 0) and is_last_note(&command, size - position):
+            code = unique_check(writer, results, failure)
+            if code != OK:
+                return batch_fail(writer, code, commands, failure)
         if unlikely(writer.tables.buckets != NULL) and is_misplaced(writer, &command):
             code = E_FOREIGN
         elif command.header.kind == COMMAND_PUT:
@@ -65,18 +77,26 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
         if code == OK:
             code = results.failure
         if unlikely(code != OK):
-            failure.code = code
             failure.command = index
-            if failure.detail.code == OK:
-                failure.detail = writer_txn(writer).error
-            if code == E_TOO_LARGE:
-                error_set(&failure.detail, code, b"a document with its extensions' names is limited to 64 MB "
-                          b"(DOCUMENT_SIZE_BYTES_MAX), and a change vector 255 entries (VECTOR_ENTRIES_MAX)")
-            if code == E_FOREIGN:
-                error_set(&failure.detail, code, b"the command for '%.*s' needs a document that another shard holds",
-                          shown_size(command.id, command.header.id_size), command.id)
-            error_set(&failure.detail, code, b"command %u of the batch failed", index)
-            return code
+            return batch_fail(writer, code, commands, failure)
         position += command.header.size
         index += 1
-    return OK
+    code = unique_check(writer, results, failure) if unlikely(writer.unique.suspects.size != 0) else OK
+    return OK if code == OK else batch_fail(writer, code, commands, failure)
+
+
+cdef int batch_fail(Writer* writer, int code, const uint8_t* commands, CommandFailure* failure) noexcept nogil:
+    """Complete the description of a failure, of which the position of the command is set. Return `code`."""
+    cdef Command command
+    failure.code = code
+    if failure.detail.code == OK:
+        failure.detail = writer_txn(writer).error
+    if code == E_TOO_LARGE:
+        error_set(&failure.detail, code, b"a document with its extensions' names is limited to 64 MB "
+                  b"(DOCUMENT_SIZE_BYTES_MAX), and a change vector 255 entries (VECTOR_ENTRIES_MAX)")
+    if code == E_FOREIGN:
+        command_blamed(failure, commands, &command)
+        error_set(&failure.detail, code, b"the command for '%.*s' needs a document that another shard holds",
+                  shown_size(command.id, command.header.id_size), command.id)
+    error_set(&failure.detail, code, b"command %u of the batch failed", failure.command)
+    return code

@@ -27,7 +27,7 @@ cdef class DocumentWriter:
     cdef public object growth_refused  # None, or why batches that carry documents are refused: no room on the disk
     cdef object validate               # None, or a function that gets a batch, and raises to refuse it
     cdef object validated              # None, or the CollectionFilter that says which batches it gets
-    cdef dict filter_keys              # each value that Writer.validated_keys has had, since it may still be read
+    cdef dict filter_keys              # all bytes that the Writer was given a pointer to, since it may still read them
     cdef uint32_t inside               # calls under way, atomic; the merger is destroyed when there are none
     cdef Merger* enter(self) except NULL
     cdef UserTxn* hand_over(self, Batch batch, bint skips_validation) except NULL

@@ -15,6 +15,7 @@ from libc.string cimport memset
 from weakref import WeakKeyDictionary, ref
 
 from pynori_core.base import DiskFull
+from pynori_core.encoding import blittable_bytes
 
 from pynori_core.base cimport (
     E_BUSY, E_CLOSED, OK, ErrorDetail, atomic_add32, atomic_load32, atomic_load64, atomic_load_pointer, atomic_store32,
@@ -92,6 +93,14 @@ cdef UserTxn* sink_take(Sink* sink) noexcept nogil:
         oldest = user
         user = next
     return oldest
+
+
+cdef object user_exception(const UserTxn* user):
+    """Return the exception for a user transaction that has failed."""
+    exception = command_exception(&user.failure, user.commands, user.commands_size)
+    if is_unique_refusal(&user.failure):
+        exception.unique_refusal = user.results.data[:user.results.size]
+    return exception
 
 
 # ---- the event loop's side
@@ -173,8 +182,7 @@ cdef class Dispatcher:
         if future.done():
             return 0  # cancelled by its owner; what was committed stays
         if user.failure.code != OK:
-            future.set_exception(self.make_exception(
-                command_exception(&user.failure, user.commands, user.commands_size)))
+            future.set_exception(self.make_exception(user_exception(user)))
             return 0
         if user.answer == ANSWER_APPLIED:
             future.set_result(applied_results(user.results.data, user.results.size))
@@ -322,7 +330,7 @@ cdef class DocumentWriter:
             if code != OK:
                 raise refusal(code)
             if user.failure.code != OK:
-                raise command_exception(&user.failure, user.commands, user.commands_size)
+                raise user_exception(user)
             if answer == ANSWER_APPLIED:
                 return applied_results(user.results.data, user.results.size)
             return command_results(&user.results)
@@ -369,7 +377,7 @@ cdef class DocumentWriter:
                 if user.failure.code == OK:
                     committed += 1
                 elif failure is None:
-                    failure = command_exception(&user.failure, user.commands, user.commands_size)
+                    failure = user_exception(user)
                 user_destroy(user)
         if failure is not None:
             raise failure
@@ -393,6 +401,26 @@ cdef class DocumentWriter:
             self.validated = collections
         finally:
             atomic_add32(&self.inside, <uint32_t>-1)
+
+    def enforce_unique(self, bytes rules_json not None):
+        """Check all later batches against these unique rules, or none if they are empty.
+
+        The next batch waits until the documents of a new rule are read.
+        """
+        cdef bytes rules = blittable_bytes(rules_json) if rules_json else b""
+        cdef bytes given = len(rules).to_bytes(4, "little") + rules
+        given = self.filter_keys.setdefault(given, given)
+        cdef Merger* merger = self.enter()
+        while not compare_swap_pointer(&merger.writer.unique.given, atomic_load_pointer(&merger.writer.unique.given),
+                                       <char*>given):
+            pass
+        atomic_add32(&self.inside, <uint32_t>-1)
+
+    def enable_expiration(self, bint is_enabled):
+        """Say whether a document counts as gone once its `@expires` has come."""
+        cdef Merger* merger = self.enter()
+        atomic_store32(&merger.writer.expires, is_enabled)
+        atomic_add32(&self.inside, <uint32_t>-1)
 
     def exempt_versions_before(self, uint64_t ticks):
         """While this instance is being filled, exempt versions older than `ticks` from revision rules. 0 ends that."""

@@ -252,7 +252,7 @@ cdef inline bint refuses_late(const UserTxn* user) noexcept nogil:
 cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
     """Execute one user transaction. A refusal is stored in it. Any code but OK means the whole merge is lost."""
     cdef Writer* writer = merger.writer
-    cdef bint several = user.command_count > 1 or refuses_late(user)
+    cdef bint several = user.command_count > 1 or refuses_late(user) or writer.unique.rules.size != 0
     cdef uint64_t etag = writer.state.last_etag
     cdef int code = OK
     output_clear(&user.results)
@@ -279,7 +279,8 @@ cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
         txn.error = user.failure.detail    # half of it is written, and there is no savepoint to go back to
     if code >= E_IO or txn.error.code != OK:
         return code
-    output_clear(&user.results)
+    if not is_unique_refusal(&user.failure):
+        output_clear(&user.results)
     if several:
         atomic_add64(&merger.counters.rollbacks, 1)
         code = txn_rollback(txn)
@@ -322,6 +323,34 @@ cdef int execute_list(Merger* merger, Txn* txn, UserTxn* user, UserTxn** broke) 
     return OK
 
 
+cdef int adopt_unique_rules(Merger* merger, ErrorDetail* error) noexcept nogil:
+    """Commit the steps of `unique_rules.pyx` until none is left. The caller has the role."""
+    cdef Txn txn
+    cdef uint32_t change_count = 0
+    cdef int code = OK
+    while code == OK and not unique_is_adopted(merger.writer):
+        txn.error.code = OK
+        code = env_begin_write(merger.env, &txn)
+        if code != OK:
+            error_take(error, &txn, code)
+            return code
+        code = writer_begin(merger.writer, &txn, &merger.tables) or unique_adopt_step(merger.writer, &change_count)
+        code = env_confirm(merger.env, &txn.error) or code
+        if code != OK:
+            merger.writer.unique.is_adopted = False
+            error_take(error, &txn, code)
+        if code != OK or change_count == 0:
+            env_abort(&txn)
+            continue
+        txn.user_txn_first = 1
+        txn.user_txn_last = 0
+        atomic_add64(&merger.counters.commits, 1)
+        code = env_commit(&txn, error)
+        if code != OK:
+            error_set(error, code, b"the commit failed")
+    return code
+
+
 cdef void merger_run(Merger* merger, UserList* users, bint may_seal) noexcept nogil:
     """Execute and commit a list; each is answered, now or by the journal's thread. The caller has the role."""
     cdef Txn txn
@@ -331,6 +360,9 @@ cdef void merger_run(Merger* merger, UserList* users, bint may_seal) noexcept no
     cdef int code
     while users.first != NULL:
         error_clear(&error)
+        if adopt_unique_rules(merger, &error) != OK:
+            complete(merger, users, &error)
+            return
         txn.error.code = OK
         code = env_begin_write(merger.env, &txn)
         if code != OK:
@@ -407,7 +439,8 @@ cdef bint run_more(Merger* merger, Txn* txn, UserList* users, UserTxn** broke, i
     # The bounds hold for the whole: begin counting where `users` stands.
     more.bytes = users.bytes
     more.commands = users.commands
-    if merger.queue.first != NULL and users.commands < MERGE_COMMANDS_MAX and users.bytes < MERGE_BYTES_MAX:
+    if merger.queue.first != NULL and users.commands < MERGE_COMMANDS_MAX and users.bytes < MERGE_BYTES_MAX \
+            and unique_is_adopted(merger.writer):
         queue_take(merger, &more)
     mutex_unlock(&merger.lock)
     if more.first == NULL:

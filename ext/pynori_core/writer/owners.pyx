@@ -47,6 +47,11 @@ cdef enum Origin:                      # of a version that is written
 cdef inline int document_write(Writer* writer, Subject* subject, uint32_t collection, int vector_count,
                                Origin origin) noexcept nogil:
     """Write a document or a tombstone like `row_append`, and also update its lists, revisions and extensions."""
+    cdef int code
+    if writer.unique.rules.size != 0:
+        code = unique_follow(writer, subject, collection, origin == MADE_HERE and not subject.flags & ITEM_FROM_INDEX)
+        if code != OK:
+            return code
     if likely(writer.state.format < TABLES_FORMAT_EXTENDED and not subject.conflicted and writer.former.size == 0
               and subject.flags < ITEM_HAS_REVISIONS):
         return row_append(writer, subject, sole_kind(subject.body_size), collection, vector_count)

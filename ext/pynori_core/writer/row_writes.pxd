@@ -11,6 +11,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from pynori_core.base cimport Output
 from pynori_core.documents cimport CollectionRecord, Command, Cover, DatabaseState, DocumentTables, Item, VectorEntry
+from pynori_core.encoding cimport BlittableValue
 from pynori_core.storage cimport Txn
 from pynori_core.trees cimport Finger, IndexEntry
 
@@ -37,6 +38,18 @@ cdef struct WriterCollection:
     uint8_t name[64]
     bint rule_known
     RevisionRule rule
+    bint unique_rules_known
+    BlittableValue unique_rules        # an array within UniqueState.rules; of type 0 if it has none
+
+cdef struct UniqueState:
+    void* given                        # the size (u32) and the bytes of the host's rules; atomic. NULL: the stored ones
+    void* taken                        # the value of `given` from which `rules` comes
+    bint is_adopted                    # `rules` is stored, and all documents have their entries
+    Output rules                       # a binary document, or empty if there are none
+    Output value                       # of the document that is being written
+    Output other_value                 # of the one that it is compared with
+    Output suspects                    # of the batch that is being executed
+    uint32_t command_index             # in that batch
 
 cdef struct Writer:
     DocumentTables tables
@@ -68,6 +81,8 @@ cdef struct Writer:
     Output answer                      # of the command of an extension
     Output scratch                     # for the hooks of extensions
     int vector_count                   # entries of `vector` after an extension was written
+    uint32_t expires                   # expiration is enabled; atomic
+    UniqueState unique
 
 cdef struct Subject:                   # the item a command is about, and what is stored of it
     const uint8_t* id                  # as it will be stored

@@ -69,6 +69,10 @@ cdef Writer* writer_create() noexcept nogil:
         output_init(&writer.deferred, 0)
         output_init(&writer.answer, 0)
         output_init(&writer.scratch, 0)
+        output_init(&writer.unique.rules, 0)
+        output_init(&writer.unique.value, 0)
+        output_init(&writer.unique.other_value, 0)
+        output_init(&writer.unique.suspects, 0)
     return writer
 
 
@@ -81,6 +85,10 @@ cdef void writer_destroy(Writer* writer) noexcept nogil:
         output_release(&writer.deferred)
         output_release(&writer.answer)
         output_release(&writer.scratch)
+        output_release(&writer.unique.rules)
+        output_release(&writer.unique.value)
+        output_release(&writer.unique.other_value)
+        output_release(&writer.unique.suspects)
         free(writer)
 
 
@@ -171,6 +179,7 @@ cdef WriterCollection* collection_slot(Writer* writer, uint32_t number, int* cod
     slot.key_size = 0
     slot.name_size = 0
     slot.rule_known = False
+    slot.unique_rules_known = False
     code[0] = collection_read(&writer.tables, number, &slot.record, &name, &name_size)
     if code[0] != OK:
         if code[0] == E_NOT_FOUND:

@@ -65,12 +65,13 @@ class ClusterWideTransactions:
         changes: list[dict[str, Any]],
         documents: list[dict[str, Any]],
         request: str,
+        guarded: bool = True,
     ) -> int:
         """Have a transaction agreed on unless one of its bases is outdated, and return its raft index.
 
         Raises: RaftConcurrency if a basis is outdated; RequestIdExpired after `settle`; OutcomeNotKnown.
         """
-        fields = self._fields(db, changes, documents, guarded=True) | {"bases": msgspec.to_builtins(bases)}
+        fields = self._fields(db, changes, documents, guarded) | {"bases": msgspec.to_builtins(bases)}
         try:
             return _index_unless_voided(
                 *await self._replica.propose_under(request, "compare_exchange.transact", fields, 4)

@@ -119,7 +119,10 @@ class Agreement:
     async def _hold_share(self, shard: Shard | None, trial: Trial) -> tuple[Instance | None, Check]:
         index = self._server.state.raft_index
         if shard is None:
-            return None, await self._opened.holds.take(self._hold_id, index, trial.batch, trial.writes, trial.locks_all)
+            # Any other document could take one of its unique values. With more writers, clients reserve them.
+            unique = self._opened.unique
+            locks_all = trial.locks_all or (unique.has_one_writer and unique.apply_to(trial.batch))
+            return None, await self._opened.holds.take(self._hold_id, index, trial.batch, trial.writes, locks_all)
         part = await gil.run(self._is_long, partial(Part.of_documents, trial.batch))
         holder, check = await self._call(shard, HOLD_CALL, self._hold_id, index, part, trial.writes)
         return holder, msgspec.convert(check, Check)
@@ -141,25 +144,29 @@ class Agreement:
         self._holders = []
         await together(map(end_at, holders))
 
-    async def commit_unless_deleted(self, seen: Mapping[str, str], propose: Propose) -> int:
-        """Commit a transaction unless another one has deleted a document without a guard, and return its raft index.
+    async def commit(self, propose: Propose) -> int:
+        """As `commit_checked`, without holds. `propose` finds its own bases."""
+        for _ in range(limits.UPDATE_TRIES_MAX):
+            with suppress(RaftConcurrency):
+                return await propose(())
+        raise _outdated_too_often()
+
+    async def check_not_deleted(self, seen: Mapping[str, str]) -> list[Basis]:
+        """Return the bases on which no other transaction has deleted one of some documents without a guard.
 
         `seen` has the change vectors under which the client has read those documents, by id.
         """
         ids = list(seen)
-        for _ in range(limits.UPDATE_TRIES_MAX):
-            bases = []
-            shares = await gil.run(self._is_long, partial(self._divide, ids)) if ids else []
-            for share in shares:
-                own = {ids[position]: seen[ids[position]] for position in share.positions}
-                if share.shard is None:
-                    holder, since = None, await _refuse_deleted(self._opened, own)
-                else:
-                    holder, since = await self._call(share.shard, DELETED_CALL, own)
-                bases.append(self._basis(holder, Check(since), list(own)))
-            with suppress(RaftConcurrency):
-                return await propose(bases)
-        raise _outdated_too_often()
+        bases = []
+        shares = await gil.run(self._is_long, partial(self._divide, ids)) if ids else []
+        for share in shares:
+            own = {ids[position]: seen[ids[position]] for position in share.positions}
+            if share.shard is None:
+                holder, since = None, await _refuse_deleted(self._opened, own)
+            else:
+                holder, since = await self._call(share.shard, DELETED_CALL, own)
+            bases.append(self._basis(holder, Check(since), list(own)))
+        return bases
 
     def _divide(self, ids: Sequence[str]) -> list[_Share]:
         """Return the share of each group, in the order of the shards' numbers."""

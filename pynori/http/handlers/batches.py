@@ -58,7 +58,8 @@ from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
 from pynori.http.handlers import checked_batches, cluster_batches, request_ids
 from pynori.http.handlers.identities import write_identified
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES, WAIT_FOR_REPLICAS, Waits
-from pynori.http.handlers.transactions import ServerCommitter, check_unique_fields, outline_of, patience_of
+from pynori.http.handlers.transactions import ServerCommitter, outline_of, patience_of
+from pynori.http.handlers.unique import check_marks
 from pynori.limits import GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
 
@@ -124,14 +125,14 @@ class _Saving:
         self._entry = entry
         try:
             await precedence.wait(entry, patience_of(self._request))
-            check_unique_fields(self._request, self._database)
+            check_marks(self._request)
             return await settle(self.write_parsed(batch, receipt))
         finally:
             precedence.leave(entry)
 
     def _run(self, receipt: Receipt | None) -> Reply:
         request = self._request
-        check_unique_fields(request, self._database)
+        check_marks(request)
         if self.is_long:
             return self._run_long(receipt)
         save = read_save(request.body, self._separator)

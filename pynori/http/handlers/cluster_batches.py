@@ -16,18 +16,23 @@ from functools import partial
 from itertools import chain, starmap
 from typing import Any
 
+import msgspec
+from pynori_core.documents import select_commands
+
+from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import CommandResult
 from pynori.documents.view import key
 from pynori.errors import (
     ClusterTransactionConcurrency,
     DiskFull,
+    DuplicateValue,
     OutcomeNotKnown,
     PynoriError,
     RequestTimeout,
     TimeoutExpired,
 )
-from pynori.http.batch.agreement import Agreement, is_supported
+from pynori.http.batch.agreement import Agreement, Trial, is_supported
 from pynori.http.batch.commands import AnyCommand, Delete, Put, PutValue, ValueCommand
 from pynori.http.batch.proposal import Proposal
 from pynori.http.core.request import Request
@@ -49,7 +54,9 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     """Propose the batch, and answer when this node's instance of the database has applied it."""
     opened, is_long = request.open_database(), is_long_request(request)
     proposal = await admit(request, commands)
-    index, applied = await apply_here(opened, agree(request, proposal), proposal.documents)
+    agreement = Agreement(request.server, opened, is_long)
+    index, applied = await apply_here(opened, agree(request, proposal, agreement), proposal.documents)
+    await agreement.end_holds(index)
     return await gil.run(is_long, partial(answer, commands, index, applied))
 
 
@@ -86,24 +93,35 @@ async def make_proposal(
     return proposal
 
 
-async def agree(request: Request, proposal: Proposal) -> int:
+async def agree(request: Request, proposal: Proposal, agreement: Agreement) -> int:
     """Have the cluster agree on a transaction under its guards, and return its raft index."""
     state, request_id = request.server.state, request.raft_request_id()
     transaction = (request.database_name, proposal.values, proposal.documents)
     is_guarded = not request.flag("disableatomicdocumentwrites")
-    if not (is_guarded and proposal.unguarded and await is_supported(state)):
+    unguarded = proposal.unguarded if is_guarded else {}
+    has_rules = request.open_database().unique.apply_to(proposal.trial)
+    if not ((unguarded or has_rules) and await is_supported(state)):
         return await state.transactions.propose(*transaction, is_guarded, request_id)
-    agreement = Agreement(request.server, request.open_database(), is_long_request(request))
+
+    async def propose(holds: Sequence[Basis]) -> int:
+        """The bases of `holds` name no versions, because this kind of transaction replaces whatever it finds."""
+        bases = [msgspec.structs.replace(basis, versions=None) for basis in holds]
+        bases += await agreement.check_not_deleted(unguarded)
+        return await state.transactions.propose_on(bases, *transaction, request_id, is_guarded)
+
+    def make_trial(positions: Sequence[int]) -> Trial:
+        return Trial(select_commands(proposal.trial, list(positions)), {})
+
     try:
-        return await agreement.commit_unless_deleted(
-            proposal.unguarded, lambda bases: state.transactions.propose_on(bases, *transaction, request_id)
-        )
+        if has_rules:
+            return await agreement.commit_checked([write["id"] for write in proposal.documents], make_trial, propose)
+        return await agreement.commit(propose)
     except OutcomeNotKnown as error:
         if not request_id:
             raise
         raise RequestTimeout(str(error)) from error  # the client repeats it at the next node
-    except ClusterTransactionConcurrency:
-        if index := state.transactions.index_of(request_id):  # it is repeated, and has made the deletion itself
+    except (ClusterTransactionConcurrency, DuplicateValue):
+        if index := state.transactions.index_of(request_id):  # it is repeated, and its first attempt is committed
             return index
         raise
 

@@ -2,25 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TypeVar
 
 import msgspec
 from pynori_core.documents import Batch
 
-from pynori.documents.database import Database
-from pynori.documents.guards import Guards, PrecedenceRequest
+from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.precedence import Entry
 from pynori.documents.view import can_be_stored
-from pynori.documents.wire import PATIENCE_KEY, UNIQUE_KEY, UNIQUE_PREFIX, unique_mark
-from pynori.errors import InvalidArgument, PreconditionFailed, with_our_errors
+from pynori.documents.wire import PATIENCE_KEY
+from pynori.errors import InvalidArgument, with_our_errors
 from pynori.http.batch.commands import AnyCommand, Put
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.queries import plan_request
 from pynori.limits import KIB
-from pynori.queries.serializable import AddGuards, Committer, read_response, request_in
+from pynori.queries.serializable import Committer, read_response, request_in
 from pynori.runtime.scheduling import gil
 
 T = TypeVar("T")
@@ -36,13 +35,6 @@ class ServerCommitter(Committer):
         super().__init__(database)
         self._request = request
 
-    async def commit(self, guards: Guards, batch: Batch, write: Callable[[AddGuards], Awaitable[T]]) -> T:
-        def check_and_write(add_guards: AddGuards) -> Awaitable[T]:
-            check_unique_fields(self._request, self._database)  # One may have been declared since the request came.
-            return write(add_guards)
-
-        return await super().commit(guards, batch, check_and_write)
-
     async def _wait(self, entry: Entry, wait_ms: int | None = None) -> None:
         await self._queue.wait(entry, patience_of(self._request) if wait_ms is None else wait_ms)
 
@@ -55,15 +47,6 @@ class ServerCommitter(Committer):
 
     async def _finish_writes(self) -> None:
         await self._database.finish_writes()
-
-
-def check_unique_fields(request: Request, database: Database) -> None:
-    """Tell the Python client, which keeps values unique itself, about a field that another one has declared."""
-    if not request.query_text or UNIQUE_KEY not in request.query:
-        return
-    for name in request.server.state.definitions.index_tables(database.name)[0]:
-        if name.startswith(UNIQUE_PREFIX) and unique_mark(name) not in request.text(UNIQUE_KEY).split("-"):
-            raise PreconditionFailed(f"the batch was not checked against the index '{name}'. Retry the write.")
 
 
 def patience_of(request: Request) -> int | None:

@@ -240,4 +240,6 @@ RULES: Rules = {
     "GET /operations/next-operation-id": ANY_SHARD,
     "GET /operations/state": _OPERATION,
     "POST /timeseries": by_id("docid"),
+    "GET /unique": ANY_SHARD,
+    "POST /unique/owners": ANY_SHARD,
 }

@@ -23,7 +23,6 @@ from pynori.cluster.model.records import Record, group_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseStatistics
 from pynori.documents.series.deleted_ranges import DeletedRanges
-from pynori.documents.wire import UNIQUE_PREFIX
 from pynori.errors import DatabaseDoesNotExist, PynoriError
 from pynori.etl.folders import Folders
 from pynori.indexes.worker import IndexThreads
@@ -46,6 +45,7 @@ from pynori.server.parts.replication import DatabaseReplication
 from pynori.server.parts.replication_health import ReplicationHealth
 from pynori.server.parts.sharding.instance import DatabaseShard, ShardHost
 from pynori.server.parts.tenants.part import DatabaseLimits, Tenants
+from pynori.server.parts.unique_rules import DatabaseUniqueRules
 from pynori.server.tasks.backups.part import DatabaseBackups
 from pynori.server.tasks.etl.part import DatabaseEtl
 from pynori.server.tasks.etl.pipeline import Site
@@ -94,13 +94,13 @@ class OpenDatabase:
         self._parts = parts = Parts(database, ClusterHost(database, state, clock))
         self.tasks = parts.tasks
         self.revisions = parts.revisions
+        self.unique = parts.add(DatabaseUniqueRules(database, record))
         parts.add(FirstCopy(database, record, state.node_tag, clock))
         self.shard = parts.add(DatabaseShard(database, record, state, shard_host))
         self.shard.on_look = self._seal_in_memory
         self.indexes = parts.add(DatabaseIndexes(database, record, state, index_path, threads, clock))
         self.limits = parts.add(DatabaseLimits(database, record, state, self.indexes, tenants or Tenants(), clock))
         self.pipelines = Pipelines(database, self.indexes, clock, self.running_queries)
-        self._unique_indexes: set[str] = set()
         self.held_moments = HeldMoments(self.pipelines)
         self.transactions = parts.add(ClusterTransactions(database, record, state, self._resolve_conflicts))
         self.replication = parts.add(DatabaseReplication(database, record, state, self.transactions, self.tasks, clock))
@@ -149,7 +149,6 @@ class OpenDatabase:
         topology = Topology.of_record(record)
         self.is_retired = topology.is_retired(self._state.node_tag)
         self.database.precedence.is_replicated = len(topology.instances) > 1
-        self._follow_unique_fields(record)
         cannot_reopen = self.database.directory is None or bool(self.files_lost)  # closing would lose unsent writes
         self.is_sealed = self.is_retired and (self.is_sealed or cannot_reopen)
         self._seal_in_memory()
@@ -168,13 +167,6 @@ class OpenDatabase:
             self.database.tombstones.hold(UNFOLLOWED, 0)
         else:
             self.database.tombstones.release(UNFOLLOWED)
-
-    def _follow_unique_fields(self, record: Record) -> None:
-        """Let the waiting writes go before anybody relies on a new unique field, for which they were not checked."""
-        names = {name for name in record.get("Indexes") or () if name.startswith(UNIQUE_PREFIX)}
-        if names - self._unique_indexes:
-            self.database.precedence.end_transactions()
-        self._unique_indexes = names
 
     def _has_all_documents(self) -> bool:
         return self.replication.completeness.is_complete

@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 
 import pytest
@@ -89,3 +91,35 @@ def test_single_and_batched_writes_see_each_others_values() -> None:
                 with pytest.raises(errors.DuplicateValue):
                     write(duplicate)
         items.put_many([{"größe": "S3"}, {"größe": "9"}, {"a": 3, "b": "y"}, {"a": 3}, {"a": 3}])
+
+
+def test_a_rule_may_be_compound_nested_and_case_insensitive(db: pynori.Database, connect) -> None:
+    users = db.collection("Users", unique=[pynori.Unique("shop", "login.email", ignore_case=True)])
+    ada = users.put({"shop": 1, "login": {"email": "Äda@x"}})
+    users.put_many([{"shop": 2, "login": {"email": "äda@x"}}, *[{"shop": 1}, {"shop": 1, "login": "none"}] * 2])
+    with pytest.raises(errors.DuplicateValue) as refusal:
+        connect().collection("Users").put({"shop": 1.0, "login": {"email": "äDA@X"}})
+    assert (refusal.value.document_id, refusal.value.fields) == (ada, ["login.email", "shop"])
+    assert users.upsert({"shop": 1, "login": {"email": "ÄDA@X"}}, on=("shop", "login.email")) == ada
+    assert len(db.query(f"from index '{refusal.value.rule}' where v0 = 'äda@x'")) == 2
+    db.delete_index("Unique/Users/login.email/shop.ignore-case")
+    assert users.put({"shop": 1, "login": {"email": "äda@x"}}) != ada
+
+
+def test_earlier_duplicates_are_listed(db: pynori.Database) -> None:
+    ids = db.collection("Items").put_many({"sku": sku} for sku in ("tea", 7, "tea", "Tea", None, None))
+    items = db.collection("Items", unique=["sku"])
+    assert items.duplicates() == [("Unique/Items/sku", sorted([ids[0], ids[2]]))]
+    items.update(ids[0], sku="mate")
+    assert items.duplicates() == []
+
+
+def test_a_rule_learns_that_its_field_holds_times(db: pynori.Database, connect) -> None:
+    @dataclass
+    class Slot:
+        at: datetime
+
+    db.collection("Slots", unique=["at"]).put({"at": "2026-03-01T10:00:00+02:00"})
+    db.collection(Slot, unique=["at"])
+    with pytest.raises(errors.DuplicateValue):
+        connect().collection("Slots", unique=["at"]).put({"at": "2026-03-01T08:00:00Z"})

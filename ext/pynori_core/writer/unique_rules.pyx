@@ -1,0 +1,179 @@
+"""Makes the writer *adopt* unique rules: it stores them, drops the entries of other rules, and adds the missing ones.
+
+**Invariant:** no batch is executed until the rules that were given before it are adopted. The merger sees to that with
+transactions of their own, each of which does one bounded step. A step finds its place in the tables, so a crash loses
+nothing. A writer that is given no rules, such as that of the C API, adopts the stored ones.
+"""
+
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.string cimport memcmp, memcpy
+
+from pynori_core.base cimport E_NOT_FOUND, OK, atomic_load_pointer, load32, load64, output_append, output_clear
+from pynori_core.documents cimport (
+    ID_KEY_SIZE_MAX, ITEM_DOCUMENT, Item, collection_find, identifier_key, tables_set,
+)
+from pynori_core.encoding cimport BlittableValue, blittable_count, blittable_property, blittable_validate
+from pynori_core.storage cimport PAGE_SIZE, Env
+from pynori_core.trees cimport (
+    PUT_UPSERT, Cursor, Value, cursor_init, cursor_seek, set_next, tree_delete, tree_get, tree_put,
+)
+
+cdef enum:
+    ADOPTION_CHANGES_MAX = 262144      # documents that one step reads, or entries that it drops
+    ADOPTION_BYTES_MAX = 67108864      # of the pages that one step changes
+
+cdef const char* UNIQUE_RULES_KEY = b"unique"
+cdef size_t UNIQUE_RULES_KEY_SIZE = 6
+
+
+cdef inline bint unique_is_adopted(Writer* writer) noexcept nogil:
+    return writer.unique.is_adopted and atomic_load_pointer(&writer.unique.given) == writer.unique.taken
+
+
+cdef int unique_adopt_step(Writer* writer, uint32_t* change_count) noexcept nogil:
+    """Do the next step. The rules are adopted when one finds nothing to change."""
+    change_count[0] = 0
+    cdef int code = rules_take(writer, change_count)
+    code = code or orphans_drop(writer, change_count)
+    code = code or entries_complete(writer, change_count)
+    writer.unique.is_adopted = code == OK and change_count[0] == 0
+    return code
+
+
+cdef inline bint step_has_room(Writer* writer, uint32_t change_count) noexcept nogil:
+    cdef uint64_t page_count = (<Env*>writer_txn(writer).env).writer.touched_pages
+    return change_count == 0 or (change_count < ADOPTION_CHANGES_MAX and page_count * PAGE_SIZE < ADOPTION_BYTES_MAX)
+
+
+cdef int rules_take(Writer* writer, uint32_t* change_count) noexcept nogil:
+    """Copy the given rules, or else the stored ones, to `writer.unique.rules`. Store them if they are new."""
+    cdef const uint8_t* given = <const uint8_t*>atomic_load_pointer(&writer.unique.given)
+    cdef Output* rules = &writer.unique.rules
+    cdef Value stored
+    cdef int code = tree_get(&writer.tables.database, UNIQUE_RULES_KEY, UNIQUE_RULES_KEY_SIZE, &stored)
+    if code == E_NOT_FOUND:
+        stored.size = 0
+    elif code != OK:
+        return code
+    writer.unique.taken = <void*>given
+    output_clear(rules)
+    if given == NULL and stored.size:
+        output_append(rules, stored.data, stored.size)
+        return rules.failure or blittable_validate(rules.data, rules.size, &writer_txn(writer).error)
+    if given != NULL and load32(given):
+        output_append(rules, given + sizeof(uint32_t), load32(given))
+    if rules.failure != OK:
+        return rules.failure
+    if rules.size == stored.size and (rules.size == 0 or not memcmp(rules.data, stored.data, rules.size)):
+        return OK
+    change_count[0] += 1
+    if rules.size == 0:
+        return tree_delete(&writer.tables.database, UNIQUE_RULES_KEY, UNIQUE_RULES_KEY_SIZE)
+    return tree_put(&writer.tables.database, UNIQUE_RULES_KEY, UNIQUE_RULES_KEY_SIZE, rules.data, rules.size,
+                    PUT_UPSERT)
+
+
+cdef bint has_rule(Writer* writer, uint64_t rule_id) noexcept nogil:
+    cdef BlittableValue all_rules = root_of(writer.unique.rules.data, writer.unique.rules.size)
+    cdef BlittableValue rules, rule
+    cdef const uint8_t* name
+    cdef size_t name_size
+    cdef uint32_t collection_index = 0
+    cdef uint32_t index
+    while blittable_property(&all_rules, collection_index, &name, &name_size, &rules) == OK:
+        collection_index += 1
+        for index in range(blittable_count(&rules)):
+            rule = element_of(&rules, index)
+            if <uint64_t>member_of(&rule, b"Id").integer == rule_id:
+                return True
+    return False
+
+
+cdef int orphans_drop(Writer* writer, uint32_t* change_count) noexcept nogil:
+    """Delete the keys of removed rules. A position goes before its entries, so it never promises too much."""
+    cdef EntryKey key
+    cdef Cursor cursor
+    cdef size_t size = UNIQUE_PREFIX_SIZE
+    cdef int code = OK
+    memcpy(key.prefix, b"unique/", UNIQUE_PREFIX_SIZE)
+    while code == OK and step_has_room(writer, change_count[0]):
+        cursor_init(&cursor, &writer.tables.database)
+        code = stay_within(cursor_seek(&cursor, &key, size), &cursor, &key, UNIQUE_PREFIX_SIZE)
+        if code != OK:
+            break
+        size = cursor.key_size
+        if not RULE_KEY_SIZE <= size <= sizeof(EntryKey) or (size > RULE_KEY_SIZE
+                                                             and cursor.key[RULE_KEY_SIZE] > ENTRY_MARK):
+            return broken(writer, b"a malformed key of a unique rule")
+        memcpy(&key, cursor.key, size)
+        if has_rule(writer, key.rule_id):
+            key.kind = ENTRY_MARK + 1      # after all keys of this rule
+            size = KIND_KEY_SIZE
+        else:
+            code = tree_delete(&writer.tables.database, &key, size)
+            change_count[0] += 1
+    return OK if code == E_NOT_FOUND else code
+
+
+cdef int entries_complete(Writer* writer, uint32_t* change_count) noexcept nogil:
+    cdef BlittableValue all_rules = root_of(writer.unique.rules.data, writer.unique.rules.size)
+    cdef BlittableValue rules, rule
+    cdef const uint8_t* name
+    cdef size_t name_size
+    cdef uint32_t collection_index = 0
+    cdef uint32_t collection = 0
+    cdef uint32_t index
+    cdef int code
+    while blittable_property(&all_rules, collection_index, &name, &name_size, &rules) == OK:
+        collection_index += 1
+        code = collection_find(&writer.tables, name, min(name_size, <size_t>ID_KEY_SIZE_MAX), &collection)
+        if code == E_NOT_FOUND:
+            continue
+        for index in range(blittable_count(&rules)):
+            rule = element_of(&rules, index)
+            code = code or rule_catch_up(writer, &rule, collection, change_count)
+        if code != OK:
+            return code
+    return OK
+
+
+cdef int rule_position_read(Writer* writer, const BlittableValue* rule, uint64_t* etag) noexcept nogil:
+    cdef EntryKey key
+    cdef Value stored
+    entry_key_start(&key, rule, NULL)
+    cdef int code = tree_get(&writer.tables.database, &key, RULE_KEY_SIZE, &stored)
+    etag[0] = load64(stored.data) if code == OK and stored.size == sizeof(uint64_t) else 0
+    return OK if code == E_NOT_FOUND else code
+
+
+cdef int rule_catch_up(Writer* writer, const BlittableValue* rule, uint32_t collection,
+                       uint32_t* change_count) noexcept nogil:
+    """Add the entries of the next documents after the position of a rule."""
+    cdef uint64_t position
+    cdef int code = rule_position_read(writer, rule, &position)
+    cdef uint64_t reached = position
+    cdef uint64_t etag = 0
+    while code == OK and step_has_room(writer, change_count[0]):
+        code = set_next(&writer.tables.items, tables_set(collection, ITEM_DOCUMENT), reached + 1, &etag)
+        if code == OK:
+            code = entry_add_for_row(writer, rule, etag)
+            reached = etag
+            change_count[0] += 1
+    if code != OK and code != E_NOT_FOUND:
+        return code
+    return OK if reached == position else rule_position_write(&writer.tables.database, rule, reached)
+
+
+cdef int entry_add_for_row(Writer* writer, const BlittableValue* rule, uint64_t etag) noexcept nogil:
+    cdef Output* value = &writer.unique.value
+    cdef BlittableValue document
+    cdef bint is_shared
+    cdef Item item
+    cdef int code = version_row(writer, etag, &item)
+    if code != OK:
+        return code
+    document = root_of(item.body, item.body_size)
+    if unique_value_read(rule, &document, value) != HOLDS_VALUE or value.failure != OK:
+        return value.failure
+    cdef size_t key_size = identifier_key(item.id, item.header.id_size, writer.key)
+    return entry_add(&writer.tables.database, rule, value, writer.key, key_size, &is_shared)

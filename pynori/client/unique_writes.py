@@ -1,0 +1,99 @@
+"""Decides whether the writes of a client can leave unique rules to the database's writer, or have to reserve values.
+
+The client first assumes that they can. Each write says in its *marks* what it has assumed, and a node refuses it if
+that is not enough. The client then reads the rules again. A database without rules, or with one writer, thus needs no
+further request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple, TypeVar
+
+import msgspec
+
+from pynori import limits
+from pynori.api import unique
+from pynori.api.backend import Backend, Transaction
+from pynori.api.records import ReceivedResult
+from pynori.client.http import database_path
+from pynori.client.node import Call, NoAnswer
+from pynori.client.router import Router
+from pynori.documents.unique_rules import UniqueRule, UniqueState, marks_of, rules_of
+from pynori.documents.wire import RESERVED_MARK, WRITER_MARK
+from pynori.errors import IndexDoesNotExist, PreconditionFailed, RouteNotFound
+from pynori.runtime.scheduling import threads
+
+T = TypeVar("T")
+_WAITS_MS: Final = (0, 10, 30, 100, 300, 1_000, 3_000)  # between attempts, while a node opens the index of a rule
+
+
+class Duties(NamedTuple):
+    """The rules under which the client reserves values, and the marks that say so."""
+
+    rules: Sequence[UniqueRule] = ()
+    marks: str = WRITER_MARK
+
+
+class UniqueWrites:
+    """What one client knows of the unique rules of its database. Any thread may use it."""
+
+    def __init__(self, router: Router, backend: Backend) -> None:
+        self._router = router
+        self._database = backend.name
+        self._backend = backend
+        self._duties = Duties()
+
+    def read_rules(self) -> list[UniqueRule]:
+        state = self._read_state()
+        self._duties = Duties() if state.has_one_writer else Duties(state.rules, "-".join([WRITER_MARK, *state.marks]))
+        return state.rules
+
+    def _read_state(self) -> UniqueState:
+        try:
+            reply, _ = self._router.send(Call("GET", database_path(self._database, "/unique")))
+            if reply.status == 200:
+                return msgspec.json.decode(reply.body, type=UniqueState)
+        except RouteNotFound:  # The writer of version 0.3.0 enforces no rules.
+            pass
+        indexes = self._backend.indexes()
+        return UniqueState(rules_of(indexes), marks_of(index["Name"] for index in indexes), has_one_writer=False)
+
+    def with_duties(self, attempt: Callable[[Duties], T]) -> T:
+        """Call `attempt`, and again with new duties for as long as the node finds them outdated."""
+        for wait_ms in _WAITS_MS:
+            with suppress(PreconditionFailed, IndexDoesNotExist):
+                return attempt(self._duties)
+            threads.sleep(wait_ms)
+            self.read_rules()
+        return attempt(self._duties)
+
+    def write(self, transaction: Transaction, send: Callable[[str], list[ReceivedResult]]) -> list[ReceivedResult]:
+        """Call `send` with the marks for a transaction, while its values are reserved if they need to be."""
+
+        def attempt(duties: Duties) -> list[ReceivedResult]:
+            if not duties.rules:
+                return send(duties.marks)
+            from pynori.client.reservations import write_reserved
+            from pynori.client.unique_checks import claims_of
+
+            if not (claims := claims_of(self._backend, duties.rules, transaction)):
+                return send(duties.marks)
+            marks = f"{duties.marks}-{RESERVED_MARK}"
+            return write_reserved(self._router, self._backend, transaction, claims, lambda: send(marks))
+
+        return self.with_duties(attempt)
+
+    def declare(self, rule: UniqueRule) -> None:
+        """Create the index of a rule, and wait until all nodes that respond have it."""
+        if (name := unique.declare(self._backend, rule)) is None:
+            return
+        call = Call("GET", database_path(self._database, "/indexes", {"name": name}))
+        for node in [node for node in self._router.nodes if not node.has_failed]:
+            with suppress(NoAnswer):
+                for wait_ms in _WAITS_MS:
+                    threads.sleep(wait_ms)
+                    if node.send(call, limits.NODE_CONNECT_MS).status != 404:
+                        break
+        self.read_rules()

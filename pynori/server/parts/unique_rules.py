@@ -1,0 +1,84 @@
+"""Gives the unique rules of a database's record to its writer, and reports the duplicates that exist nevertheless.
+
+The writer of a shard gets none. It sees only some of the documents, and must not refuse its part of a batch that the
+other shards have committed.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing, suppress
+
+import msgspec
+from pynori_core.documents import Batch, key_of, now_ticks
+from pynori_core.writer import CollectionFilter, first_duplicate
+
+from pynori.cluster.model.records import instances
+from pynori.documents.database import Database
+from pynori.documents.time_rules import EXPIRATION
+from pynori.documents.unique_rules import UniqueRule, UniqueState, marks_of, rules_of
+from pynori.errors import PynoriError, with_our_errors
+from pynori.parts import expiration
+from pynori.parts.part import Part, Record
+from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.scheduling.tasks import Tasks
+
+_ADVICE = "List all of them with Collection.duplicates() in Python, and change or delete the extra documents."
+
+
+class DatabaseUniqueRules(Part):
+    """The rules of one instance. Belongs to its event loop."""
+
+    def __init__(self, database: Database, record: Record) -> None:
+        self._database = database
+        self._enforced: list[UniqueRule] | None = None
+        self._tasks = Tasks()
+        self.follow(record)  # before any write, since the files may have the rules of another time
+
+    def follow(self, record: Record) -> None:
+        indexes = record.get("Indexes") or {}
+        self.rules = rules_of(indexes.values())
+        self.marks = marks_of(indexes)
+        self._is_replicated = len(instances(record)) > 1
+        self._expires = EXPIRATION in expiration.rules_of(record)
+        enforced = self.rules if self._database.options.buckets is None else []
+        if enforced == self._enforced:
+            return
+        self._database.enforce_unique(enforced)
+        self._enforced = enforced
+        self._collections = CollectionFilter({key_of(rule.collection) for rule in enforced})
+        if enforced:
+            self._tasks.start(f"unique rules of {self._database.name}", self._adopt())
+
+    async def _adopt(self) -> None:
+        """Have the writer read the documents of a new rule now, so that duplicates are reported without a write."""
+        with suppress(PynoriError):  # The next write tries again, and gets the error.
+            await self._database.finish_writes()
+
+    @property
+    def has_one_writer(self) -> bool:
+        """Whether this instance's writer sees every write of the database before it is acknowledged."""
+        return not self._is_replicated and self._database.neighbours is None
+
+    def state(self) -> UniqueState:
+        return UniqueState(self.rules, self.marks, self.has_one_writer)
+
+    def apply_to(self, batch: Batch) -> bool:
+        """Return whether a batch puts a document into a collection whose rules the writer enforces."""
+        return bool(self._enforced) and self._collections.size_bytes(batch) > 0
+
+    def problems(self) -> list[Problem]:
+        with suppress(PynoriError):  # A database reports its own failure.
+            return [problem for rule in self._enforced or () if (problem := self._problem_of(rule)) is not None]
+        return []
+
+    @with_our_errors
+    def _problem_of(self, rule: UniqueRule) -> Problem | None:
+        with closing(self._database.snapshot()) as snapshot:
+            ids = first_duplicate(snapshot, msgspec.json.encode(rule.for_writer()), now_ticks() if self._expires else 0)
+        if ids is None:
+            return None
+        text = f"the rule '{rule.name}' has duplicates, such as the documents '{ids[0]}' and '{ids[1]}'"
+        return Problem(f"duplicates/{rule.name}", text, _ADVICE, severity=Severity.HINT)
+
+    async def close(self) -> None:
+        await self._tasks.cancel()

@@ -1,0 +1,185 @@
+"""The writer enforces unique rules for every client, and agrees with a model of them."""
+
+import json
+import random
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+
+import pytest
+from pynori_core.documents import Batch
+from pynori_core.tools import backup_records, check
+
+import pynori
+from pynori.api.document import members_of
+from pynori.api.unique_values import value_of
+from pynori.client.http import HttpClient, RequestFailed
+from pynori.documents.unique_rules import UniqueRule
+from pynori.errors import DuplicateValue, InvalidArgument
+from tests.waiting import wait_until
+
+USERS = {"@metadata": {"@collection": "Users"}}
+TAKEN = {"email": "ada", **USERS}
+PUT = {"Type": "PUT", "Id": "users/3", "Document": TAKEN}
+SIMPLE_SCRIPT = {"Script": "this.email = 'ada'"}
+REPLACEMENT = {"Operations": [{"op": "replace", "path": "/email", "value": "ada"}]}
+REQUESTS = {
+    "put": ("PUT", "/docs?id=users/3", TAKEN),
+    "put with a new id": ("PUT", "/docs?id=users/", TAKEN),
+    "batch": ("POST", "/bulk_docs", {"Commands": [{**PUT, "Id": "users/4", "Document": USERS}, PUT]}),
+    "identity": ("POST", "/bulk_docs", {"Commands": [{**PUT, "Id": "people|"}]}),
+    "cluster-wide": ("POST", "/bulk_docs", {"Commands": [PUT], "TransactionMode": "ClusterWide"}),
+    "cluster-wide without guards": (
+        "POST",
+        "/bulk_docs?disableAtomicDocumentWrites=true",
+        {"Commands": [PUT], "TransactionMode": "ClusterWide"},
+    ),
+    "native patch": ("POST", "/bulk_docs", {"Commands": [{"Type": "PATCH", "Id": "users/2", "Patch": SIMPLE_SCRIPT}]}),
+    "script": ("PATCH", "/docs?id=users/2", {"Patch": {"Script": f"put('users/3', {json.dumps(TAKEN)})"}}),
+    "JSON patch": ("PATCH", "/json-patch?id=users/2", REPLACEMENT),
+    "bulk insert": ("POST", "/bulk_insert?id=1", [PUT]),
+}
+SCALARS = """
+    1 1.0 10e-1 0.1e1 -1 0 -0 0.0 0e9 100 1e2 1E+2 0.10 1e-1 12345678901234567890123 1.2345678901234567890123e22
+    12345678901234567890124 9007199254740993 9007199254740992.0 true false null "1" "true" "" "a" "A" "\\u0061" "ä" "Ä"
+    "İ" "i" "2026-03-01" "2026-03-01T00:00:00" "2026-03-01T00:00:00Z" "2026-03-01T02:00+02:00" "2026-02-30T00:00:00Z"
+    "2026-02-28T19:00:00.000-0500" "2026-03-01T00:00:00.0000001Z" "2026-03-01T00:00:00.000001Z"
+""".split()  # noqa: SIM905
+
+
+def send(server, db, method, path, body):
+    with HttpClient(server.url) as client:
+        return client.call(method, f"/databases/{db.name}{path}", body)
+
+
+def entries(db):
+    with closing(db.backend.snapshot()) as snapshot:
+        return [key for key, _ in backup_records(snapshot, False, b"unique/", 10**6) if key.startswith(b"unique/")]
+
+
+@pytest.mark.parametrize("sent", REQUESTS.values(), ids=REQUESTS)
+def test_a_rule_binds_every_request(server, url, sent):
+    with pynori.open(url) as db:
+        users = db.collection("Users", unique=["email"])
+        users.put({"email": "ada"}, id=1)
+        users.put({"email": "bob"}, id=2)
+        with pytest.raises(RequestFailed, match=r"document 'users/1' already has \(rule 'Unique/Users/email'") as error:
+            send(server, db, *sent)
+        assert error.value.status == 409
+        assert [user["email"] for user in users] == ["ada", "bob"]
+        users.delete(1)
+        send(server, db, sent[0], sent[1].replace("insert?id=1", "insert?id=2"), sent[2])
+        assert users.count("email = 'ada'") == 1
+
+
+def test_cluster_wide_and_ordinary_writes_never_share_a_value(server, url):
+    with pynori.open(url) as db, pynori.open(url, cluster_wide=True) as strong:
+        users = db.collection("Users", unique=["email"])
+
+        def take(number):
+            user = {"email": number // 3, **USERS}
+            batch = {"Commands": [{**PUT, "Id": f"users/{number}", "Document": user}], "TransactionMode": "ClusterWide"}
+            with suppress(DuplicateValue, RequestFailed):
+                if number % 3 == 0:
+                    send(server, db, "POST", "/bulk_docs", batch)
+                else:
+                    (strong if number % 3 == 1 else db).put(f"users/{number}", user)
+
+        with ThreadPoolExecutor(6) as pool:
+            list(pool.map(take, range(150)))
+        assert sorted(user["email"] for user in users) == list(range(50))
+
+
+def test_a_unique_put_is_one_request(url, requests_of):
+    with pynori.open(url) as db:
+        users = db.collection("Users", unique=["email"])
+        users.put({"email": "ada"})
+        sent = requests_of(db)
+        users.put({"email": "bob"})
+        assert sent == ["bulk_docs"]
+
+
+def test_health_reports_earlier_duplicates_until_they_are_gone(server, url):
+    with pynori.open(url) as db, HttpClient(server.url) as client:
+        first, second = db.collection("Users").put_many([{"email": "ada"}] * 2)
+        users = db.collection("Users", unique=["email"])
+        wait_until(lambda: f"'{first}' and '{second}'" in json.dumps(client.get_json("/health")))
+        send(server, db, "PUT", f"/docs?id={first}", {**TAKEN, "visits": 1})
+        users.delete(second)
+        wait_until(lambda: "duplicates" not in json.dumps(client.get_json("/health")))
+
+
+@pytest.mark.parametrize("options", [{}, {"ignores_case": True}, {"time_paths": frozenset({("v",)})}])
+def test_the_writer_and_the_client_agree_on_equal_values(memory, options):
+    rule = UniqueRule("Rows", (("v",),), **options)
+    memory.backend.declare_rule(rule)
+    owners = {}
+    for number, scalar in enumerate(SCALARS):
+        id = f"rows/{number}"
+        body = f'{{"v":{scalar},"@metadata":{{"@collection":"Rows"}}}}'.encode()
+        try:
+            owner = memory.put(id, body).id
+        except DuplicateValue as error:
+            owner = error.document_id
+        assert owner == owners.setdefault(value_of(rule, members_of(body)) or id, id), scalar
+    assert 20 < len(owners) < len(SCALARS) - 10
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_random_batches_are_refused_exactly_if_they_leave_a_duplicate(tmp_path, seed):
+    rand = random.Random(seed)
+    stored = {}
+    for _ in range(3):
+        with pynori.open(tmp_path / "db") as db:
+            rows = db.collection("Rows", unique=[("a", "b")])
+            for _ in range(150):
+                after = dict(stored)
+                batch = db.batch()
+                for _ in range(rand.randint(1, 4)):
+                    id = f"rows/{rand.randrange(12)}"
+                    if rand.random() < 0.2:
+                        after.pop(id, None)
+                        batch.delete(id)
+                    else:
+                        after[id] = {"a": rand.choice(["", "x", "xx", None]), "b": rand.choice(["", "x", "xx"])}
+                        rows.put(after[id], id=id, batch=batch)
+                values = [tuple(row.values()) for row in after.values() if row["a"] is not None]
+                if len(values) == len(set(values)):
+                    batch.commit()
+                    stored = after
+                    assert len(entries(db)) <= len(values) + 1  # with the position of the rule
+                else:
+                    with pytest.raises(DuplicateValue):
+                        batch.commit()
+                assert {row.id: dict(row) for row in rows} == stored
+    assert check(tmp_path / "db") == []
+
+
+def test_a_rule_is_built_and_dropped_in_several_steps(memory):
+    for start in range(0, 270_000, 90_000):
+        batch = Batch()
+        for number in range(start, start + 90_000):
+            batch.put(f"r/{number}", b'{"n":%d,"@metadata":{"@collection":"Rows"}}' % number)
+        memory.backend.execute(batch)
+    rows = memory.collection("Rows", unique=["n"])
+    for number in (0, 262_142, 262_143, 262_144, 269_999):
+        with pytest.raises(DuplicateValue, match=f"'r/{number}'"):
+            rows.put({"n": number})
+    memory.delete_index("Unique/Rows/n")
+    assert entries(memory) == []
+
+
+def test_a_list_is_refused_unless_it_was_there_before_the_rule(db):
+    old = db.collection("Rows").put({"login": [{"name": "a"}]})
+    rows = db.collection("Rows", unique=["login.name"])
+    assert rows.update(old, n=1)["n"] == 1
+    for login in ([{"name": "b"}], {"name": ["b"]}, {"name": {}}):
+        with pytest.raises(InvalidArgument, match=r"'login\.name' must hold a string or a number"):
+            rows.put({"login": login})
+
+
+def test_a_patch_by_query_stops_at_a_duplicate(db):
+    users = db.collection("Users", unique=["email"])
+    users.put_many({"email": number} for number in range(3))
+    with pytest.raises(pynori.errors.PynoriError, match="email must be unique"):
+        db.backend.operations.change_matching(b'{"Query":"from Users update { this.email = 7 }"}', True)
+    assert users.duplicates() == []
