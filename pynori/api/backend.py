@@ -17,7 +17,7 @@ import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
@@ -44,6 +44,7 @@ from pynori.runtime.time.backoff import Backoff
 if TYPE_CHECKING:
     from pynori_core.documents import Batch
 
+    from pynori.documents.edits import Edit
     from pynori.documents.guards import Guards, PrecedenceRequest
     from pynori.documents.statistics import DatabaseStatistics
     from pynori.documents.unique_rules import UniqueRule
@@ -173,6 +174,15 @@ class Query(msgspec.Struct, frozen=True, tag=True):
 
 
 Question = Load | Query
+
+
+class Edited(NamedTuple):
+    """The result of an edit. If it was for one match and has updated it, `written` and `json` are that version."""
+
+    match_count: int = 0
+    written: Written | None = None
+    json: bytes = b""
+    stale_index: str = ""  # Nothing was done, because this index has not caught up in time.
 
 
 class Operations(Protocol):
@@ -376,6 +386,19 @@ class Backend(ABC):
 
     @abstractmethod
     def end_precedence(self, id: str) -> None: ...
+
+    @property
+    def takes_edits(self) -> bool:
+        """Whether it is worth calling `edit`."""
+        return False
+
+    def edit(self, edit: Edit) -> Edited | None:
+        """Have the writer carry out an edit exactly once. Return None if it is declined, and nothing is written."""
+        return None
+
+    def new_write_id(self) -> str | None:
+        """Return a `@write-id`, if the writes of this backend have one."""
+        return None
 
     def transaction(self, checks: dict[str, str] | None = None) -> Transaction:
         return Transaction(checks=checks)

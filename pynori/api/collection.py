@@ -18,7 +18,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from pynori import limits
-from pynori.api import frameworks, queries
+from pynori.api import edits, frameworks, queries
 from pynori.api.backend import Command, Transaction
 from pynori.api.batch import Batch
 from pynori.api.connected import Connected, running_transactions
@@ -422,9 +422,14 @@ class Collection(Generic[T]):
             return self._increment_here(id, amounts)
         self._database.refuse_in_transaction(self.documents.ids_for(id))
         self._database.declare()
-        numbers = [(name, amount.real, default or 0) for name, amount, default in steps]
-        for each in self.documents.ids_for(id):
-            stored = self._database.backend.increment(each, self.name, numbers)  # type: ignore[arg-type]
+        numbers: Any = [(name, amount.real, default or 0) for name, amount, default in steps]
+        ids = self.documents.ids_for(id)
+        if (edited := edits.increment(self._database, self.name, ids, numbers)) is not None:
+            if edited.written is None:
+                raise self.documents.missing(id)
+            return self.documents.object_of(edited.written, edited.json)
+        for each in ids:
+            stored = self._database.backend.increment(each, self.name, numbers)
             if stored is not None and self.documents.holds(stored):
                 return self.model.read(stored)
         raise self.documents.missing(id)
@@ -446,6 +451,10 @@ class Collection(Generic[T]):
 
     def delete(self, id: Key, *, expected_change_vector: str | None = None, batch: Batch | None = None) -> bool:
         """Delete a document, and return whether it existed. The keywords are those of `put`."""
+        if batch is None and expected_change_vector is None:
+            edited = edits.delete(self._database, self.name, self.documents.ids_for(id))
+            if edited is not None:
+                return edited.match_count > 0
         command = Command(self.documents.existing_id(id, is_for_write=True), None, expected_change_vector)
         stored = self._database.backend.head(command.id)
         if stored is not None and folded(stored.collection) != folded(self.name):

@@ -19,11 +19,12 @@ from uuid import UUID
 import msgspec
 
 from pynori import limits
-from pynori.api import queries
-from pynori.api.backend import Command, Load
+from pynori.api import edits, queries
+from pynori.api.backend import Command, Edited, Load
 from pynori.api.computed import are_plain
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA, Document, Members, body_of, members_of, stored_members
+from pynori.api.edit_types import NeedsClient
 from pynori.api.mapping.merging import Baseline, merged_members
 from pynori.api.mapping.shapes import shape_of
 from pynori.api.models import DICTS, Key, Model
@@ -31,6 +32,7 @@ from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument
 from pynori.api.results import Results, fresh_answer, read_answer, received
 from pynori.api.values import to_json
+from pynori.documents.edits import Plan
 from pynori.documents.numbers import id_prefix
 from pynori.errors import DocumentDoesNotExist, InvalidArgument, InvalidJson
 
@@ -256,9 +258,10 @@ class Documents(Generic[T]):
         fields: Mapping[str, Any],
         expected: str | None = None,
     ) -> tuple[Written, bytes]:
-        """Read a document, change it with `changed`, and write it. Return the result of the write and the new JSON.
+        """Change a document, and return the result of the write and the new JSON.
 
-        Unless a change vector is `expected`, this is repeated if another write intervenes.
+        Unless the writer can do that by itself, the document is read, passed through `changed`, and written. Without an
+        `expected` change vector, this is repeated if another write intervenes.
         """
         if isinstance(change, Mapping):
             fields = {**change, **fields}
@@ -266,6 +269,10 @@ class Documents(Generic[T]):
         elif change is not None and not callable(change):
             raise InvalidArgument(f"update() expects a function or a dict of fields, got {change!r:.60}")
         assignments, fields = self.divided(fields)
+        if change is None and expected is None and (edited := self._edit(key, assignments, fields)) is not None:
+            if edited.written is None:
+                raise self.missing(key)
+            return edited.written, edited.json
 
         def attempt() -> tuple[Written, bytes]:
             stored = self.required(key)
@@ -274,6 +281,24 @@ class Documents(Generic[T]):
             return self.database.put(command), body
 
         return attempt() if expected is not None else self.database.backend.retried(self.id_of(key), attempt)
+
+    def _edit(self, key: Key, assignments: Assignments | None, fields: Mapping[str, Any]) -> Edited | None:
+        if not edits.are_possible(self.database):
+            return None
+        try:
+            plan = self.update_plan(assignments, fields)
+        except NeedsClient:
+            return None
+        plan.rewrites = True
+        return edits.send(self.database, self.name, plan, ids=list(self.ids_for(key)))
+
+    def update_plan(self, assignments: Assignments | None, fields: Mapping[str, Any]) -> Plan:
+        """Return the writer's plan for a result of `divided`. Raises NeedsClient."""
+        if assignments is None:
+            return edits.update_plan(self.model, fields)
+        from pynori.api.querying.edit_plans import assignments_plan
+
+        return assignments_plan(self.model, assignments)
 
     def divided(self, fields: Mapping[Any, Any]) -> tuple[Assignments | None, Mapping[str, Any]]:
         """Prepare the new values of an update for `changed`.

@@ -50,11 +50,15 @@ def fresh_answer(text: bytes, options: Options) -> Answer:
     """Parse the response to a query. Raises RequestTimeout if its index was stale and the options do not allow that."""
     answer = read_answer(text)
     if answer.is_stale and not options.allow_stale:
-        raise RequestTimeout(
-            f"the index '{answer.index_name}' is still stale after {options.timeout:g} s. Retry, or open the "
-            "database with a longer timeout or with allow_stale=True."
-        )
+        raise stale_index_error(answer.index_name, options)
     return answer
+
+
+def stale_index_error(name: str | None, options: Options) -> RequestTimeout:
+    return RequestTimeout(
+        f"the index '{name}' is still stale after {options.timeout:g} s. Retry, or open the database with a longer "
+        "timeout or with allow_stale=True."
+    )
 
 
 def received(text: msgspec.Raw) -> ReceivedDocument | None:

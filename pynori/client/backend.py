@@ -20,7 +20,7 @@ from urllib.parse import urlencode
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Amounts, Backend, Command, Load, Query, Question, Transaction
+from pynori.api.backend import Amounts, Backend, Command, Edited, Load, Query, Question, Transaction
 from pynori.api.connected import running_transactions
 from pynori.api.database import Database
 from pynori.api.document import WRITE_ID, Document
@@ -32,12 +32,14 @@ from pynori.api.snapshot import Scan, check_scan
 from pynori.client import writes
 from pynori.client.cache import Cache
 from pynori.client.discovery import read_addresses
+from pynori.client.edits import ServerEdits
 from pynori.client.http import database_path, with_query
 from pynori.client.ids import ServerIds
 from pynori.client.node import Call, NoAnswer, Reply
 from pynori.client.operations import ServerOperations
 from pynori.client.router import Router
 from pynori.client.unique_writes import Duties, UniqueWrites
+from pynori.documents.edits import Edit
 from pynori.documents.guards import Guards, PrecedenceRequest
 from pynori.documents.unique_rules import UniqueRule
 from pynori.documents.wire import KNOWN_INDEX_FIELD, LATEST_INDEX, STAMP_FIELD, ChangePage
@@ -92,6 +94,7 @@ class ServerBackend(Backend):
         if options.cluster_wide:
             self.batch_size_bytes = CLUSTER_WIDE_BATCH_SIZE_BYTES
         self._cache = Cache(self.router, options.cache, self.changes_after)
+        self._edits = ServerEdits(self.router, self.name)
         self._unique = UniqueWrites(self.router, self)
         self._loses_stamps: bool | None = None  # None until a stamp has been missing
         self._ids = ServerIds(self.router, self.name)
@@ -332,6 +335,20 @@ class ServerBackend(Backend):
     def write(self, transaction: Transaction) -> list[ReceivedResult]:
         self.router.check_open()
         return self._unique.write(transaction, partial(self._write, transaction))
+
+    @property
+    def takes_edits(self) -> bool:
+        return self._edits.are_possible
+
+    def edit(self, edit: Edit) -> Edited | None:
+        self.router.check_open()
+        try:
+            return self._edits.send(edit)
+        finally:
+            self._cache.note_change()
+
+    def new_write_id(self) -> str:
+        return writes.new_write_id()
 
     def unique_rules(self) -> list[UniqueRule]:
         return self._unique.read_rules()

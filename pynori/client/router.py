@@ -240,6 +240,10 @@ class Router:
         """Return the node that the next request tries first."""
         return self._order(is_balanced=False)[0]
 
+    @property
+    def is_sharded(self) -> bool:
+        return self._shards is not None
+
     def shard_of(self, id: str) -> Shard | None:
         """Return the shard that holds a document, if the database is sharded."""
         shards = self._shards

@@ -23,7 +23,7 @@ from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -67,6 +67,8 @@ _TIMEOUT_PARTS = 3  # A write may spend one of them waiting for transactions.
 _now_ms = SystemClock().monotonic_ms
 _decode = msgspec.json.Decoder(float_hook=msgspec.Raw).decode  # a returned document keeps its digits
 _random_bytes = SystemRand().random_bytes
+T = TypeVar("T")
+Read = Callable[[Router, Node, Reply], T]
 Send = Callable[[list[Command]], list[ReceivedResult]]
 
 
@@ -116,9 +118,24 @@ def write(
             return send(commands)
         except _Lost as error:
             lost = error
-        results = _recover_results(router, database, commands, known_versions, lost, send if can_be_read else None)
+        by_documents = partial(_recover_by_documents, router, database, commands, known_versions, lost, send)
+        has_whole_ids = all(isinstance(command, Command) and not command.id.endswith("/") for command in commands)
+        results = _recover(router, database, lost, _results, by_documents if can_be_read and has_whole_ids else None)
         if results is not None:
             return results
+    raise NodesNotReachable(f"the write is not stored, because no attempt reached a node: {lost.reason}")
+
+
+def post(router: Router, database: str, route: str, body: bytes, wait_ms: int, read: Read[T]) -> T:
+    """As `write`, for another route that takes a request id. `read` gives the result for its response."""
+    for _ in range(limits.WRITE_TRIES_MAX + 1):
+        try:
+            reply, node = _post_once(router, database_path(database, route), [], body, wait_ms, "")
+            return read(router, node, reply)
+        except _Lost as error:
+            lost = error
+        if (result := _recover(router, database, lost, read, None)) is not None:
+            return result
     raise NodesNotReachable(f"the write is not stored, because no attempt reached a node: {lost.reason}")
 
 
@@ -158,16 +175,15 @@ def _replicas_query(router: Router) -> str:
     return f"waitForReplicasTimeout={timeout}&numberOfReplicasToWaitFor={count}"
 
 
-def _recover_results(
-    router: Router, database: str, commands: list[Command], known: Counts, lost: _Lost, send: Send | None
-) -> list[ReceivedResult] | None:
+def _recover(
+    router: Router, database: str, lost: _Lost, read: Read[T], by_documents: Callable[[], T | None] | None
+) -> T | None:
     """Find out what became of a write whose response was lost, and return its results.
 
-    None means that it is not stored and never will be. `known` covers versions that existed before the write. `send`
-    sends commands again; it is None if reading the documents cannot reveal the outcome.
+    None means that it is not stored and never will be. `by_documents` is None if reading the documents cannot reveal
+    the outcome.
     """
     deadline_ms = _now_ms() + min(router.options.timeout_ms, limits.OUTCOME_WAIT_MS)
-    can_be_read = all(isinstance(command, Command) and not command.id.endswith("/") for command in commands)
     while True:
         # Ask the node that got the write first, but last if it may still be running the write. Failed nodes follow
         # the healthy ones.
@@ -177,16 +193,16 @@ def _recover_results(
             if outcome == NOT_STORED:
                 return None
             lost.is_stored = lost.is_stored or outcome in (STORED, ELSEWHERE)
-            if outcome == STORED and (results := _fetch_results(router, node, lost)) is not None:
+            if outcome == STORED and (results := _fetch_results(router, node, lost, read)) is not None:
                 return results
         awaits_node_with_result = lost.is_stored and lost.request_id
-        if send is not None and can_be_read and not awaits_node_with_result:
-            can_be_read = False  # The documents are tried only once.
+        if by_documents is not None and not awaits_node_with_result:
             try:
-                if results := _recover_by_documents(router, database, commands, known, lost, send):
+                if results := by_documents():
                     return results
             except PynoriError as error:
                 lost.reason += f". Then: {error}"
+            by_documents = None  # They are tried only once.
         if not lost.request_id or _now_ms() >= deadline_ms or router.closed.wait(limits.NODE_PROBE_MS / 1_000):
             break
     if lost.is_stored:
@@ -207,12 +223,12 @@ def _ask_outcome(router: Router, database: str, node: Node, request_id: str) -> 
         return UNKNOWN
 
 
-def _fetch_results(router: Router, node: Node, lost: _Lost) -> list[ReceivedResult] | None:
+def _fetch_results(router: Router, node: Node, lost: _Lost, read: Read[T]) -> T | None:
     """Repeat the request at a node that has its results, and return them; None if that fails."""
     with suppress(NoAnswer):
         reply = router.exchange(node, lost.call, {})
         if reply.status < 300:
-            return _results(router, node, reply)
+            return read(router, node, reply)
         if isinstance(error := reply.error(), TimeoutExpired):  # replicas lack it, or its results were too large
             lost.request_id, lost.reason = "", str(error)
     return None
@@ -221,7 +237,10 @@ def _fetch_results(router: Router, node: Node, lost: _Lost) -> list[ReceivedResu
 def _recover_by_documents(
     router: Router, database: str, commands: list[Command], known: Counts, lost: _Lost, send: Send
 ) -> list[ReceivedResult] | None:
-    """Return the results if the documents show the write, or if it can safely be sent again; otherwise None."""
+    """Return the results if the documents show the write, or if it can safely be sent again; otherwise None.
+
+    `known` covers versions that existed before the write.
+    """
     for _ in range(limits.WRITE_TRIES_MAX):
         # Read the versions before the documents. If the first attempt arrives meanwhile, the documents then either show
         # it, or it makes the second attempt fail.
@@ -295,10 +314,7 @@ def _send(
     unique: str,
     commands: list[Command],
 ) -> list[ReceivedResult]:
-    """Send the commands as one batch, and raise _Lost if its outcome is unknown.
-
-    If the load is so high that every request id expires on its way, the last try is sent without one.
-    """
+    """Send the commands as one batch, and raise _Lost if its outcome is unknown."""
     shapes = [shape_of(command) if isinstance(command, Command) else command for command in commands]
     body = msgspec.json.encode({"Commands": check_commands(checks, guards) + shapes})
     path, query_parts = database_path(database, "/bulk_docs"), [f"{UNIQUE_KEY}={unique}"] if unique else []
@@ -306,9 +322,19 @@ def _send(
     if wait_ms:
         query_parts.append(_replicas_query(router))
     query_parts.append(f"{PATIENCE_KEY}={patience_ms(router)}")
+    reply, node = _post_once(router, path, query_parts, body, wait_ms, first_id(shapes, checks))
+    return _results(router, node, reply)
+
+
+def _post_once(
+    router: Router, path: str, query_parts: list[str], body: bytes, wait_ms: int, document_id: str
+) -> tuple[Reply, Node]:
+    """Send a write with a request id, and raise _Lost if its outcome is unknown.
+
+    If the load is so high that every request id expires on its way, the last try is sent without one.
+    """
     attempts: list[tuple[Node, Call, str]] = []
     expired_count = 0
-    document_id = first_id(shapes, checks)
 
     def call_for(node: Node) -> Call:
         ticket = router.ticket_of(node, document_id) if expired_count < limits.WRITE_TRIES_MAX else ""
@@ -321,7 +347,7 @@ def _send(
 
     while True:
         try:
-            reply, node = router.send(call_for, is_once=True, document_id=document_id)
+            return router.send(call_for, is_once=True, document_id=document_id)
         except NoAnswer as error:
             raise _Lost(*attempts[-1], str(error), error.is_pending) from error
         except OutcomeNotKnown as error:  # from a node that is stopping; the others may have the result
@@ -329,8 +355,6 @@ def _send(
         except RequestIdExpired:
             (router.shard_of(document_id) or attempts[-1][0]).ticket = None
             expired_count += 1
-        else:
-            return _results(router, node, reply)
 
 
 def patience_ms(router: Router) -> int:

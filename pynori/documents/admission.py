@@ -25,7 +25,15 @@ from pynori.documents.locks import Lock, Locks
 from pynori.documents.other_shards import Neighbours
 from pynori.documents.precedence import Entry, PrecedenceQueue
 from pynori.documents.validation import Schemas
-from pynori.errors import DatabaseClosed, DiskFull, NotSupportedInSharding, PynoriError, from_engine, with_our_errors
+from pynori.errors import (
+    DatabaseClosed,
+    DiskFull,
+    EditDeclined,
+    NotSupportedInSharding,
+    PynoriError,
+    from_engine,
+    with_our_errors,
+)
 from pynori.runtime.threadsafe.locking import OwningThread
 from pynori.schemas.child import SchemaChild
 from pynori.schemas.schema import Schema
@@ -278,6 +286,19 @@ class WriteAdmission:
             await self._database.locks.wait_until_free(Lock(batch))
         self.check_takes_guards()
         return await self.submit_here(batch, is_accepted=False, timestamp=0)
+
+    # ---- edits
+
+    def submit_edit(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
+        """Write an edit, or raise EditDeclined if anything but the precedence of a transaction holds it back."""
+        if self._precedence.entries and (entry := self._precedence.enter_if_blocked(batch)):
+            return self._submit_behind(entry, partial(self._submit_edit_now, batch))
+        return self._submit_edit_now(batch)
+
+    def _submit_edit_now(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
+        if self._database.neighbours is not None or self._is_held_back(batch, False):
+            raise EditDeclined("a document is locked, or the database has shards")
+        return self.submit_here(batch, is_accepted=False, timestamp=0)
 
     # ---- batches of a single command, whose futures get one result instead of a list
 

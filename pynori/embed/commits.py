@@ -6,14 +6,15 @@ loop.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Callable
+from typing import TYPE_CHECKING, TypeVar
 
 from pynori_core.documents import Batch
 
 from pynori.documents.database import Database, barrier_batch
 from pynori.documents.guards import Guards, PrecedenceRequest
 from pynori.documents.precedence import Entry
+from pynori.embed.steps import result_of
 from pynori.queries.serializable import AddGuards, Committer
 
 if TYPE_CHECKING:
@@ -35,10 +36,10 @@ class EmbeddedCommitter(Committer):
         async def write(add_guards: AddGuards) -> T:
             return execute(add_guards(batch))
 
-        return _result_of(self.commit(guards, batch, write))
+        return result_of(self.commit(guards, batch, write))
 
     def give_precedence_now(self, request: PrecedenceRequest) -> str:
-        return _result_of(self.give_precedence(request))
+        return result_of(self.give_precedence(request))
 
     async def _wait(self, entry: Entry, wait_ms: int | None = None) -> None:
         self._queue.block(entry, wait_ms)
@@ -51,13 +52,3 @@ class EmbeddedCommitter(Committer):
 
     async def _finish_writes(self) -> None:
         self._database.execute(barrier_batch())
-
-
-def _result_of(steps: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine that never suspends."""
-    try:
-        steps.send(None)
-    except StopIteration as end:
-        result: T = end.value
-        return result
-    raise AssertionError("the steps of an embedded commit block instead of suspending")

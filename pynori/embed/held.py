@@ -36,14 +36,16 @@ from pynori_core.documents import (
 from pynori_core.writer import DocumentWriter
 
 from pynori import limits
-from pynori.api.backend import Backend, Command, Load, Query, Question, Transaction
+from pynori.api.backend import Backend, Command, Edited, Load, Query, Question, Transaction
 from pynori.api.options import Options
 from pynori.api.snapshot import sizes
 from pynori.api.unique import declare
+from pynori.documents.edits import Edit
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.unique_rules import UniqueRule, encode_rules
 from pynori.documents.watching import changes_after
 from pynori.documents.wire import UNIQUE_PREFIX, ChangePage
+from pynori.embed.edits import EmbeddedEditor
 from pynori.embed.ids import NewIds
 from pynori.embed.operations import HeldOperations
 from pynori.embed.startup import many_imports
@@ -325,6 +327,19 @@ class Held(Backend):
             return write()
         finally:
             queue.leave(entry)
+
+    @property
+    def takes_edits(self) -> bool:
+        return True
+
+    def edit(self, edit: Edit) -> Edited | None:
+        return EmbeddedEditor(self._answer, self._execute_in_turn).run_now(edit)
+
+    def _answer(self, body: bytes) -> bytes:
+        return self.ask([Query(body)])[0]
+
+    def _execute_in_turn(self, batch: Batch) -> list[CommandResult]:
+        return self.after_transactions(batch, lambda: self.execute(batch))
 
     def delete_expired(self, versions: Sequence[Stored]) -> None:
         """Delete without waiting for transactions, because the caller may be the commit of one."""

@@ -24,7 +24,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Amounts, Backend, Command, Operations, Query, Question, Transaction
+from pynori.api.backend import Amounts, Backend, Command, Edited, Operations, Query, Question, Transaction
 from pynori.api.cancellation import on_cancel
 from pynori.api.document import Document
 from pynori.api.options import Options
@@ -32,6 +32,7 @@ from pynori.api.records import ReceivedDocument, ReceivedResult, Stored, Written
 from pynori.api.snapshot import Scan, SnapshotSource
 from pynori.api.unanswered import with_whole_id
 from pynori.api.unique import declare
+from pynori.documents.edits import Edit
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.statistics import DatabaseStatistics
 from pynori.documents.unique_rules import UniqueRule, rules_of
@@ -273,6 +274,14 @@ class Joined(Backend):
         else:
             results = self._once("write", commands)
         return [ReceivedResult(*result) if isinstance(result, list) else result for result in results]
+
+    @property
+    def takes_edits(self) -> bool:
+        """Only as the holder. The successor of another holder could not tell which documents an edit has changed."""
+        return self._held is not None
+
+    def edit(self, edit: Edit) -> Edited | None:
+        return None if self._held is None else self._held.edit(edit)
 
     def _commit(self, commands: list[Command], transaction: Transaction) -> Any:
         try:

@@ -111,3 +111,20 @@ def test_an_upsert_whose_response_is_lost_is_recognised_by_its_document(relays: 
 def test_a_cluster_wide_insert_takes_a_key_that_asks_for_an_identity(relays: list[Relay]) -> None:
     with pynori.open(made_on(relays[0], "A"), cluster_wide=True) as db:
         assert db.collection("Users").insert({}, id="guests|") == "guests/1"
+
+
+@pytest.mark.parametrize("lost", ["request", "answer"])
+def test_an_edit_whose_response_is_lost_counts_once(relays: list[Relay], lost: str) -> None:
+    a = relays[0]
+    with pynori.open(made_on(a, "A")) as db:
+        jobs = db.collection("Jobs")
+        jobs.put_many({"n": number, "runs": 0} for number in range(2))
+        fields = jobs.fields
+        for number in range(2):  # The second claim leaves no candidate for its repetition.
+            a.lose = lost
+            assert jobs.where(fields.runs == 0).order_by(fields.n).claim(runs=1) == {"n": number, "runs": 1}
+        a.lose = lost
+        assert jobs.where(fields.runs > 0).update(runs=fields.runs + 1) == 2
+        a.lose = lost
+        assert jobs.where(fields.runs == 2).delete() == 2
+        assert a.count(b"/bulk_docs/edit") >= 4

@@ -31,7 +31,9 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
     cdef uint32_t index = 0
     cdef Command command
     cdef uint64_t etag = writer.state.last_etag
+    cdef Edit edit
     cdef int code
+    edit.candidates_left = 0
     output_clear(&writer.former)
     output_clear(&writer.deferred)
     output_clear(&writer.unique.suspects)
@@ -52,6 +54,8 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             code = check(writer, &command, results, failure)
         elif command.header.kind == COMMAND_PATCH:
             code = patch(writer, &command, results, failure)
+        elif command.header.kind == COMMAND_EDIT:
+            code = edit_execute(writer, &edit, &command, results, failure)
         elif command.header.kind == COMMAND_POSITION:
             code = note_position(writer, &command, results)
         elif command.header.kind == COMMAND_VERSION:

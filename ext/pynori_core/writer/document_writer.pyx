@@ -100,6 +100,8 @@ cdef object user_exception(const UserTxn* user):
     exception = command_exception(&user.failure, user.commands, user.commands_size)
     if is_unique_refusal(&user.failure):
         exception.unique_refusal = user.results.data[:user.results.size]
+    elif is_edit_refusal(&user.failure):
+        exception.refusal = user.failure.detail.offset
     return exception
 
 

@@ -14,8 +14,8 @@ from libc.string cimport memchr, memcpy
 
 from pynori_core.base cimport E_INVALID, OK, Output, atomic_load_pointer, error_set, output_init, output_release
 from pynori_core.documents cimport (
-    COMMAND_CHECK, EXPECT_ANY, FORM_FULL, Batch, Command, CommandFailure, Item, ResultHeader, command_decode,
-    item_vector, item_write,
+    COMMAND_CHECK, EXPECT_ANY, FORM_FULL, Batch, Command, CommandFailure, CommandHeader, Item, ResultHeader,
+    command_decode, item_vector, item_write,
 )
 from pynori_core.storage cimport PAGE_SIZE, Env
 
@@ -76,7 +76,6 @@ cdef int patch(Writer* writer, const Command* command, Output* results, CommandF
 cdef int patch_apply(Writer* writer, const Command* command, const PatchOrder* order, Subject* subject,
                      const Item* item, Output* results, CommandFailure* failure) noexcept nogil:
     """Run the patch. A change is written as a put. Otherwise the result is a check's, with the stored version."""
-    cdef size_t start = results.size
     cdef const uint8_t* validated_keys = <const uint8_t*>atomic_load_pointer(&writer.validated_keys)
     cdef Output records
     cdef Command made
@@ -92,14 +91,21 @@ cdef int patch_apply(Writer* writer, const Command* command, const PatchOrder* o
     elif outcome == PATCH_DECLINED or item.header.user_txn == writer.user_txn:
         code = patch_decline(failure)
     else:
-        subject.id, subject.id_size = item.id, item.header.id_size
-        subject.etag, subject.last_modified, subject.flags = item.etag, item.header.last_modified, item.header.flags
-        code = result_append(writer, command, subject, item.header.collection,
-                             item_vector(&writer.tables, item, writer.vector), results)
-        if code == OK:
-            (<ResultHeader*>(results.data + start)).kind = COMMAND_CHECK
+        code = result_unchanged(writer, subject, item, results)
     output_release(&records)
     return code
+
+
+cdef int result_unchanged(Writer* writer, Subject* subject, const Item* item, Output* results) noexcept nogil:
+    """Append the result of a check, which describes the stored version."""
+    cdef CommandHeader header
+    cdef Command check
+    header.kind = COMMAND_CHECK
+    check.header = &header
+    subject.id, subject.id_size = item.id, item.header.id_size
+    subject.etag, subject.last_modified, subject.flags = item.etag, item.header.last_modified, item.header.flags
+    return result_append(writer, &check, subject, item.header.collection,
+                         item_vector(&writer.tables, item, writer.vector), results)
 
 
 cdef bint may_see_version(const Command* command) noexcept nogil:

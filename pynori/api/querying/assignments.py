@@ -74,8 +74,8 @@ class Assignments:
     """
 
     def __init__(self, root: FieldPath, fields: Mapping[Any, Any]) -> None:
-        self._values = [(name, _target(root, name), value_under(root, value)) for name, value in fields.items()]
-        _refuse_overwritten([path for _, path, _ in self._values])
+        self.values = [(name, _target(root, name), value_under(root, value)) for name, value in fields.items()]
+        _refuse_overwritten([path for _, path, _ in self.values])
 
     def apply(self, model: Model[Any], stored: Members, record: Any, id: str) -> Members:
         """Set the fields in `record`, which was read from the properties `stored`. Return the properties to store for
@@ -115,10 +115,10 @@ class Assignments:
         """Compute all new values first, and then set them in `record`. Return what was set where."""
         values = [
             (_unshared(computed(value, record), _item_ids(path, record)), source_of(value, record, root))
-            for _, path, value in self._values
+            for _, path, value in self.values
         ]
         placed = []
-        for (name, path, given), (value, source) in zip(self._values, values, strict=True):
+        for (name, path, given), (value, source) in zip(self.values, values, strict=True):
             # An existing key, even with a dot as in a table's column.
             if isinstance(record, dict) and isinstance(name, str) and name in record:
                 record[name] = value

@@ -140,11 +140,14 @@ class Matching(Generic[T]):
         """Query the collection with `clause` as the condition. `rest` has the further clauses, such as `order by`."""
         if clause is NEVER:
             return Answer([])
+        return self._answer_to(*self.query_for(clause, rest, take, skip))
+
+    def query_for(self, clause: Clause, rest: str, take: int = EVERYTHING, skip: int = 0) -> tuple[str, Query]:
+        """Return the text and the request of the query that `ask` runs."""
         text, names = _query_text(self.documents.name, clause.text, len(clause.values), rest)
         parameters = dict(zip(names, clause.values, strict=False))
         build = queries.request if self._rql_parts else queries.unchecked_request
-        request = build(text, parameters, self._options, None if take == EVERYTHING else take, skip)
-        return self._answer_to(text, request)
+        return text, build(text, parameters, self._options, None if take == EVERYTHING else take, skip)
 
     def _answer_to(self, text: str, query: Query) -> Answer:
         self._last_query = query

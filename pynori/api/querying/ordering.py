@@ -48,6 +48,11 @@ class SortKey(NamedTuple):
         return (max if self.is_descending else min)(ranks, default=(0,))
 
 
+class IndexOrder(NamedTuple):
+    text: str  # the `order by` clause
+    doubts: Clause  # for the documents that it may not sort as Python does
+
+
 class _Other:
     """A value that is sorted by its own `<`, and ties with what it cannot be compared with."""
 
@@ -127,7 +132,15 @@ def _sort_and_take(rows: Iterable[Row[T]], keys: Sequence[SortKey], count: int |
 
 def settled_order(matching: Matching[Any], keys: Sequence[SortKey]) -> str | None:
     """Return the `order by` clause with which the database returns exactly the matches in Python's order, or None."""
-    doubts = []  # Clauses for the documents that the index may sort wrongly. There must be none among the matches.
+    order = index_order(keys)
+    if order is None or not matching.is_settled() or matching.count_in(all_of(matching.upper, order.doubts)):
+        return None
+    return order.text
+
+
+def index_order(keys: Sequence[SortKey]) -> IndexOrder | None:
+    """Return how an index sorts by some keys, or None if it may be wrong for any document."""
+    doubts = []
     for key in keys:
         path = key.path
         if _irregular(key) is ALWAYS or path.reading is not Reading.PLAIN or Decimal in path.stored_types:
@@ -137,9 +150,7 @@ def settled_order(matching: Matching[Any], keys: Sequence[SortKey]) -> str | Non
             doubts += [bounds.timestamps(path), bounds.long_strings(path)]
         if path.form is Form.MIXED or (path.form is Form.NUMBER and path.stored_types != {int}):
             doubts.append(Clause(f"({path.text} >= {EXACT_NUMBER_MAX} or {path.text} <= -{EXACT_NUMBER_MAX})"))
-    if not matching.is_settled() or matching.count_in(all_of(matching.upper, any_of(*doubts))):
-        return None
-    return _order_by(keys)
+    return IndexOrder(_order_by(keys), any_of(*doubts))
 
 
 def _order_by(keys: Sequence[SortKey]) -> str:

@@ -27,6 +27,7 @@ from pynori import limits
 from pynori.api import queries
 from pynori.api.document import Document
 from pynori.api.documents import Documents
+from pynori.api.edit_types import type_of
 from pynori.api.mapping import shapes
 from pynori.api.names import folded, quoted
 from pynori.api.query_guards import QueryGuards
@@ -34,6 +35,7 @@ from pynori.api.querying import bounds, ordering, writing
 from pynori.api.querying.aggregates import Aggregate, Tally, check_numeric, grouped
 from pynori.api.querying.assignments import Assignments
 from pynori.api.querying.conditions import AllOf, Among, Condition, Not, Rql, as_condition, without_rql
+from pynori.api.querying.editing import ConditionalEdit
 from pynori.api.querying.fields import Field, as_field, path_of
 from pynori.api.querying.includes import Include, included_for, without_expired
 from pynori.api.querying.late_count import LateCount
@@ -46,6 +48,7 @@ from pynori.api.querying.paths import FieldPath, Reading
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped
 from pynori.api.records import Stored, metadata_of
 from pynori.api.results import Answer, Results, prefix_of
+from pynori.documents.edits import Plan
 from pynori.errors import ConcurrencyError, InvalidArgument, InvalidQuery, PynoriError, TimeoutExpired
 
 T = TypeVar("T")
@@ -464,6 +467,10 @@ class Selection(Generic[T]):
         A document is deleted only if it still matches at that moment, and only such documents are counted. The call as
         a whole is not atomic: it writes in transactions of up to about 1,000 documents.
         """
+        model = self._documents.model
+        edit = None if self._query.is_paged else self._edit(lambda: Plan(type=type_of(model), deletes=True))
+        if edit is not None and (edited := edit.run()) is not None:
+            return edited.match_count
         matching, database = self._matching(writes=True), self._documents.database
         self._check_classes(matching)
         if self._query.is_paged:
@@ -474,13 +481,20 @@ class Selection(Generic[T]):
                 self._scope.delete(record)
             return len(records)
         database.refuse_in_transaction()
-        model = self._documents.model
         may_be_shared = bool(model.shapes) and self._documents.name != model.collection
         is_everything = not self._query.is_paged and not may_be_shared and matching.certain() is ALWAYS
         if is_everything and not database.options.has_strong_writes:
             request = queries.request(f"from {quoted(self._documents.name)}", {}, database.options)
             return database.backend.operations.change_matching(request.body, False)
+        if edit is not None:
+            return self._count_of(edit.run_in_parts(matching, self._refuse_sibling))
         return self._count_of(self._write(matching, self._refuse_sibling, self._query.limit))
+
+    def _edit(self, make_plan: Callable[[], Plan]) -> ConditionalEdit | None:
+        """Return the edit with which the writer can do the work of this call, if there is one."""
+        if self._scope is not None:
+            return None
+        return ConditionalEdit.of(self._documents, AllOf.of(*self._query.conditions), make_plan)
 
     def _check_classes(self, matching: Matching[T]) -> None:
         """Refuse a delete before it begins, if it would reach the object of a relative of the class."""
@@ -509,7 +523,15 @@ class Selection(Generic[T]):
         Raises:
             DocumentDoesNotFit: A value is not valid for the class.
         """
-        return self._count_of(self._update(values, fields, self._query.limit))
+        documents = self._documents
+        assignments, plain = self._new_values(values, fields)
+        edit = None if self._query.is_paged else self._edit(partial(documents.update_plan, assignments, plain))
+        if edit is None:
+            return self._count_of(self._update(assignments, plain, self._query.limit))
+        if (edited := edit.run()) is not None:
+            return edited.match_count
+        new_body = writing.Update(documents, assignments, plain)
+        return self._count_of(edit.run_in_parts(self._matching(writes=True), new_body))
 
     def _count_of(self, changes: Iterable[Any]) -> int:
         """Run the writes by consuming `changes`, and return their number.
@@ -538,27 +560,36 @@ class Selection(Generic[T]):
         `jobs.where(J.state == "new").order_by(J.created).claim(state="running")`. Without a match, it returns `None`.
         A document that is not valid for the class is skipped with a warning.
         """
-        for change in self._update(values, fields, self._query.limit_of_first, is_claim=True):
+        assignments, plain = self._new_values(values, fields)
+        is_for_first = self._query.limit != 0 and not self._query.offset
+        edit = self._edit(partial(self._documents.update_plan, assignments, plain)) if is_for_first else None
+        if edit is not None and (edited := edit.claim(self._query.order)) is not None:
+            return None if edited.written is None else self._documents.object_of(edited.written, edited.json)
+        for change in self._update(assignments, plain, self._query.limit_of_first, is_claim=True):
             if self._scope is None:  # a repeated call may have changed nothing
                 self._documents.database.backend.await_replicas()
             claimed: T = change if self._scope is not None else self._documents.model.read(change.version)
             return claimed
         return None
 
-    def _update(
-        self, values: Mapping[Any, Any] | None, fields: dict[str, Any], limit: int | None, is_claim: bool = False
-    ) -> Iterable[Any]:
-        """Implement `update` and `claim`. Return a lazy iterator of the writes or, in a session, the changed
-        objects.
-        """
-        documents = self._documents
+    def _new_values(
+        self, values: Mapping[Any, Any] | None, fields: dict[str, Any]
+    ) -> tuple[Assignments | None, Mapping[str, Any]]:
+        """Validate the arguments of `update` or `claim`, and return them as `Documents.divided` does."""
         if values is not None and not isinstance(values, Mapping):
             raise InvalidArgument(f"update() expects a dict of fields, got {values!r:.60}")
         fields = {**(values or {}), **fields}
         if not fields:
             raise InvalidArgument("update() expects at least one field")
-        assignments, plain = documents.divided(fields)
-        documents.model.check_fields(plain)
+        assignments, plain = self._documents.divided(fields)
+        self._documents.model.check_fields(plain)
+        return assignments, plain
+
+    def _update(
+        self, assignments: Assignments | None, plain: Mapping[str, Any], limit: int | None, is_claim: bool = False
+    ) -> Iterable[Any]:
+        """Update in this process. Return a lazy iterator of the writes or, in a session, the changed objects."""
+        documents = self._documents
         matching = self._matching(writes=True)
         matching.skips_invalid = is_claim
         if self._scope is None:
@@ -566,7 +597,7 @@ class Selection(Generic[T]):
             update = writing.Claim if is_claim else writing.Update
             return self._write(matching, update(documents, assignments, plain), limit)
         records = self._tracked(matching, limit)
-        self._scope.assign(records, assignments or Assignments(documents.root, fields))
+        self._scope.assign(records, assignments or Assignments(documents.root, plain))
         return records
 
     def _write(self, matching: Matching[T], new_body: writing.NewBody, limit: int | None) -> Iterator[writing.Change]:

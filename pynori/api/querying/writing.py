@@ -95,18 +95,18 @@ def write_matches(
     """
     if offset or limit == 0:
         ids = [row.stored.id for row in ordering.page(matching, keys, offset, limit)]
-        yield from _write(matching, new_body, ids, len(ids))
+        yield from write_ids(matching, new_body, ids, len(ids))
         return
     if limit is None:
         ids = matching.ids_in(matching.upper)
-        yield from _write(matching, new_body, ids, len(ids))
+        yield from write_ids(matching, new_body, ids, len(ids))
         return
     written: set[str] = set()
     for attempt in range(limits.UPDATE_TRIES_MAX):
         rows = ordering.page(matching, keys, 0, limit + SPARE_CANDIDATES)
         ids = [row.stored.id for row in rows if row.stored.id not in written]
         count_before = len(written)
-        for change in _write(matching, new_body, ids, limit - len(written)):
+        for change in write_ids(matching, new_body, ids, limit - len(written)):
             written.add(change.id)
             yield change
         has_written_every_match = len(written) - count_before == len(ids) and len(rows) < limit + SPARE_CANDIDATES
@@ -116,7 +116,7 @@ def write_matches(
     raise ConcurrencyError(f"other writes took the matching documents in each of {limits.UPDATE_TRIES_MAX} attempts")
 
 
-def _write(matching: Matching[Any], new_body: NewBody, ids: Iterable[str], most: int) -> Iterator[Change]:
+def write_ids(matching: Matching[Any], new_body: NewBody, ids: Iterable[str], most: int) -> Iterator[Change]:
     """Write up to `most` of these documents, in order, skipping those that do not match.
 
     The transactions get smaller after a conflict, and larger otherwise.

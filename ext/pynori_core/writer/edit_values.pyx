@@ -1,0 +1,313 @@
+"""Evaluates the conditions and the computed values of an edit, with the meaning that they have in Python.
+
+`pynori/documents/edits.py` describes the trees. An evaluation gives Python's result or none: it is *undecided* if the
+result might depend on the application's class, on a rule for lists, or on more than 64 bits. So is a malformed tree.
+"""
+
+from libc.math cimport fabs, floor, isfinite
+from libc.stdint cimport int64_t, uint8_t, uint32_t
+from libc.string cimport memchr, memcmp, memset, strlen
+
+from pynori_core.base cimport OK
+from pynori_core.encoding cimport (
+    BLITTABLE_ARRAY, BLITTABLE_DOUBLE, BLITTABLE_FALSE, BLITTABLE_INTEGER, BLITTABLE_NULL, BLITTABLE_NUMBER_TEXT,
+    BLITTABLE_OBJECT, BLITTABLE_STRING, BLITTABLE_TRUE, BlittableValue, blittable_count, blittable_double,
+    blittable_get, blittable_string,
+)
+
+cdef extern from *:
+    bint add_overflows "__builtin_add_overflow"(int64_t first, int64_t second, int64_t* result) noexcept nogil
+    bint subtract_overflows "__builtin_sub_overflow"(int64_t first, int64_t second, int64_t* result) noexcept nogil
+    bint multiply_overflows "__builtin_mul_overflow"(int64_t first, int64_t second, int64_t* result) noexcept nogil
+
+cdef double EXACT_INTEGER_MAX = 9007199254740992.0  # A double holds every integer below it.
+
+cdef enum:
+    TEXT_BYTES_PER_STEP = 64
+
+cdef enum ScalarKind:
+    SCALAR_UNDECIDED
+    SCALAR_NONE
+    SCALAR_BOOLEAN
+    SCALAR_INTEGER
+    SCALAR_FLOAT
+    SCALAR_STRING
+
+cdef struct Scalar:
+    ScalarKind kind
+    int64_t integer                    # of a boolean or an integer
+    double number                      # of any number, perhaps rounded
+    const uint8_t* text
+    size_t size
+
+cdef enum Comparison:
+    IS_LESS
+    IS_EQUAL
+    IS_GREATER
+    IS_UNRELATED                       # Python finds the values unequal, and does not order them
+
+cdef struct Evaluation:
+    BlittableValue document
+    bint has_class                     # A missing field then has a default, which only the class knows.
+    bint is_undecided                  # Once it is set, all results are meaningless.
+    int64_t steps_left                 # for all documents of the edit, since other writes wait meanwhile
+
+
+cdef inline bint give_up(Evaluation* evaluation) noexcept nogil:
+    evaluation.is_undecided = True
+    return False
+
+
+cdef inline bint may_go_on(Evaluation* evaluation, size_t step_count) noexcept nogil:
+    evaluation.steps_left -= <int64_t>step_count
+    return not evaluation.is_undecided if evaluation.steps_left >= 0 else give_up(evaluation)
+
+
+cdef inline bint is_word(BlittableValue value, const char* word) noexcept nogil:
+    cdef const uint8_t* text = NULL
+    cdef size_t size = 0
+    return blittable_string(&value, &text, &size) == OK and size == strlen(word) and not memcmp(text, word, size)
+
+
+cdef BlittableValue member_named(Evaluation* evaluation, const BlittableValue* holder,
+                                 BlittableValue name) noexcept nogil:
+    """As `member_of`, for a name that is a string of the plan."""
+    cdef BlittableValue member = root_of(NULL, 0)
+    cdef const uint8_t* text = NULL
+    cdef size_t size = 0
+    if blittable_string(&name, &text, &size) != OK:
+        give_up(evaluation)
+    elif may_go_on(evaluation, 1 + (size + blittable_count(holder)) // TEXT_BYTES_PER_STEP):
+        blittable_get(holder, <const char*>text, size, &member)
+    return member
+
+
+# ---- scalars
+
+cdef inline Scalar integer_scalar(int64_t integer) noexcept nogil:
+    return Scalar(SCALAR_INTEGER, integer, <double>integer, NULL, 0)
+
+
+cdef inline bint is_numeric(const Scalar* scalar) noexcept nogil:
+    return SCALAR_BOOLEAN <= scalar.kind <= SCALAR_FLOAT
+
+
+cdef Scalar scalar_of(Evaluation* evaluation, BlittableValue value) noexcept nogil:
+    """Return what Python would decode from the JSON of a value."""
+    cdef Scalar scalar
+    memset(&scalar, 0, sizeof(Scalar))
+    blittable_string(&value, &scalar.text, &scalar.size)
+    if not may_go_on(evaluation, 1 + scalar.size // TEXT_BYTES_PER_STEP):
+        return scalar
+    if value.type <= BLITTABLE_NULL:
+        scalar.kind = SCALAR_NONE
+    elif value.type == BLITTABLE_FALSE or value.type == BLITTABLE_TRUE:
+        scalar = integer_scalar(value.type == BLITTABLE_TRUE)
+        scalar.kind = SCALAR_BOOLEAN
+    elif value.type == BLITTABLE_INTEGER:
+        scalar = integer_scalar(value.integer)
+    elif value.type == BLITTABLE_STRING:
+        scalar.kind = SCALAR_STRING
+    elif blittable_double(&value, &scalar.number) == OK and is_spelt_as_float(&value, &scalar):
+        scalar.kind = SCALAR_FLOAT
+    else:
+        give_up(evaluation)
+    return scalar
+
+
+cdef bint is_spelt_as_float(const BlittableValue* value, const Scalar* scalar) noexcept nogil:
+    if value.type == BLITTABLE_NUMBER_TEXT:
+        return isfinite(scalar.number) and (memchr(scalar.text, c'.', scalar.size) != NULL
+                                            or memchr(scalar.text, c'e', scalar.size) != NULL)
+    return value.type != BLITTABLE_DOUBLE or scalar.number != floor(scalar.number)
+
+
+cdef int64_t exact_ticks(const BlittableValue* value) noexcept nogil:
+    """As `iso_ticks`, but refuse the fractions of a second on which Python's libraries disagree."""
+    cdef const uint8_t* text = NULL
+    cdef size_t size = 0
+    cdef size_t end = 20
+    cdef bint has_zone
+    cdef int64_t ticks = iso_ticks(value, &has_zone)
+    blittable_string(value, &text, &size)
+    if ticks < 0 or size < end or text[end - 1] != c'.':
+        return ticks
+    while end < size and is_digit(text[end]):
+        if end >= 29 or (end >= 26 and text[end] != c'0'):
+            return -1
+        end += 1
+    return ticks if end > 20 else -1
+
+
+cdef Comparison scalars_compare(Evaluation* evaluation, Scalar first, Scalar second) noexcept nogil:
+    cdef int order
+    if first.kind == second.kind == SCALAR_NONE:
+        return IS_EQUAL
+    if first.kind == second.kind == SCALAR_STRING:  # The order of UTF-8 is that of code points.
+        order = memcmp(first.text, second.text, min(first.size, second.size))
+        order = order or (first.size > second.size) - (first.size < second.size)
+    elif not (is_numeric(&first) and is_numeric(&second)):
+        return IS_UNRELATED
+    elif first.kind != SCALAR_FLOAT and second.kind != SCALAR_FLOAT:
+        order = (first.integer > second.integer) - (first.integer < second.integer)
+    else:
+        order = (first.number > second.number) - (first.number < second.number)
+        if order == 0 and first.kind != second.kind and fabs(first.number) >= EXACT_INTEGER_MAX:
+            give_up(evaluation)
+    return IS_LESS if order < 0 else IS_GREATER if order > 0 else IS_EQUAL
+
+
+# ---- fields
+
+cdef BlittableValue field_find(Evaluation* evaluation, const BlittableValue* field) noexcept nogil:
+    """Return the stored value of a field, or its stated default if it is missing or null."""
+    cdef BlittableValue path = element_of(field, 1)
+    cdef BlittableValue fallback = element_of(field, 3)
+    cdef BlittableValue value = evaluation.document
+    cdef uint32_t index
+    for index in range(blittable_count(&path)):
+        if value.type != BLITTABLE_OBJECT:
+            if value.type > BLITTABLE_NULL:
+                give_up(evaluation)
+            break
+        value = member_named(evaluation, &value, element_of(&path, index))
+    if value.type <= BLITTABLE_NULL and fallback.type != 0:
+        return fallback
+    if value.type == 0 and evaluation.has_class:
+        give_up(evaluation)
+    return value
+
+
+cdef Scalar field_convert(Evaluation* evaluation, const BlittableValue* field, BlittableValue value) noexcept nogil:
+    """Read a stored value as the type of its field says. A time becomes its ticks."""
+    cdef Scalar scalar = scalar_of(evaluation, value)
+    cdef BlittableValue reading = element_of(field, 2)
+    if scalar.kind == SCALAR_INTEGER and is_word(reading, b"float"):
+        scalar.kind = SCALAR_FLOAT
+    elif scalar.kind != SCALAR_NONE and is_word(reading, b"time"):
+        scalar = integer_scalar(exact_ticks(&value))
+        if scalar.integer < 0:
+            give_up(evaluation)
+    return scalar
+
+
+# ---- conditions
+
+cdef bint condition_holds(Evaluation* evaluation, BlittableValue condition) noexcept nogil:
+    cdef BlittableValue name = element_of(&condition, 0)
+    cdef bint is_any = is_word(name, b"or")
+    cdef uint32_t index
+    if not may_go_on(evaluation, 1):
+        return False
+    if is_word(name, b"not"):
+        return not condition_holds(evaluation, element_of(&condition, 1))
+    if not (is_any or is_word(name, b"and")):
+        return field_test_holds(evaluation, &condition)
+    for index in range(1, blittable_count(&condition)):
+        if condition_holds(evaluation, element_of(&condition, index)) == is_any or evaluation.is_undecided:
+            return is_any
+    return not is_any
+
+
+cdef bint field_test_holds(Evaluation* evaluation, const BlittableValue* test) noexcept nogil:
+    cdef BlittableValue name = element_of(test, 0)
+    cdef BlittableValue field = element_of(test, 1)
+    cdef BlittableValue operand = element_of(test, 2)
+    cdef BlittableValue stored = field_find(evaluation, &field)
+    if is_word(name, b"contains"):
+        return list_contains(evaluation, &field, &stored, &operand)
+    cdef Scalar value = field_convert(evaluation, &field, stored)
+    if is_word(name, b"in"):
+        return is_among(evaluation, value, &operand)
+    cdef Scalar given = scalar_of(evaluation, operand)
+    if is_word(name, b"starts") or is_word(name, b"ends"):
+        if value.kind != SCALAR_STRING or given.kind != SCALAR_STRING or given.size > value.size:
+            return False
+        return not memcmp(value.text + (value.size - given.size) * is_word(name, b"ends"), given.text, given.size)
+    cdef Comparison comparison = scalars_compare(evaluation, value, given)
+    if is_word(name, b"<") or is_word(name, b"<="):
+        return comparison == IS_LESS or (comparison == IS_EQUAL and is_word(name, b"<="))
+    if is_word(name, b">") or is_word(name, b">="):
+        return comparison == IS_GREATER or (comparison == IS_EQUAL and is_word(name, b">="))
+    return give_up(evaluation)
+
+
+cdef bint is_among(Evaluation* evaluation, Scalar value, const BlittableValue* operands) noexcept nogil:
+    cdef uint32_t index
+    if operands.type != BLITTABLE_ARRAY:
+        return give_up(evaluation)
+    for index in range(blittable_count(operands)):
+        if scalars_compare(evaluation, value, scalar_of(evaluation, element_of(operands, index))) == IS_EQUAL:
+            return True
+        if evaluation.is_undecided:
+            break
+    return False
+
+
+cdef bint list_contains(Evaluation* evaluation, const BlittableValue* field, const BlittableValue* items,
+                        const BlittableValue* operands) noexcept nogil:
+    cdef uint32_t index
+    if items.type > BLITTABLE_NULL and items.type != BLITTABLE_ARRAY:
+        return give_up(evaluation)
+    for index in range(blittable_count(items)):
+        if is_among(evaluation, field_convert(evaluation, field, element_of(items, index)), operands):
+            return True
+        if evaluation.is_undecided:
+            break
+    return False
+
+
+# ---- arithmetic
+
+cdef Scalar number_compute(Evaluation* evaluation, BlittableValue node) noexcept nogil:
+    """Return an integer, a float or None."""
+    cdef BlittableValue name = element_of(&node, 0)
+    cdef Scalar result
+    if node.type != BLITTABLE_ARRAY or evaluation.is_undecided:
+        result = scalar_of(evaluation, node)
+    elif is_word(name, b"field"):
+        result = field_convert(evaluation, &node, field_find(evaluation, &node))
+        if result.kind == SCALAR_NONE and is_word(element_of(&node, 2), b"float"):
+            give_up(evaluation)            # The result may be an integer, which libraries store in different ways.
+    else:
+        result = operator_apply(evaluation, scalar_of(evaluation, name),
+                                number_compute(evaluation, element_of(&node, 1)),
+                                number_compute(evaluation, element_of(&node, 2)))
+    if result.kind not in (SCALAR_NONE, SCALAR_INTEGER, SCALAR_FLOAT) or not isfinite(result.number):
+        give_up(evaluation)
+    return result
+
+
+cdef Scalar operator_apply(Evaluation* evaluation, Scalar name, Scalar first, Scalar second) noexcept nogil:
+    """None counts as 0 in a difference, and is left out of a sum."""
+    cdef uint8_t sign = name.text[0] if name.size == 1 else 0
+    cdef bint has_none = first.kind == SCALAR_NONE or second.kind == SCALAR_NONE
+    cdef Scalar result = Scalar(SCALAR_FLOAT, 0, 0, NULL, 0)
+    if has_none and sign == c'+':
+        return second if first.kind == SCALAR_NONE else first
+    if sign not in b"+-*/" or (has_none and sign != c'-'):
+        give_up(evaluation)
+    elif sign != c'/' and first.kind != SCALAR_FLOAT and second.kind != SCALAR_FLOAT:
+        result = integers_apply(evaluation, sign, first.integer, second.integer)
+    elif sign == c'+':
+        result.number = first.number + second.number
+    elif sign == c'-':
+        result.number = first.number - second.number
+    elif sign == c'*':
+        result.number = first.number * second.number
+    elif second.number == 0 or max(fabs(first.number), fabs(second.number)) >= EXACT_INTEGER_MAX:
+        give_up(evaluation)                # Python divides integers without rounding them first.
+    else:
+        result.number = first.number / second.number
+    return result
+
+
+cdef Scalar integers_apply(Evaluation* evaluation, uint8_t sign, int64_t first, int64_t second) noexcept nogil:
+    cdef int64_t result = 0
+    if sign == c'+':
+        evaluation.is_undecided |= add_overflows(first, second, &result)
+    elif sign == c'-':
+        evaluation.is_undecided |= subtract_overflows(first, second, &result)
+    else:
+        evaluation.is_undecided |= multiply_overflows(first, second, &result)
+    return integer_scalar(result)

@@ -1,0 +1,322 @@
+"""Executes an *edit*: it tests a condition on some documents, and sets fields in those that match or deletes them.
+
+**Invariant:** the condition is tested on the very version that is changed. An edit is a batch of its own. Its first
+command has the *plan* (`pynori/documents/edits.py`), and each further one the id of a *candidate*, so that locks and
+transactions know which documents it may change. Only the results of matches have an etag.
+
+The writer *declines* an edit if one evaluation is undecided, or if it would keep other writes waiting for long. Nothing
+is written then, and the client does the work. An edit without a match is refused too, which saves its sync.
+"""
+
+from libc.math cimport fabs, signbit
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.string cimport memchr, memcmp, memset, strlen
+
+from pynori_core.base cimport (
+    E_INVALID, OK, ErrorDetail, Output, atomic_load_pointer, error_clear, error_set, output_append, output_byte,
+    output_decimal, output_init, output_release,
+)
+from pynori_core.documents cimport (
+    COMMAND_CHECK, COMMAND_DELETE, COMMAND_PUT, FORM_FULL, ITEM_FROM_INDEX, Batch, Command, CommandFailure,
+    CommandHeader, CommandParts, Item, ResultHeader, builder_borrow, builder_return, command_collection, command_decode,
+    command_make, item_write,
+)
+from pynori_core.encoding cimport (
+    BLITTABLE_ARRAY, BLITTABLE_OBJECT, BLITTABLE_STRING, BLITTABLE_TRUE, JSON_DOCUMENT, JSON_FINITE, BlittableValue,
+    Builder, blittable_count, blittable_get, blittable_property, json_parse, json_write, json_write_double,
+    json_write_string,
+)
+from pynori_core.storage cimport PAGE_SIZE, Env
+
+from pynori_core.encoding import blittable_bytes
+
+cdef enum:
+    COMMAND_EDIT = 65                  # beside the CommandKinds of documents/command.pxd; no result has this kind
+    REFUSAL_DECLINED = 15              # ErrorDetail.offset of an E_INVALID; see pynori.errors.REFUSALS
+    REFUSAL_NO_MATCH = 16
+    EDIT_STEPS_MAX = 2000000           # of all evaluations, which is some tens of milliseconds
+    EDITED_BYTES_MAX = 1048576         # of a document that is updated
+    EDIT_TXN_BYTES_MAX = 33554432      # of the pages that the transaction has changed before an update
+
+cdef struct Edit:                      # while its batch is executed
+    BlittableValue plan
+    Evaluation evaluation
+    uint32_t candidates_left
+    int64_t match_count
+    bint has_changed                   # the current document
+
+
+def edit_batch(bytes plan_json not None, str collection not None, list ids not None):
+    """Return the batch of an edit. Documents outside the collection never match, unless that is ""."""
+    cdef Batch batch = Batch()
+    cdef bytes plan = blittable_bytes(plan_json)
+    cdef BlittableValue root = root_of(plan, len(plan))
+    cdef bytes name = collection.encode()
+    cdef CommandHeader header
+    memset(&header, 0, sizeof(CommandHeader))
+    header.kind = COMMAND_EDIT
+    header.spelling = len(ids)             # A command without an id has no other use for it.
+    batch.add_plain(&header, NULL, plan, len(plan))
+    for id in ids:
+        batch.add(COMMAND_EDIT, id, None, None, NULL, NULL, 0, name, len(name))
+    if member_of(&root, b"Deletes").type != BLITTABLE_TRUE:
+        batch.body_bytes += len(plan)      # so that a full disk refuses it
+    return batch
+
+
+cdef int edit_execute(Writer* writer, Edit* edit, const Command* command, Output* results,
+                      CommandFailure* failure) noexcept nogil:
+    cdef ResultHeader nothing
+    cdef size_t start = results.size
+    cdef int code = OK
+    if command.header.id_size == 0:
+        memset(edit, 0, sizeof(Edit))
+        edit.plan = root_of(command.body, command.header.body_size)
+        edit.candidates_left = <uint32_t>command.header.spelling
+        edit.evaluation.has_class = member_of(&edit.plan, b"Type").type == BLITTABLE_ARRAY
+        edit.evaluation.steps_left = EDIT_STEPS_MAX
+    elif edit.candidates_left == 0:
+        return edit_refuse(failure, REFUSAL_DECLINED)
+    else:
+        edit.candidates_left -= 1
+        if edit.match_count < member_of(&edit.plan, b"Limit").integer:
+            code = edit_candidate(writer, edit, command, results, failure)
+    if code == OK and edit.evaluation.is_undecided:
+        return edit_refuse(failure, REFUSAL_DECLINED)
+    if code == OK and edit.candidates_left == 0 and edit.match_count == 0:
+        return edit_refuse(failure, REFUSAL_NO_MATCH)
+    if results.size == start:
+        memset(&nothing, 0, sizeof(ResultHeader))
+        nothing.kind = COMMAND_CHECK
+        nothing.size = sizeof(ResultHeader)
+        output_append(results, &nothing, sizeof(ResultHeader))
+    return code
+
+
+cdef int edit_refuse(CommandFailure* failure, int refusal) noexcept nogil:
+    error_set(&failure.detail, E_INVALID, b"the edit has changed nothing")
+    failure.detail.offset = refusal
+    return E_INVALID
+
+
+cdef inline bint is_edit_refusal(const CommandFailure* failure) noexcept nogil:
+    return failure.code == E_INVALID and failure.detail.offset in (REFUSAL_DECLINED, REFUSAL_NO_MATCH)
+
+
+cdef int edit_candidate(Writer* writer, Edit* edit, const Command* command, Output* results,
+                        CommandFailure* failure) noexcept nogil:
+    cdef size_t start = results.size
+    cdef uint32_t collection = 0
+    cdef Subject subject
+    cdef Item item
+    cdef int code = subject_start(writer, command, &subject)
+    if code == OK and subject.conflicted:
+        give_up(&edit.evaluation)
+    if code != OK or not subject.exists:
+        return code
+    if command.header.collection_size:
+        code = collection_resolve(writer, command, &collection)
+        if code != OK or collection != subject.cover.collection:
+            return code
+    code = subject_row(writer, &subject, &item)
+    if code != OK or not edit_matches(writer, edit, &item):
+        return code
+    edit.match_count += 1
+    if member_of(&edit.plan, b"Deletes").type == BLITTABLE_TRUE:
+        return edit_write(writer, edit, &item, NULL, results, failure)
+    code = edit_update(writer, edit, &subject, &item, results, failure)
+    if code == OK and results.size > start and member_of(&edit.plan, b"Limit").integer == 1:
+        code = subject_start(writer, command, &subject) or subject_row(writer, &subject, &item)
+        code = code or item_write(&writer.tables, &item, FORM_FULL, results, NULL, NULL)
+        (<ResultHeader*>(results.data + start)).size = <uint32_t>(results.size - start)
+    return code
+
+
+cdef bint edit_matches(Writer* writer, Edit* edit, const Item* item) noexcept nogil:
+    cdef Evaluation* evaluation = &edit.evaluation
+    evaluation.document = root_of(item.body, item.body_size)
+    if item.header.flags & ITEM_FROM_INDEX or has_expired(&evaluation.document, expiration_now(writer)):
+        return give_up(evaluation)
+    if not edit_fits(edit, evaluation.document):
+        return False
+    return condition_holds(evaluation, member_of(&edit.plan, b"Where")) and not evaluation.is_undecided
+
+
+cdef bint edit_fits(Edit* edit, BlittableValue document) noexcept nogil:
+    cdef Evaluation* evaluation = &edit.evaluation
+    if evaluation.has_class and not type_fits(evaluation, member_of(&edit.plan, b"Type"), document):
+        give_up(evaluation)
+    return not evaluation.is_undecided
+
+
+cdef int edit_update(Writer* writer, Edit* edit, Subject* subject, const Item* item, Output* results,
+                     CommandFailure* failure) noexcept nogil:
+    cdef uint64_t page_count = (<Env*>writer_txn(writer).env).writer.touched_pages
+    cdef Builder* builder = builder_borrow()
+    cdef int code = OK
+    if builder == NULL or item.body_size > EDITED_BYTES_MAX or page_count * PAGE_SIZE > EDIT_TXN_BYTES_MAX:
+        give_up(&edit.evaluation)
+    elif edit_build(edit, builder):
+        if edit.has_changed or member_of(&edit.plan, b"Rewrites").type == BLITTABLE_TRUE:
+            code = edit_write(writer, edit, item, builder, results, failure)
+        else:
+            code = result_unchanged(writer, subject, item, results)
+    if builder != NULL:
+        builder_return(builder)
+    return code
+
+
+cdef bint edit_build(Edit* edit, Builder* builder) noexcept nogil:
+    """Build the new version by way of its JSON, so that it passes the checks of any put. False: it is undecided."""
+    cdef BlittableValue assignments = member_of(&edit.plan, b"Set")
+    cdef Output json
+    output_init(&json, 2 * EDITED_BYTES_MAX)
+    edit.has_changed = False
+    assigned_write(edit, &edit.evaluation.document, &assignments, True, &json)
+    if may_go_on(&edit.evaluation, json.size // TEXT_BYTES_PER_STEP):
+        if json.failure or json_parse(builder, json.data, json.size, JSON_DOCUMENT | JSON_FINITE, NULL, NULL) != OK:
+            give_up(&edit.evaluation)
+    output_release(&json)
+    return not edit.evaluation.is_undecided and edit_fits(edit, root_of(builder.data, builder.size))
+
+
+cdef int edit_write(Writer* writer, Edit* edit, const Item* item, const Builder* builder, Output* results,
+                    CommandFailure* failure) noexcept nogil:
+    """Execute an ordinary put of a builder's document or, without one, a delete."""
+    cdef const uint8_t* validated_keys = <const uint8_t*>atomic_load_pointer(&writer.validated_keys)
+    cdef CommandParts parts
+    cdef ErrorDetail error
+    cdef Command command
+    cdef Output records
+    memset(&parts, 0, sizeof(CommandParts))
+    parts.kind = COMMAND_DELETE if builder == NULL else COMMAND_PUT
+    parts.id = item.id
+    parts.id_size = item.header.id_size
+    if builder != NULL:
+        command_collection(builder, &parts.collection, &parts.collection_size)
+        parts.body = builder.data
+        parts.body_size = builder.size
+    error_clear(&error)
+    output_init(&records, 0)
+    cdef int code = OK
+    if command_make(&records, &parts, &error) != OK:
+        give_up(&edit.evaluation)
+    else:
+        command_decode(records.data, &command)
+        if builder == NULL:
+            code = delete(writer, &command, results, failure)
+        elif command.header.make_id or (validated_keys != NULL and is_in_collections(validated_keys, &command)):
+            give_up(&edit.evaluation)      # The validator of a schema needs the GIL.
+        else:
+            code = put(writer, &command, results, failure)
+    output_release(&records)
+    return code
+
+
+# ---- the JSON of the new version
+
+cdef inline bint is_named(const uint8_t* name, size_t size, const char* word) noexcept nogil:
+    return size == strlen(word) and not memcmp(name, word, size)
+
+
+cdef void name_write(Output* json, const uint8_t* name, size_t size) noexcept nogil:
+    if json.size and json.data[json.size - 1] != c'{':
+        output_byte(json, c',')
+    json_write_string(json, name, size)
+    output_byte(json, c':')
+
+
+cdef void assigned_write(Edit* edit, const BlittableValue* stored, const BlittableValue* assignments, bint is_document,
+                         Output* json) noexcept nogil:
+    """Write an object with its assignments. Fields keep their places, and new ones follow."""
+    cdef size_t lookup_steps = 1 + (blittable_count(stored) + blittable_count(assignments)) // TEXT_BYTES_PER_STEP
+    cdef BlittableValue value, assignment
+    cdef const uint8_t* name
+    cdef size_t size
+    cdef uint32_t index = 0
+    if stored.type != BLITTABLE_OBJECT or assignments.type != BLITTABLE_OBJECT:
+        give_up(&edit.evaluation)
+    output_byte(json, c'{')
+    while may_go_on(&edit.evaluation, lookup_steps) and blittable_property(stored, index, &name, &size, &value) == OK:
+        index += 1
+        if is_document and is_named(name, size, b"@metadata"):
+            continue
+        name_write(json, name, size)
+        if blittable_get(assignments, <const char*>name, size, &assignment) == OK:
+            assignment_write(edit, &assignment, value, json)
+        else:
+            json_write(json, &value)
+    index = 0
+    while blittable_property(assignments, index, &name, &size, &assignment) == OK:
+        index += 1
+        if not may_go_on(&edit.evaluation, lookup_steps) or (is_document and is_named(name, size, b"@metadata")):
+            give_up(&edit.evaluation)
+            return
+        if blittable_get(stored, <const char*>name, size, &value) != OK:
+            if not is_word(element_of(&assignment, 0), b"absent"):
+                name_write(json, name, size)
+                assignment_write(edit, &assignment, root_of(NULL, 0), json)
+    if is_document:
+        metadata_write(edit, json)
+    output_byte(json, c'}')
+
+
+cdef void assignment_write(Edit* edit, const BlittableValue* assignment, BlittableValue stored,
+                           Output* json) noexcept nogil:
+    cdef BlittableValue name = element_of(assignment, 0)
+    cdef BlittableValue argument = element_of(assignment, 1)
+    cdef size_t start = json.size
+    cdef size_t size
+    if is_word(name, b"fields"):
+        assigned_write(edit, &stored, &argument, False, json)
+        return
+    if is_word(name, b"value") and argument.type != 0:
+        json_write(json, &argument)
+    elif is_word(name, b"number"):
+        computed_write(&edit.evaluation, number_compute(&edit.evaluation, argument), json)
+    else:
+        give_up(&edit.evaluation)
+    size = json.size - start
+    if stored.type != 0:
+        json_write(json, &stored)          # only to compare it
+    if json.size != start + 2 * size or (size and memcmp(json.data + start, json.data + start + size, size)):
+        edit.has_changed = True
+    json.size = start + size
+
+
+cdef void computed_write(Evaluation* evaluation, Scalar result, Output* json) noexcept nogil:
+    """Write a number as Python would. A float that it would give an exponent is left to it."""
+    cdef size_t start = json.size
+    cdef bint is_zero = result.number == 0 and not signbit(result.number)
+    if result.kind == SCALAR_INTEGER and result.integer < 0:
+        output_byte(json, c'-')
+        output_decimal(json, 0 - <uint64_t>result.integer)
+    elif result.kind == SCALAR_INTEGER:
+        output_decimal(json, <uint64_t>result.integer)
+    elif result.kind == SCALAR_FLOAT and (is_zero or 1e-4 <= fabs(result.number) < 1e15):
+        json_write_double(json, result.number)
+        if json.failure == OK and memchr(json.data + start, c'.', json.size - start) == NULL:
+            output_append(json, <const char*>b".0", 2)
+    else:
+        give_up(evaluation)
+
+
+cdef void metadata_write(Edit* edit, Output* json) noexcept nogil:
+    """Write the stored metadata, with the edit's `@write-id` in place of an earlier one."""
+    cdef BlittableValue metadata = member_of(&edit.evaluation.document, b"@metadata")
+    cdef BlittableValue write_id = member_of(&edit.plan, b"WriteId")
+    cdef BlittableValue value
+    cdef const uint8_t* name
+    cdef size_t size
+    cdef uint32_t index = 0
+    name_write(json, b"@metadata", 9)
+    output_byte(json, c'{')
+    while blittable_property(&metadata, index, &name, &size, &value) == OK:
+        index += 1
+        if not is_named(name, size, b"@write-id"):
+            name_write(json, name, size)
+            json_write(json, &value)
+    if write_id.type == BLITTABLE_STRING:
+        name_write(json, b"@write-id", 9)
+        json_write(json, &write_id)
+    output_byte(json, c'}')

@@ -1,0 +1,121 @@
+"""Has the writer update or delete a document, in one request and without a race (`documents/edits.py`).
+
+An edit has the result that reading the document, changing its object and writing it back would have. Each function here
+returns None if the writer cannot promise that, and the caller then does just that.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from datetime import UTC, date, datetime
+from enum import Enum
+from typing import Any, Literal
+from uuid import UUID
+
+import msgspec
+
+from pynori.api.backend import Amounts, Edited
+from pynori.api.connected import Connected, running_transactions
+from pynori.api.document import METADATA
+from pynori.api.edit_types import NeedsClient, type_of
+from pynori.api.mapping import codec, shapes
+from pynori.api.mapping.shapes import FieldShape
+from pynori.api.models import ID_FIELDS, Model
+from pynori.api.results import stale_index_error
+from pynori.api.values import to_json
+from pynori.documents.edits import PLAN_SIZE_BYTES_MAX, Edit, Plan, Tree
+from pynori.errors import PynoriError
+
+_EXACT_INTEGER_MAX = 2**53
+
+
+def are_possible(database: Connected) -> bool:
+    """A running transaction has to hear of each write, in order to refuse it or to note it."""
+    return not running_transactions.get() and database.backend.takes_edits
+
+
+def send(database: Connected, collection: str, plan: Plan, **candidates: Any) -> Edited | None:
+    """Run an edit. `candidates` are fields of `Edit`."""
+    if database.checks_field(collection, set(plan.set)):
+        return None
+    plan.write_id = database.backend.new_write_id()
+    try:
+        encoded = msgspec.json.encode(plan)
+    except (ValueError, RecursionError):
+        return None
+    if len(encoded) > PLAN_SIZE_BYTES_MAX:
+        return None
+    if not plan.deletes:
+        database.declare()
+    edited = database.backend.edit(Edit(collection, msgspec.Raw(encoded), **candidates))
+    if edited is not None and edited.stale_index:
+        raise stale_index_error(edited.stale_index, database.options)
+    return edited
+
+
+def delete(database: Connected, collection: str, ids: Sequence[str]) -> Edited | None:
+    """Delete the first of some documents that is in a collection."""
+    return send(database, collection, Plan(deletes=True), ids=list(ids)) if are_possible(database) else None
+
+
+def increment(database: Connected, collection: str, ids: Sequence[str], amounts: Amounts) -> Edited | None:
+    if not are_possible(database) or not all({type(by), type(first)} <= {int, float} for _, by, first in amounts):
+        return None
+    sums = {name: ("number", ("+", ("field", [name], "json", first), by)) for name, by, first in amounts}
+    return send(database, collection, Plan(set=sums, rewrites=True), ids=list(ids))
+
+
+def update_plan(model: Model[Any], fields: Mapping[str, Any]) -> Plan:
+    """Return the plan that sets top-level fields to constants. Raises NeedsClient."""
+    plan = Plan(type=type_of(model))
+    if METADATA in fields:
+        raise NeedsClient
+    if not model.shapes:
+        plan.set = {name: ("value", text) for name, text in untyped_texts(model, fields).items()}
+        return plan
+    for attribute, value in fields.items():
+        field = model.shapes[0].by_attribute.get(attribute)
+        if field is None or attribute in ID_FIELDS:
+            raise NeedsClient
+        is_whole_float = type(value) is int and shapes.sole(field.kind) is float and abs(value) < _EXACT_INTEGER_MAX
+        plan.set[field.name] = typed_constant(field, float(value) if is_whole_float else value)
+    return plan
+
+
+def untyped_texts(model: Model[Any], fields: Mapping[str, Any]) -> dict[str, msgspec.Raw]:
+    try:
+        return model.dump(fields)
+    except PynoriError:
+        raise NeedsClient from None
+
+
+def typed_constant(field: FieldShape, value: Any) -> Tree:
+    """Return the assignment of a value that the class would neither convert nor refuse. Raises NeedsClient."""
+    if not _is_stored_as_given(field.kind, value):
+        raise NeedsClient
+    try:
+        return "value", msgspec.Raw(to_json(value))
+    except codec.MISFITS:
+        raise NeedsClient from None
+
+
+def _is_stored_as_given(kind: Any, value: Any) -> bool:
+    """The writer checks the type of the result, so a wrong string, integer or None need not be found here."""
+    declared = shapes.sole(kind)
+    given = type(value)
+    if value is None or given is bool:
+        return True
+    if given is str or given is int:
+        return declared is given or declared is Any or shapes.origin_of(declared) is Literal
+    if given is list:
+        return shapes.origin_of(declared) is list and all(
+            _is_stored_as_given(shapes.item_of(declared), item) for item in value
+        )
+    if given is not declared:
+        return False
+    if given is datetime:
+        return value.tzinfo is UTC or (value.tzinfo is None and not value.fold)
+    if given is float:
+        return math.isfinite(value)
+    return given is date or given is UUID or issubclass(given, Enum)

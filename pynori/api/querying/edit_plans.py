@@ -1,0 +1,174 @@
+"""Translates conditions and computed values into the trees that the writer evaluates (`documents/edits.py`).
+
+Each function raises NeedsClient for an expression whose meaning the writer does not know.
+"""
+
+from __future__ import annotations
+
+import inspect
+import math
+import re
+from datetime import UTC, date, datetime, timedelta
+from enum import Enum
+from typing import Any, Final, Literal
+
+from pynori.api import edits
+from pynori.api.computed import Applied, Computed
+from pynori.api.edit_types import NeedsClient, type_of
+from pynori.api.mapping import shapes
+from pynori.api.mapping.shapes import FieldShape, shape_of
+from pynori.api.models import Model
+from pynori.api.querying.assignments import Assignments
+from pynori.api.querying.conditions import (
+    AllOf,
+    Among,
+    AnyOf,
+    Condition,
+    Contains,
+    EndsWith,
+    FieldTest,
+    Not,
+    Range,
+    StartsWith,
+    comparable,
+)
+from pynori.api.querying.fields import Field
+from pynori.api.querying.paths import FieldPath, Reading
+from pynori.documents.edits import Plan, Tree
+
+_SPECIAL_NAME: Final = re.compile(r"^$|^@|[.\[(]")  # such as `id()` or a dotted name, which have more than one meaning
+_PLAIN_TYPES: Final = (Any, str, int, float, bool, Literal)  # whose objects are the decoded JSON
+_FIRST_TICK: Final = datetime(1, 1, 1, tzinfo=UTC)
+_TICKS_PER_MICROSECOND: Final = 10
+
+
+# ---- fields
+
+
+def _declared_field(path: FieldPath) -> FieldShape:
+    """Return the field at the end of a path. For a class, each step must be a field that the class itself declares."""
+    if path.is_id or path.is_fanned_out or path.start or path.may_be_size or path.reading is not Reading.PLAIN:
+        raise NeedsClient
+    if not path.steps or any(_SPECIAL_NAME.search(step.name) for step in path.steps):
+        raise NeedsClient
+    field = FieldShape("", "", path.root)
+    if path.root is Any:
+        return field
+    for step in path.steps:
+        shape = shape_of(shapes.sole(field.kind))
+        if shape is None or step.attribute not in shape.by_attribute:
+            raise NeedsClient
+        field = shape.by_attribute[step.attribute]
+    return field
+
+
+def _field(path: FieldPath, reading: str) -> Tree:
+    return "field", [step.name for step in path.steps], reading
+
+
+def _reading_of(kind: Any) -> str:
+    return "float" if kind is float else "json"
+
+
+# ---- conditions
+
+
+def condition_tree(condition: Condition) -> Tree:
+    if isinstance(condition, Not):
+        return "not", condition_tree(condition.operand)
+    if isinstance(condition, AllOf | AnyOf):
+        return "and" if isinstance(condition, AllOf) else "or", *map(condition_tree, condition.operands)
+    if not isinstance(condition, FieldTest):
+        raise NeedsClient
+    kind = shapes.sole(_declared_field(condition.path).kind)
+    if isinstance(condition, Range):
+        return _range_tree(condition, kind)
+    if type(condition) is Contains and condition.path.is_list:
+        kind = shapes.sole(shapes.item_of(kind))
+    field = _field(condition.path, _reading_of(kind))
+    if type(condition) in (Among, Contains):
+        operands = [_equal_operand(kind, operand) for operand in condition.operands]
+        return "in" if type(condition) is Among else "contains", field, operands
+    if type(condition) in (StartsWith, EndsWith) and type(condition.operands[0]) is str:
+        return "starts" if type(condition) is StartsWith else "ends", field, _operand(kind, condition.operands[0])
+    raise NeedsClient
+
+
+def _range_tree(condition: Range, kind: Any) -> Tree:
+    signs = (">=", "<=") if condition.includes_ends else (">", "<")
+    ends = [(sign, end) for sign, end in zip(signs, condition.operands, strict=True) if end is not None]
+    if kind in (Any, date, datetime) and all(type(end) in (date, datetime) for _, end in ends):
+        return "and", *((sign, _field(condition.path, "time"), _ticks(end)) for sign, end in ends)
+    return "and", *((sign, _field(condition.path, _reading_of(kind)), _operand(kind, end)) for sign, end in ends)
+
+
+def _ticks(moment: date) -> int:
+    microseconds: int = (comparable(moment) - _FIRST_TICK) // timedelta(microseconds=1)
+    return microseconds * _TICKS_PER_MICROSECOND
+
+
+def _equal_operand(kind: Any, operand: Any) -> Any:
+    if operand is None:
+        return None
+    if type(operand) is kind and isinstance(operand, Enum) and not inspect.isfunction(kind.__eq__):
+        return operand.value
+    return _operand(kind, operand)
+
+
+def _operand(kind: Any, operand: Any) -> Any:
+    is_plain = type(operand) in (str, int, bool) or (type(operand) is float and math.isfinite(operand))
+    if not is_plain or shapes.origin_of(kind) not in _PLAIN_TYPES:
+        raise NeedsClient
+    return operand
+
+
+# ---- assignments
+
+
+def assignments_plan(model: Model[Any], assignments: Assignments) -> Plan:
+    plan = Plan(type=type_of(model))
+    for name, path, value in assignments.values:
+        field = _declared_field(path)
+        _place(plan.set, [step.name for step in path.steps], _assignment(model, field, value))
+        if isinstance(name, str) and len(path.steps) > 1:
+            plan.set[name] = ("absent",)  # A key with this dotted name would be meant instead.
+    return plan
+
+
+def _place(assigned: dict[str, Tree], names: list[str], assignment: Tree) -> None:
+    for name in names[:-1]:
+        kind, assigned = assigned.setdefault(name, ("fields", {}))
+        if kind != "fields":
+            raise NeedsClient
+    if assigned.setdefault(names[-1], assignment) is not assignment:
+        raise NeedsClient
+
+
+def _assignment(model: Model[Any], field: FieldShape, value: Any) -> Tree:
+    if isinstance(value, Applied) and shapes.sole(field.kind) in (Any, int, float):
+        number = _number(value)
+        if shapes.sole(field.kind) is float and not _is_float(number):
+            raise NeedsClient  # Libraries differ in how they store an integer there.
+        return "number", number
+    if isinstance(value, Computed):
+        raise NeedsClient
+    if model.shapes:
+        return edits.typed_constant(field, value)
+    return "value", edits.untyped_texts(model, {"value": value})["value"]
+
+
+def _number(value: Any) -> Tree:
+    if type(value) is Applied and value._sign in ("+", "-", "*", "/"):
+        return value._sign, *map(_number, value._operands)
+    if isinstance(value, Field) and not value._is_descending:
+        if (kind := shapes.sole(_declared_field(value._path).kind)) in (Any, int, float):
+            return _field(value._path, _reading_of(kind))
+    elif type(value) in (int, float):
+        return _operand(Any, value)
+    raise NeedsClient
+
+
+def _is_float(number: Tree) -> bool:
+    if not isinstance(number, tuple):
+        return type(number) is float
+    return number[2] == "float" if number[0] == "field" else number[0] == "/" or any(map(_is_float, number[1:]))

@@ -1,0 +1,84 @@
+"""Has the writer update, claim or delete the matches of a condition (`api/edits.py`).
+
+The writer declines a document on which Python and RQL could disagree, or which may belong to another class. An edit is
+all or nothing, so one that covers all candidates needs none of the checks that `Selection` otherwise makes beforehand.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from itertools import repeat
+from typing import Any
+
+import msgspec
+
+from pynori.api import edits
+from pynori.api.backend import Edited
+from pynori.api.document import members_of
+from pynori.api.documents import Documents
+from pynori.api.edit_types import NeedsClient
+from pynori.api.querying import ordering, writing
+from pynori.api.querying.conditions import Condition
+from pynori.api.querying.edit_plans import condition_tree
+from pynori.api.querying.matching import Matching
+from pynori.api.querying.ordering import SortKey
+from pynori.api.querying.rql import NEVER, Clause, all_of
+from pynori.documents.edits import CANDIDATES_MAX, Plan
+
+
+class ConditionalEdit:
+    """One call of a selection."""
+
+    def __init__(self, matching: Matching[Any], plan: Plan) -> None:
+        self._matching = matching
+        self._plan = plan
+
+    @classmethod
+    def of(
+        cls, documents: Documents[Any], condition: Condition, make_plan: Callable[[], Plan]
+    ) -> ConditionalEdit | None:
+        """Return None if the client has to do the work."""
+        if documents.name[:1] in ("", "@") or not edits.are_possible(documents.database):
+            return None
+        try:
+            plan = make_plan()
+            plan.where = condition_tree(condition)
+        except NeedsClient:
+            return None
+        matching = Matching(documents, condition, documents.database.options, is_for_write=True)
+        return None if matching.upper is NEVER else cls(matching, plan)
+
+    def run(self) -> Edited | None:
+        """Edit all matches in one transaction. Return None if that is declined, as it is for too many candidates."""
+        return self._send(CANDIDATES_MAX, query=self._ids_query(self._matching.upper))
+
+    def claim(self, keys: Sequence[SortKey]) -> Edited | None:
+        """Edit the first match in the order of some keys."""
+        if (order := ordering.index_order(keys)) is None:
+            return None
+        upper = self._matching.upper
+        doubts = all_of(upper, order.doubts)
+        doubts_query = {} if doubts is NEVER else self._ids_query(doubts)
+        return self._send(1, is_claim=True, query=self._ids_query(upper, order.text), doubts=doubts_query)
+
+    def run_in_parts(self, checked: Matching[Any], new_body: writing.NewBody) -> Iterator[object]:
+        """After `run` was declined, yield once for each match that is written.
+
+        `checked` has the condition that has passed the checks of `Selection`. The client writes the declined parts.
+        """
+        ids = checked.ids_in(checked.upper)
+        for start in range(0, len(ids), CANDIDATES_MAX):
+            part = ids[start : start + CANDIDATES_MAX]
+            edited = self._send(CANDIDATES_MAX, ids=part) if len(part) < len(ids) else None
+            if edited is None:
+                yield from writing.write_ids(checked, new_body, part, len(part))
+            else:
+                yield from repeat(None, edited.match_count)
+
+    def _ids_query(self, clause: Clause, order: str = "") -> dict[str, msgspec.Raw]:
+        return members_of(self._matching.query_for(clause, f"{order} select id()")[1].body)
+
+    def _send(self, limit: int, **candidates: Any) -> Edited | None:
+        documents = self._matching.documents
+        self._plan.limit = limit
+        return edits.send(documents.database, documents.name, self._plan, **candidates)

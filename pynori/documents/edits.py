@@ -1,0 +1,65 @@
+"""An *edit* is an update or a delete that the writer carries out by itself (`ext/pynori_core/writer/edits.pyx`).
+
+This module has its form on the wire, and does not import the engine. The parts of a plan are trees of JSON arrays:
+
+- A *field* is `["field", names, reading]`. The reading is "json", "float" or "time". A fourth item is the value to
+  use if the field is missing or null.
+- A *condition* is `["and", ...]`, `["or", ...]`, `["not", condition]`, or `[test, field, operand]`. The tests "in" and
+  "contains" have a list of operands. The others are "<", "<=", ">", ">=", "starts" and "ends". A time is in ticks.
+- A *number* is a constant, a field, or `[sign, number, number]` with "+", "-", "*" or "/".
+- An *assignment* is `["value", json]`, `["number", number]`, or `["fields", assignments]` for a nested object.
+  `["absent"]` assigns nothing, and declines a document that has the field.
+- A *type* is "any", "str", "bool", "int", "number", "date", "datetime", "uuid", `["optional", type]`, `["list", type]`,
+  `["dict", type]`, `["choice", values]`, or `["class", fields]` with `[name, type, may be missing]` for each field.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import msgspec
+
+if TYPE_CHECKING:
+    from pynori_core.documents import CommandResult
+
+Tree = Any
+CANDIDATES_MAX: Final = 1_024  # of one edit, which is one transaction
+PLAN_SIZE_BYTES_MAX: Final = 64 * 1_024  # An event loop parses it.
+
+
+class Plan(msgspec.Struct, rename="pascal"):
+    """What the writer does with each candidate."""
+
+    where: Tree = ("and",)
+    type: Tree = None  # that a document must have before and after; None for dicts
+    set: dict[str, Tree] = {}  # the assignments, by the names of fields
+    deletes: bool = False
+    limit: int = 1  # of the matches. With 1, the result has the updated document.
+    rewrites: bool = False  # A match gets a new version even if no value changes.
+    write_id: str | None = None
+
+
+class Edit(msgspec.Struct, rename="pascal", omit_defaults=True):
+    """The body of `POST /bulk_docs/edit`. Its candidates are `ids`, or else the results of `query`."""
+
+    collection: str  # "": any
+    plan: msgspec.Raw
+    ids: list[str] = []
+    query: dict[str, msgspec.Raw] = {}  # the body of `POST /queries`, without a page size
+    is_claim: bool = False  # Only the first match is wanted, so a page of the query may be enough.
+    doubts: dict[str, msgspec.Raw] = {}  # a query for the documents that the index may have sorted wrongly
+
+
+class Outcome(NamedTuple):
+    """What an edit has done."""
+
+    match_count: int = 0
+    last: CommandResult | None = None  # of the last match. Its payload is the updated document.
+
+
+class EditResponse(msgspec.Struct, rename="pascal"):
+    match_count: int = 0
+    change_vector: str = ""
+    document: msgspec.Raw = msgspec.Raw(b"null")
+    stale_index: str = ""
+    is_declined: bool = False

@@ -1,0 +1,37 @@
+"""Runs the edits of an embedded database in the caller's thread."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from pynori_core.documents import Batch, CommandResult
+
+from pynori.api.backend import Edited
+from pynori.documents.editing import Editor
+from pynori.documents.edits import Edit
+from pynori.embed.steps import result_of
+from pynori.errors import CandidatesStale, EditDeclined, NothingMatched
+
+
+class EmbeddedEditor(Editor):
+    def __init__(self, answer: Callable[[bytes], bytes], execute: Callable[[Batch], Sequence[CommandResult]]) -> None:
+        self._answer = answer
+        self._execute = execute
+
+    def run_now(self, edit: Edit) -> Edited | None:
+        """Implement `Backend.edit`."""
+        try:
+            match_count, last = result_of(self.run(edit))
+        except NothingMatched:
+            return Edited()
+        except CandidatesStale as error:
+            return Edited(stale_index=error.message)
+        except EditDeclined:
+            return None
+        return Edited(match_count, last, b"" if last is None else last.payload)
+
+    async def _run_query(self, body: bytes) -> bytes:
+        return self._answer(body)
+
+    async def _write(self, batch: Batch) -> Sequence[CommandResult]:
+        return self._execute(batch)
