@@ -55,7 +55,7 @@ class ServerEdits:
 
 def _read(router: Router, node: Node, reply: Reply) -> EditResponse:
     if reply.status != 200:
-        raise reply.error()
+        raise RouteNotFound("a proxy does not pass edits") if reply.status == 404 else reply.error()
     response = _decode(reply.body)
     router.note_written(node, [response.change_vector])
     return response

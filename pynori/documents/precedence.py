@@ -1,4 +1,4 @@
-"""Makes writes wait for the transactions whose reads they would outdate, so that no transaction is starved.
+"""Makes writes wait for the transactions whose reads they would outdate, so that a long one gets its turn.
 
 A transaction has *precedence* while its commit confirms its queries, and for a whole attempt after it has lost several.
 It then has an `Entry` in the queue of its database, and so has each write that must wait. An entry waits for the

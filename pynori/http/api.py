@@ -110,6 +110,15 @@ In a replicated database, `patienceMs=N` in its URL lets a batch wait for N ms i
 [transaction](python.md#contention) that has precedence over the documents which its commands name in `Id`. A batch
 with attachments or identities ignores it.
 
+## Unique fields and edits
+
+A write that breaks a [unique rule](python.md#unique-fields) gets 409 with the code `duplicate_value`. Its body names
+the `Rule`, its `UniqueFields`, and the `Id` of the document that has the value. RavenDB's clients raise their
+`ConcurrencyException`.
+
+`POST /bulk_docs/edit` serves the [updates](python.md#writes-in-one-request) of `pynori.open`, and takes a request id.
+`pynori/documents/edits.py` defines its body.
+
 ## Errors
 
 An error is a JSON object with `Url`, `Type`, `Message` and `Error`. `Type` is the name of a .NET exception: clients use

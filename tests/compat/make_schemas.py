@@ -18,9 +18,9 @@ def write_folder(folder: Path) -> None:
         db.collection("Former").remove_schema()
 
 
-def unpack_folder(folder: Path) -> None:
-    """Unpack the golden copy of that database."""
-    with tarfile.open(ARCHIVE) as archive:
+def unpack_folder(folder: Path, golden: Path = ARCHIVE) -> None:
+    """Unpack the golden copy of that database, or of another."""
+    with tarfile.open(golden) as archive:
         if hasattr(tarfile, "data_filter"):  # Debian 12's Python is older
             archive.extraction_filter = tarfile.data_filter
         archive.extractall(folder)
