@@ -88,6 +88,7 @@ nav:
       - upgrading.md
   - Reference:
       - python-reference.md
+      - asyncio-reference.md
       - cli.md
       - settings.md
       - http.md

@@ -302,24 +302,6 @@ class CounterMoved(ConcurrencyError):
     code = "counter_moved"
 
 
-class EditDeclined(Conflict):
-    """The writer has left an update or a delete to the client, and has written nothing. Programs never see it."""
-
-    code = "edit_declined"
-
-
-class CandidatesStale(Conflict):
-    """The index that the message names has not caught up in time for an update or a delete. Programs never see it."""
-
-    code = "candidates_stale"
-
-
-class NothingMatched(Conflict):
-    """The writer has found no document for an update or a delete. Programs never see it."""
-
-    code = "nothing_matched"
-
-
 class GuardsNotSupported(ConcurrencyError):
     """A transaction has moved to a database that cannot guard its queries. Its next attempt guards only documents."""
 
@@ -914,8 +896,6 @@ REFUSALS: dict[int, type[PynoriError]] = {
     11: AttachmentDoesNotExist,
     12: CounterMoved,
     13: OperationFailed,
-    15: EditDeclined,
-    16: NothingMatched,
 }
 
 

@@ -20,6 +20,7 @@ from pynori_core.base import EngineError
 from pynori_core.documents import Applied, Batch, CommandResult, StoredDocument
 from pynori_core.writer import Dispatcher, DocumentWriter, first_patched_id
 
+from pynori.documents.edits import EditDeclined
 from pynori.documents.guards import NOT_ON_SHARDS
 from pynori.documents.locks import Lock, Locks
 from pynori.documents.other_shards import Neighbours
@@ -28,7 +29,6 @@ from pynori.documents.validation import Schemas
 from pynori.errors import (
     DatabaseClosed,
     DiskFull,
-    EditDeclined,
     NotSupportedInSharding,
     PynoriError,
     from_engine,

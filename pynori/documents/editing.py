@@ -15,10 +15,19 @@ from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult
 from pynori_core.writer import edit_batch
 
-from pynori.documents.edits import CANDIDATES_MAX, PLAN_SIZE_BYTES_MAX, Edit, Outcome
-from pynori.errors import CandidatesStale, EditDeclined, InvalidQuery, NothingMatched
+from pynori.documents.edits import (
+    CANDIDATES_MAX,
+    PLAN_SIZE_BYTES_MAX,
+    CandidatesStale,
+    Edit,
+    EditDeclined,
+    NothingMatched,
+    Outcome,
+)
+from pynori.errors import InvalidArgument, InvalidQuery
 
 _CLAIM_PAGE_SIZES: Final = (12, 48, 192, CANDIDATES_MAX)  # Each is tried if rivals have taken all of the one before.
+_REFUSALS: Final = {15: EditDeclined, 16: NothingMatched}  # by their numbers in the writer
 
 
 class _Metadata(msgspec.Struct, gc=False):
@@ -85,7 +94,12 @@ class Editor(ABC):
             batch = edit_batch(bytes(edit.plan), edit.collection, ids)
         except (EngineError, UnicodeError) as error:
             raise EditDeclined(f"the edit has an invalid id or value: {error}") from error
-        return outcome_of(await self._write(batch))
+        try:
+            return outcome_of(await self._write(batch))
+        except InvalidArgument as error:
+            if (refusal := _REFUSALS.get(getattr(error.__cause__, "refusal", 0))) is None:
+                raise
+            raise refusal(error.message) from error
 
 
 def outcome_of(results: Sequence[CommandResult]) -> Outcome:

@@ -19,12 +19,26 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
+from pynori.errors import Conflict
+
 if TYPE_CHECKING:
     from pynori_core.documents import CommandResult
 
 Tree = Any
 CANDIDATES_MAX: Final = 1_024  # of one edit, which is one transaction
 PLAN_SIZE_BYTES_MAX: Final = 64 * 1_024  # An event loop parses it.
+
+
+class EditDeclined(Conflict):
+    """The edit is left to the client, and nothing was written. Like the next two, it never reaches a program."""
+
+
+class NothingMatched(Conflict):
+    """No candidate has matched."""
+
+
+class CandidatesStale(Conflict):
+    """The index that the message names has not caught up in time."""
 
 
 class Plan(msgspec.Struct, rename="pascal"):

@@ -8,9 +8,8 @@ from pynori_core.documents import Batch, CommandResult
 
 from pynori.api.backend import Edited
 from pynori.documents.editing import Editor
-from pynori.documents.edits import Edit
+from pynori.documents.edits import CandidatesStale, Edit, EditDeclined, NothingMatched
 from pynori.embed.steps import result_of
-from pynori.errors import CandidatesStale, EditDeclined, NothingMatched
 
 
 class EmbeddedEditor(Editor):

@@ -1,9 +1,10 @@
-"""Generates docs/python-reference.md from the docstrings: `python -m pynori.testing.reference`."""
+"""Generates the reference of the Python API from the docstrings: `python -m pynori.testing.reference [asyncio]`."""
 
 from __future__ import annotations
 
 import inspect
 import re
+import sys
 from collections.abc import Iterator
 from functools import cached_property
 from typing import Any
@@ -16,6 +17,14 @@ INTRODUCTION = """\
 <!-- Generated from the docstrings: python -m pynori.testing.reference > docs/python-reference.md -->
 
 These names are attributes of `pynori`, and exceptions are in `pynori.errors`. The [guide](python.md) shows their use.
+The classes for asyncio have [their own page](asyncio-reference.md).
+"""
+ASYNCIO_INTRODUCTION = """\
+# Python API reference: asyncio
+
+<!-- Generated from the docstrings: python -m pynori.testing.reference asyncio > docs/asyncio-reference.md -->
+
+[`pynori.aopen`](python-reference.md#aopen) leads to these classes. The [guide](python.md#asyncio) shows their use.
 """
 # Members that the modules of the API call on each other.
 INTERNAL = {
@@ -33,8 +42,16 @@ def page() -> str:
         if inspect.isfunction(function):
             parts += [f"## {name}\n", _signature(f"pynori.{name}", function), _described(name, function)]
     for name, kind in public.items():
-        if inspect.isclass(kind):
-            parts += _class(name, kind, public.get(name.removeprefix("Async")) if name.startswith("Async") else None)
+        if inspect.isclass(kind) and not name.startswith("Async"):
+            parts += _class(name, kind, None)
+    return "\n".join(parts)
+
+
+def asyncio_page() -> str:
+    parts = [ASYNCIO_INTRODUCTION]
+    for name in pynori.__all__:
+        if name.startswith("Async"):
+            parts += _class(name, getattr(pynori, name), getattr(pynori, name.removeprefix("Async")))
     return "\n".join(parts)
 
 
@@ -50,7 +67,7 @@ def _class(name: str, kind: type, blocking: type | None) -> Iterator[str]:
         if attribute.startswith("_") or attribute in INTERNAL.get(name, ()):
             continue
         if is_method and blocking is not None and member.__doc__ == getattr(blocking, attribute, len).__doc__:
-            link = f"[`{attribute}`](#{blocking.__name__.lower()}{attribute})"
+            link = f"[`{attribute}`](python-reference.md#{blocking.__name__.lower()}{attribute})"
             shared[inspect.iscoroutinefunction(member)].append(link)
         elif is_method or isinstance(member, property | cached_property):
             yield f"### {name}.{attribute}"
@@ -81,4 +98,4 @@ def _described(name: str, member: object) -> str:
 
 
 if __name__ == "__main__":
-    print(page(), end="")
+    print(asyncio_page() if sys.argv[1:] == ["asyncio"] else page(), end="")

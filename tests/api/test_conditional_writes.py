@@ -18,6 +18,7 @@ import pynori
 from pynori import errors, limits
 from pynori.api.querying.matching import Matching
 from pynori.client.cache import Cache
+from tests.api.rivals import interrupt_edits
 
 
 def test_an_order_is_refused_outside_order_by(memory: pynori.Database) -> None:
@@ -156,10 +157,14 @@ def test_a_projection_is_of_a_version_that_matches(memory: pynori.Database, monk
     assert files.where(files.fields.name.endswith(".pdf")).select(files.fields.name) == [{"name": "c.pdf"}]
 
 
-@pytest.fixture
-def rival_write(monkeypatch: pytest.MonkeyPatch) -> list[Callable[[], object]]:
-    """A write that is put into this list happens once, right after a write by condition has loaded its matches."""
+@pytest.fixture(params=["writer", "client"])
+def rival_write(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> list[Callable[[], object]]:
+    """A write that is put into this list happens once, right after a write by condition has found its matches."""
     writes: list[Callable[[], object]] = []
+    if request.param == "writer":
+        interrupt_edits(monkeypatch, writes)
+    else:
+        monkeypatch.setattr("pynori.api.edits.are_possible", lambda database: False)
     load = Matching.load
 
     def load_before_rival(self: Any, ids: Any) -> Any:

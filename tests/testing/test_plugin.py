@@ -12,6 +12,7 @@ from tests.embed.compile import ROOT, run
 def test_the_reference_is_that_of_the_docstrings() -> None:
     """After a change: python -m pynori.testing.reference > docs/python-reference.md"""
     assert (ROOT / "docs/python-reference.md").read_text() == reference.page()
+    assert (ROOT / "docs/asyncio-reference.md").read_text() == reference.asyncio_page()
 
 
 def test_the_fixtures_leave_nothing(tmp_path: Path) -> None:

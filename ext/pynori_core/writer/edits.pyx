@@ -32,7 +32,7 @@ from pynori_core.encoding import blittable_bytes
 
 cdef enum:
     COMMAND_EDIT = 65                  # beside the CommandKinds of documents/command.pxd; no result has this kind
-    REFUSAL_DECLINED = 15              # ErrorDetail.offset of an E_INVALID; see pynori.errors.REFUSALS
+    REFUSAL_DECLINED = 15              # ErrorDetail.offset of an E_INVALID; see pynori/documents/editing.py
     REFUSAL_NO_MATCH = 16
     EDIT_STEPS_MAX = 2000000           # of all evaluations, which is some tens of milliseconds
     EDITED_BYTES_MAX = 1048576         # of a document that is updated

@@ -10,10 +10,10 @@ import msgspec
 
 from pynori.documents.database import Batch, CommandResult
 from pynori.documents.editing import Editor, outcome_of
-from pynori.documents.edits import Edit, EditResponse, Outcome
+from pynori.documents.edits import CandidatesStale, Edit, EditDeclined, EditResponse, NothingMatched, Outcome
 from pynori.documents.receipts import Receipt
 from pynori.documents.wire import QUERY_KEY
-from pynori.errors import CandidatesStale, EditDeclined, InvalidArgument, NothingMatched
+from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Response
 from pynori.http.handlers import request_ids

@@ -16,6 +16,7 @@ import pytest
 import pynori
 from pynori import errors
 from pynori.api.backend import Transaction
+from tests.api.rivals import interrupt_edits
 
 
 @dataclass
@@ -42,28 +43,33 @@ class Cart:
     id: str | None = None
 
 
-def before_the_next_write(db: pynori.Database, rival: Callable[[], object]) -> None:
-    """Let another thread write between the reads of an operation and its first write."""
+@pytest.fixture
+def before_the_next_write(db: pynori.Database, monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
+    """Lets a function write between the reads of an operation and its first write."""
+    rivals: list[Callable[[], object]] = []
+    write = db.connected.write
 
-    def write(transaction: Transaction) -> object:
-        del db.connected.write
-        with ThreadPoolExecutor(1) as pool:
-            pool.submit(rival).result()
-        return db.connected.write(transaction)
+    def write_after_rival(transaction: Transaction) -> object:
+        if rivals:
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(rivals.pop()).result()
+        return write(transaction)
 
-    db.connected.write = write
+    monkeypatch.setattr(db.connected, "write", write_after_rival)
+    interrupt_edits(monkeypatch, rivals)
+    return rivals.append
 
 
-def test_only_documents_that_still_match_are_written(db: pynori.Database) -> None:
+def test_only_documents_that_still_match_are_written(db: pynori.Database, before_the_next_write) -> None:
     carts = db.collection(Cart)
     P, ids = carts.fields, carts.put_many(Cart("abandoned") for _ in range(4))
-    before_the_next_write(db, lambda: (carts.update(ids[0], state="paid"), carts.update(ids[1], stock=7)))
+    before_the_next_write(lambda: (carts.update(ids[0], state="paid"), carts.update(ids[1], stock=7)))
     assert carts.where(P.state == "abandoned").update(stock=P.stock + 1) == 3
     assert [cart.stock for cart in carts.get_many(ids)] == [0, 8, 1, 1]
-    before_the_next_write(db, lambda: carts.update(ids[1], state="paid"))
+    before_the_next_write(lambda: carts.update(ids[1], state="paid"))
     assert carts.where("state = 'abandoned'").order_by(-P.stock).limit(1).update(stock=9) == 1
     assert [cart.stock for cart in carts.get_many(ids[:2])] == [0, 8]
-    before_the_next_write(db, lambda: (carts.update(ids[2], state="paid"), carts.delete(ids[3])))
+    before_the_next_write(lambda: (carts.update(ids[2], state="paid"), carts.delete(ids[3])))
     assert carts.where(P.state == "abandoned").delete() == 0 and len(carts) == 3
 
 
