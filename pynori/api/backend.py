@@ -468,15 +468,7 @@ class Backend(ABC):
             stored = self.read_latest(id)
             if stored is None or folded(stored.collection) != folded(collection):
                 return None
-            members, metadata = stored_members(stored.json)
-            for name, amount, default in amounts:
-                held = msgspec.json.decode(members.get(name, b"null"))
-                if held is not None and type(held) not in (int, float):
-                    raise InvalidArgument(f"increment() needs a number in '{name}', got {held!r:.60}")
-                members[name] = (default if held is None else held) + amount
-                if abs(members[name]) == float("inf"):
-                    raise InvalidArgument(f"the sum in '{name}' must be finite, got {members[name]}")
-            body = body_of(members | {METADATA: metadata}, stored.collection)
+            body = incremented(stored, amounts)
             return ReceivedDocument.written((put or self.put)(Command(stored.id, body, stored.change_vector)), body)
 
         return self.retried(id, attempt)
@@ -560,6 +552,19 @@ class Backend(ABC):
 
     @abstractmethod
     def checkpoint(self) -> None: ...
+
+
+def incremented(stored: Stored, amounts: Amounts) -> bytes:
+    """Return the JSON of a document with some amounts added. Raises InvalidArgument."""
+    members, metadata = stored_members(stored.json)
+    for name, amount, default in amounts:
+        held = msgspec.json.decode(members.get(name, b"null"))
+        if held is not None and type(held) not in (int, float):
+            raise InvalidArgument(f"increment() needs a number in '{name}', got {held!r:.60}")
+        members[name] = (default if held is None else held) + amount
+        if abs(members[name]) == float("inf"):
+            raise InvalidArgument(f"the sum in '{name}' must be finite, got {members[name]}")
+    return body_of(members | {METADATA: metadata}, stored.collection)
 
 
 class LoadResponse(msgspec.Struct, rename="pascal"):

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from pynori import limits
 from pynori.api import edits, frameworks, queries
-from pynori.api.backend import Command, Transaction
+from pynori.api.backend import Amounts, Command, Transaction, incremented
 from pynori.api.batch import Batch
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA, Document, Members, decode
@@ -424,14 +424,28 @@ class Collection(Generic[T]):
         self._database.declare()
         numbers: Any = [(name, amount.real, default or 0) for name, amount, default in steps]
         ids = self.documents.ids_for(id)
-        if (edited := edits.increment(self._database, self.name, ids, numbers)) is not None:
+        if (edited := edits.increment(self._database, self.name, self.model, ids, numbers)) is not None:
             if edited.written is None:
                 raise self.documents.missing(id)
             return self.documents.object_of(edited.written, edited.json)
-        for each in ids:
-            stored = self._database.backend.increment(each, self.name, numbers)
-            if stored is not None and self.documents.holds(stored):
+        return self._increment_without_class(id, numbers)
+
+    def _increment_without_class(self, id: Key, amounts: Amounts) -> T:
+        """Have the backend add to the stored numbers, after making sure that the class can read such a result."""
+        ids = self.documents.ids_for(id)
+        if self.model.shapes:
+            before = self.documents.required(id)
+            self.model.read(ReceivedDocument.written(before, incremented(before, amounts)))
+            ids = (before.id,)
+        for whole_id in ids:
+            stored = self._database.backend.increment(whole_id, self.name, amounts)
+            if stored is None or not self.documents.holds(stored):
+                continue
+            try:
                 return self.model.read(stored)
+            except DocumentDoesNotFit as error:
+                error.add_note("The increment is stored. Another write has changed the document just before it.")
+                raise
         raise self.documents.missing(id)
 
     def _increment_here(self, id: Key, amounts: Mapping[str, Any]) -> T:

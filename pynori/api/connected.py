@@ -329,6 +329,13 @@ class Connected(Locked):
                 self.unique.setdefault(declaration, False)
             self._has_declared = all(self.unique.values())
 
+    def forget_unique(self, index_name: str) -> None:
+        """Forget that a rule is stored, after its index was deleted, so that it can be declared again."""
+        with self._lock:
+            for rule, is_stored in self.unique.copy().items():
+                if is_stored and folded(rule.name) == folded(index_name):
+                    del self.unique[rule]
+
     def declare(self) -> None:
         """Store the declarations of unique fields that are not stored yet."""
         while waiting := [each for each, is_stored in self.unique.copy().items() if not is_stored]:

@@ -59,11 +59,22 @@ def delete(database: Connected, collection: str, ids: Sequence[str]) -> Edited |
     return send(database, collection, Plan(deletes=True), ids=list(ids)) if are_possible(database) else None
 
 
-def increment(database: Connected, collection: str, ids: Sequence[str], amounts: Amounts) -> Edited | None:
-    if not are_possible(database) or not all({type(by), type(first)} <= {int, float} for _, by, first in amounts):
+def increment(
+    database: Connected, collection: str, model: Model[Any], ids: Sequence[str], amounts: Amounts
+) -> Edited | None:
+    numbers = [number for _, by, first in amounts for number in (by, first)]
+    if not are_possible(database) or not all(map(is_json_number, numbers)):
         return None
-    sums = {name: ("number", ("+", ("field", [name], "json", first), by)) for name, by, first in amounts}
-    return send(database, collection, Plan(set=sums, rewrites=True), ids=list(ids))
+    try:
+        plan = Plan(type=type_of(model), rewrites=True)
+    except NeedsClient:
+        return None
+    plan.set = {name: ("number", ("+", ("field", [name], "json", first), by)) for name, by, first in amounts}
+    return send(database, collection, plan, ids=list(ids))
+
+
+def is_json_number(value: object) -> bool:
+    return type(value) is int or (type(value) is float and math.isfinite(value))
 
 
 def update_plan(model: Model[Any], fields: Mapping[str, Any]) -> Plan:

@@ -10,9 +10,14 @@ from pynori.documents.database import Batch, Database
 from pynori.documents.kinds import Kind
 from pynori.errors import InvalidArgument
 
+_REFUSAL_AFTER_TAKING = 17  # as in ext/pynori_core/writer/unique_checks.pyx
 
-async def try_batch(database: Database, batch: Batch) -> None:
-    """Raise the error that writing a batch would raise after all pending writes. The batch cannot be reused."""
+
+async def try_batch(database: Database, batch: Batch) -> bool:
+    """Raise the error that writing a batch would raise after all pending writes. The batch cannot be reused.
+
+    Return whether it would give a document a new unique value.
+    """
     batch.extend(Kind.NOTE, "trial", b"", grows=False)  # the writer always refuses this last command
     last_position = len(batch) - 1
     try:
@@ -20,3 +25,5 @@ async def try_batch(database: Database, batch: Batch) -> None:
     except InvalidArgument as error:
         if getattr(error.__cause__, "command_index", None) != last_position:
             raise
+        return getattr(error.__cause__, "refusal", 0) == _REFUSAL_AFTER_TAKING
+    raise AssertionError("the writer refuses every trial")

@@ -18,6 +18,7 @@ from pynori_core.base import EngineError
 
 from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.documents.database import Database, DatabaseOptions
+from pynori.documents.time_rules import EXPIRATION
 from pynori.dumps.catalog import Catalog, CatalogTarget, option_of
 from pynori.dumps.exporting import export_pieces
 from pynori.dumps.importing import run_import
@@ -32,6 +33,7 @@ from pynori.errors import DatabaseInUse, from_engine
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.tables import with_stated_rule
 from pynori.indexes.worker import IndexThreads
+from pynori.parts import expiration
 from pynori.parts.assembly import CONFIGURATIONS
 from pynori.parts.runner import Host, TaskRunner
 from pynori.parts.schemas import DatabaseSchemas
@@ -55,6 +57,8 @@ class OpenFolder:
         self._directory = directory
         self.database = thread.run(self._open(directory, create, key))
         self._definitions = FolderDefinitions(directory, self.database.id, key)
+        self._definitions.give_rules_to(self.database.enforce_unique)
+        self.on_loop(self._follow_configuration)
 
     async def _open(self, directory: Path, create: bool, key: Key | None) -> Database:
         store = open_store(directory, create, key)
@@ -68,7 +72,6 @@ class OpenFolder:
 
     async def _open_indexes(self) -> Indexes:
         definitions, threads = self._definitions, IndexThreads(self._thread.pool)
-        definitions.give_rules_to(self.database.enforce_unique)
         indexes = Indexes(self.database, definitions, definitions.index_directory, threads, SystemClock())
         self._opened.push_async_callback(indexes.close)
         await indexes.open()
@@ -85,12 +88,14 @@ class OpenFolder:
     def import_dump(self, file: IO[bytes], options: DumpOptions, result: DumpResult) -> None:
         """Import a dump. Call it at most once for each `OpenFolder`, because it opens the indexes."""
         target = _FolderTarget(self.on_loop(self._open_indexes), self._directory, self.database, options.is_restore)
-        self.on_loop(self._follow_schemas)
         run_import(file, target, Writes(self.database, self.on_loop, options, result), lambda: None)
-        self.on_loop(self._follow_schemas)  # The dump may have brought new schemas.
+        self.on_loop(self._follow_configuration)  # The dump may have brought new schemas.
+        self.on_loop(self.database.finish_writes)  # The writer stores its new unique rules, for the C API.
 
-    async def _follow_schemas(self) -> None:
-        self._schemas.follow(read_configuration(self._directory, self.database.options.key))
+    async def _follow_configuration(self) -> None:
+        if record := read_configuration(self._directory, self.database.options.key):
+            self._schemas.follow(record)
+            self.database.enable_expiration(EXPIRATION in expiration.rules_of(record))
 
     def export_dump(self, options: DumpOptions, result: DumpResult) -> Iterator[bytes]:
         if data_directory_of(self._directory) is not None:

@@ -6,12 +6,14 @@
 import operator
 import random
 import sys
+import time
 import warnings
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta, timezone
 from enum import Enum
+from functools import partial
 from typing import Any, Literal
 
 import msgspec
@@ -267,6 +269,28 @@ def test_an_edit_obeys_rules_and_schemas_and_keeps_extensions(db):
     with pytest.raises(SchemaViolation):
         rows.update(first, n=6)
     assert rows.update(first, n=5) == {"n": 5}
+
+
+def test_no_match_is_reported_only_from_durable_documents(tmp_path):
+    """A large transaction is synced while the writer goes on. What it has deleted is not gone until then."""
+    large = {"text": random.Random(0).randbytes(1_000_000).hex()}
+    with pynori.open(tmp_path) as db, ThreadPoolExecutor(10) as pool:
+        rows = db.collection("Rows")
+
+        def delete_and_get(id, delay_ms):
+            time.sleep(delay_ms / 1_000)  # spreads the calls over the two commits
+            rows.delete(id)
+            return rows.get(id)
+
+        for _ in range(30):
+            id = rows.put({})
+            batches = [db.batch(), db.batch()]
+            for batch in batches:
+                batch.put("large/1", large)
+            batches[1].delete(id)
+            commits = [pool.submit(batch.commit) for batch in batches]
+            assert list(pool.map(partial(delete_and_get, id), range(2, 18, 2))) == [None] * 8
+            assert all(commit.result() for commit in commits)
 
 
 def random_tree(rand, depth=0):

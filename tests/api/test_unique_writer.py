@@ -2,6 +2,8 @@
 
 import json
 import random
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 
@@ -14,6 +16,7 @@ from pynori.api.document import members_of
 from pynori.api.unique_values import value_of
 from pynori.client.http import HttpClient, RequestFailed
 from pynori.documents.unique_rules import UniqueRule
+from pynori.embed.definitions import save_definitions
 from pynori.errors import DuplicateValue, InvalidArgument
 from tests.waiting import wait_until
 
@@ -183,3 +186,39 @@ def test_a_patch_by_query_stops_at_a_duplicate(db):
     with pytest.raises(pynori.errors.PynoriError, match="email must be unique"):
         db.backend.operations.change_matching(b'{"Query":"from Users update { this.email = 7 }"}', True)
     assert users.duplicates() == []
+
+
+def test_a_rule_that_cannot_be_built_stops_only_its_own_new_values(tmp_path):
+    with pynori.open(tmp_path) as db:
+        db.collection("Users").put_many({"email": f"user-{number}-", "text": "x" * 500} for number in range(500))
+        db.collection("Items").put_many({"sku": number} for number in range(500))
+    data = tmp_path / "data.pynori"
+    data.write_bytes(data.read_bytes().replace(b"user-250-", b"USER-250-"))
+    rules = [UniqueRule("Users", (("email",),)), UniqueRule("Items", (("sku",),))]
+    save_definitions(tmp_path, {rule.name: rule.definition() for rule in rules}, {}, None)
+    with pynori.open(tmp_path) as db:
+        with pytest.raises(pynori.errors.Unavailable, match=r"'Unique/Users/email' takes no new values.*page"):
+            db.put("users/new", {"email": "new"})
+        with pytest.raises(DuplicateValue):
+            db.put("items/new", {"sku": 7})
+        db.put("items/new", {"sku": -1})
+        db.update("users/1-A", text="")
+        assert db.delete("users/2-A").deleted
+    data.write_bytes(data.read_bytes().replace(b"USER-250-", b"user-250-"))
+    with pynori.open(tmp_path) as db, pytest.raises(DuplicateValue):
+        db.put("users/new", {"email": "user-400-"})
+
+
+def test_an_import_into_a_folder_obeys_its_schema_and_a_rule_that_no_writer_has_stored(tmp_path):
+    folder = tmp_path / "db"
+    with pynori.open(folder) as db:
+        db.collection("Users").set_schema({"properties": {"email": {"maxLength": 3}}})
+        db.collection("Users").put({"email": "ada"})
+    rule = UniqueRule("Users", (("email",),))
+    save_definitions(folder, {rule.name: rule.definition()}, {}, None)
+    (tmp_path / "users.csv").write_text("email,n\nbob,1\nada,2\nbob,3\nlonger,4\n", encoding="utf-8")
+    arguments = ["import", tmp_path / "users.csv", "--folder", folder, "--collection", "Users"]
+    ended = subprocess.run([sys.executable, "-m", "pynori", *arguments], capture_output=True, text=True, check=False)
+    assert "3 rows rejected" in ended.stdout + ended.stderr
+    with pynori.open(folder) as db:
+        assert [user["email"] for user in db.collection("Users")] == ["ada", "bob"]

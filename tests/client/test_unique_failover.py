@@ -8,7 +8,7 @@ import pytest
 import pynori
 from pynori import errors
 from pynori.client import reservations, writes
-from pynori.client.http import HttpClient
+from pynori.client.http import HttpClient, RequestFailed
 from pynori.replication.outgoing import OutgoingLink
 from pynori.runtime.time.clock import SystemClock
 from tests.client.databases import call, made_on
@@ -110,3 +110,21 @@ def test_a_silent_instance_keeps_its_value_until_it_is_removed(tmp_path, monkeyp
         await asyncio.to_thread(take_on_a, urls)
 
     run(tmp_path, steps)
+
+
+def test_an_instance_that_is_not_filled_takes_no_value(relays, no_replication):
+    a, b, _ = relays
+    with pynori.open(url := made_on(a, "A")) as db:
+        db.collection("Users", unique=["email"]).put(ADA, id="users/first")
+    no_replication()
+    call(a, "PUT", f"/admin/databases/node?name={db.name}&node=B")
+    call(a, "POST", f"/admin/databases/promote?name={db.name}&node=B")
+    with HttpClient(b.url) as client:
+        wait_until(lambda: client.get_json(f"/databases/{db.name}/indexes")["Results"], ignore=(RequestFailed,))
+    with pynori.open(url) as db:
+        wait_until(lambda: "users/first" in db and len(db.backend.router.nodes) == 2)
+        prefer(db, b.url)
+        with pytest.raises(errors.DuplicateValue, match="users/first"):
+            db.put("users/second", ADA)
+    assert b.count(b"/bulk_docs") > 0
+    call(a, "DELETE", "/admin/databases", {"DatabaseNames": [db.name], "HardDelete": True})

@@ -9,6 +9,7 @@ from msgspec.structs import astuple
 
 import pynori
 from pynori import errors
+from pynori.client.http import HttpClient
 from pynori.client.node import NoAnswer
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.state import cluster_state
@@ -347,5 +348,26 @@ def test_an_instance_takes_no_write_after_a_restart_before_its_earlier_holds_hav
         await a.start()
         await database(a).put("users/2", b"{}")  # without holds, it needs no quorum
         await b.start()
+
+    run(tmp_path, steps)
+
+
+def test_beside_an_older_node_values_are_reserved_also_for_one_instance(tmp_path, monkeypatch):
+    monkeypatch.setattr(cluster_state, "LEVEL", 4)
+
+    def write(node):
+        with HttpClient(node.server.url) as client:
+            client.call("PUT", "/admin/databases", {"DatabaseName": "db", "Topology": {"Members": ["A"]}})
+        with open_at(node) as db:
+            users = db.collection("Users", unique=["email"])
+            users.put({"email": "ada"})
+            with pytest.raises(errors.DuplicateValue):
+                users.put({"email": "ada"})
+        with HttpClient(node.server.url) as client:
+            assert len(client.get_json("/databases/db/cmpxchg?startsWith=pynori/unique/")["Results"]) == 1
+
+    async def steps(cluster):
+        a, _ = await cluster.of(2)
+        await asyncio.to_thread(write, a)
 
     run(tmp_path, steps)

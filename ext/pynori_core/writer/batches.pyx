@@ -37,6 +37,7 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
     output_clear(&writer.former)
     output_clear(&writer.deferred)
     output_clear(&writer.unique.suspects)
+    writer.unique.has_taken_value = False
     while position < size:
         command_decode(commands + position, &command)
         writer.unique.command_index = index
@@ -82,6 +83,8 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             code = results.failure
         if unlikely(code != OK):
             failure.command = index
+            if writer.unique.has_taken_value and is_last_note(&command, size - position):
+                failure.detail.offset = REFUSAL_AFTER_TAKING
             return batch_fail(writer, code, commands, failure)
         position += command.header.size
         index += 1

@@ -42,6 +42,7 @@ cdef enum:
     SEALED_BYTES_MIN = 262144
     SEALED_COMMANDS_MIN = 32           # fewer are executed sooner than they are handed to the journal's thread
     CROWD_MIN = 8                      # user transactions a commit, from which the writer lets them gather
+    RUN_AGAIN = -1                     # in place of an ErrorCode: the transaction has ended, and nobody is answered yet
 
 
 cdef struct Waiter:
@@ -76,6 +77,7 @@ cdef struct Merger:
     # Of the role, without the lock:
     Writer* writer
     uint64_t next_user_txn
+    bint began_settled                 # no sealed transaction was pending when the open one began
     Cleaner cleaner
     uint64_t crowd                     # about how many user transactions waited for each of the last commits
     MergerCounters counters            # atomic
@@ -326,28 +328,37 @@ cdef int execute_list(Merger* merger, Txn* txn, UserTxn* user, UserTxn** broke) 
 cdef int adopt_unique_rules(Merger* merger, ErrorDetail* error) noexcept nogil:
     """Commit the steps of `unique_rules.pyx` until none is left. The caller has the role."""
     cdef Txn txn
-    cdef uint32_t change_count = 0
-    cdef int code = OK
-    while code == OK and not unique_is_adopted(merger.writer):
+    cdef int code
+    while not unique_is_adopted(merger.writer):
         txn.error.code = OK
         code = env_begin_write(merger.env, &txn)
         if code != OK:
             error_take(error, &txn, code)
             return code
-        code = writer_begin(merger.writer, &txn, &merger.tables) or unique_adopt_step(merger.writer, &change_count)
-        code = env_confirm(merger.env, &txn.error) or code
-        if code != OK:
-            merger.writer.unique.is_adopted = False
-            error_take(error, &txn, code)
-        if code != OK or change_count == 0:
-            env_abort(&txn)
-            continue
-        txn.user_txn_first = 1
-        txn.user_txn_last = 0
-        atomic_add64(&merger.counters.commits, 1)
-        code = env_commit(&txn, error)
-        if code != OK:
-            error_set(error, code, b"the commit failed")
+        code = adoption_commit(merger, &txn, error)
+        if code != OK and not unique_set_aside(merger.writer, error):
+            return code
+        error_clear(error)
+    return OK
+
+
+cdef int adoption_commit(Merger* merger, Txn* txn, ErrorDetail* error) noexcept nogil:
+    """Do one step in a transaction, and end that."""
+    cdef uint32_t change_count = 0
+    cdef int code = writer_begin(merger.writer, txn, &merger.tables) or unique_adopt_step(merger.writer, &change_count)
+    code = env_confirm(merger.env, &txn.error) or code
+    merger.writer.unique.is_adopted = code == OK and change_count == 0
+    if code != OK:
+        error_take(error, txn, code)
+    if code != OK or change_count == 0:
+        env_abort(txn)
+        return code
+    txn.user_txn_first = 1
+    txn.user_txn_last = 0
+    atomic_add64(&merger.counters.commits, 1)
+    code = env_commit(txn, error)
+    if code != OK:
+        error_set(error, code, b"the commit failed")
     return code
 
 
@@ -363,6 +374,7 @@ cdef void merger_run(Merger* merger, UserList* users, bint may_seal) noexcept no
         if adopt_unique_rules(merger, &error) != OK:
             complete(merger, users, &error)
             return
+        merger.began_settled = atomic_load64(&merger.sealed) == 0
         txn.error.code = OK
         code = env_begin_write(merger.env, &txn)
         if code != OK:
@@ -373,6 +385,8 @@ cdef void merger_run(Merger* merger, UserList* users, bint may_seal) noexcept no
         code = run_transaction(merger, &txn, users, may_seal, &broke)
         if code == OK:
             return
+        if code == RUN_AGAIN:
+            continue
         error_take(&error, &txn, code)
         env_abort(&txn)
         if broke == NULL:
@@ -416,6 +430,9 @@ cdef int run_transaction(Merger* merger, Txn* txn, UserList* users, bint may_sea
     if merger.next_user_txn == first:
         # All were refused, each for its own reason: nothing to write.
         env_abort(txn)
+        if not merger.began_settled:
+            run_wait(merger)               # A refusal tells of what is stored, so that must be durable.
+            return RUN_AGAIN
         complete(merger, users, NULL)
         return OK
     code = cleaner_press(&merger.cleaner, &merger.writer.tables.items, &merger.writer.state, users.commands)

@@ -9,7 +9,7 @@ transaction. A Subject is the item that one command is about: `subject_start` fi
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
-from pynori_core.base cimport Output
+from pynori_core.base cimport ErrorDetail, Output
 from pynori_core.documents cimport CollectionRecord, Command, Cover, DatabaseState, DocumentTables, Item, VectorEntry
 from pynori_core.encoding cimport BlittableValue
 from pynori_core.storage cimport Txn
@@ -44,12 +44,18 @@ cdef struct WriterCollection:
 cdef struct UniqueState:
     void* given                        # the size (u32) and the bytes of the host's rules; atomic. NULL: the stored ones
     void* taken                        # the value of `given` from which `rules` comes
-    bint is_adopted                    # `rules` is stored, and all documents have their entries
+    bint is_adopted                    # all documents have their entries, but for the rules that are set aside
+    uint64_t step_rule_id              # the rule that the last step of the adoption was about
+    Output aside_ids                   # u64: the rules whose steps have failed
+    ErrorDetail aside_cause            # of the last such failure
+    uint64_t aside_ns                  # its time, monotonic
+    bint wants_retry                   # The next step forgets those failures.
     Output rules                       # a binary document, or empty if there are none
     Output value                       # of the document that is being written
     Output other_value                 # of the one that it is compared with
     Output suspects                    # of the batch that is being executed
     uint32_t command_index             # in that batch
+    bint has_taken_value               # That batch has given a document a value that it did not hold.
 
 cdef struct Writer:
     DocumentTables tables

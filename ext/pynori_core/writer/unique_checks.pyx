@@ -8,8 +8,8 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from pynori_core.base cimport (
-    E_INVALID, E_NOT_FOUND, OK, Output, error_set, hash64, output_append, output_byte, output_clear, output_init,
-    output_release,
+    E_BUSY, E_INVALID, E_NOT_FOUND, OK, Output, error_set, hash64, output_append, output_byte, output_clear,
+    output_init, output_release,
 )
 from pynori_core.documents cimport (
     ID_KEY_SIZE_MAX, INDEX_ID, ITEM_ARCHIVED, ITEM_DOCUMENT, CommandFailure, DocumentSnapshot, DocumentTables, Item,
@@ -24,6 +24,7 @@ from pynori_core.encoding import blittable_bytes
 
 cdef enum:
     REFUSAL_UNIQUE = 14                # ErrorDetail.offset of an E_INVALID, beside those of pynori.errors.REFUSALS
+    REFUSAL_AFTER_TAKING = 17          # of the note that ends a trial, if its batch would take a unique value
     REPORT_READS_MAX = 1000            # documents that a report reads for one rule, since it may run on an event loop
 
 cdef struct Owners:                    # the other documents that have a value
@@ -128,6 +129,8 @@ cdef int suspect_check(Writer* writer, const Suspect* suspect, Output* results, 
             return OK
         if holding == HOLDS_CONTAINER:
             return unique_refuse(&rule, &item, NULL, results, failure)
+        if is_set_aside(writer, rule_id_of(&rule)):
+            return refuse_unbuilt(writer, &rule, failure)
         code = writer.unique.value.failure or owners_find(writer, &rule, &item, &owners)
         if code != OK:
             return code
@@ -135,6 +138,17 @@ cdef int suspect_check(Writer* writer, const Suspect* suspect, Output* results, 
             return unique_refuse(&rule, &item, &owners, results, failure) if owners.live_count else OK
         code = expired_delete(writer, owners.expired_key, owners.expired_key_size)
     return code
+
+
+cdef int refuse_unbuilt(Writer* writer, const BlittableValue* rule, CommandFailure* failure) noexcept nogil:
+    cdef BlittableValue name = member_of(rule, b"Name")
+    cdef const uint8_t* text = NULL
+    cdef size_t size = 0
+    blittable_string(&name, &text, &size)
+    error_set(&failure.detail, E_BUSY, b"the rule '%.*s' takes no new values until it can be built or is deleted: %s",
+              shown_size(text, size), text, writer.unique.aside_cause.text)
+    unique_retry_if_due(writer)
+    return E_BUSY
 
 
 cdef int unique_refuse(const BlittableValue* rule, const Item* taker, const Owners* owners, Output* results,

@@ -11,9 +11,9 @@ Nothing is refused here. A write that takes a value whose hash has other entries
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset
 
-from pynori_core.base cimport E_NOT_FOUND, OK, Output, atomic_load32, hash64, output_append
+from pynori_core.base cimport E_NOT_FOUND, OK, Output, atomic_load32, hash64, load64, output_append
 from pynori_core.documents cimport (
-    COLLECTION_NAME_SIZE_MAX, ID_KEY_SIZE_MAX, CollectionRecord, Item, collection_read, identifier_key,
+    COLLECTION_NAME_SIZE_MAX, ID_KEY_SIZE_MAX, TICKS_MAX, CollectionRecord, Item, collection_read, identifier_key,
 )
 from pynori_core.encoding cimport BlittableValue, blittable_count, blittable_get
 from pynori_core.trees cimport PUT_UPSERT, Cursor, Tree, cursor_init, cursor_next, cursor_seek, tree_delete, tree_put
@@ -42,10 +42,14 @@ cdef packed struct Suspect:            # in UniqueState.suspects; the key of its
     uint32_t key_size
 
 
+cdef inline uint64_t rule_id_of(const BlittableValue* rule) noexcept nogil:
+    return <uint64_t>member_of(rule, b"Id").integer
+
+
 cdef void entry_key_start(EntryKey* key, const BlittableValue* rule, const Output* value) noexcept nogil:
     """Fill in all but the document's key. `value` may be NULL."""
     memcpy(key.prefix, b"unique/", UNIQUE_PREFIX_SIZE)
-    key.rule_id = <uint64_t>member_of(rule, b"Id").integer
+    key.rule_id = rule_id_of(rule)
     key.kind = ENTRY_OF_DOCUMENT
     key.value_hash = 0 if value == NULL else hash64(value.data, value.size, 0)
 
@@ -108,6 +112,15 @@ cdef int rule_position_write(Tree* tree, const BlittableValue* rule, uint64_t et
     cdef EntryKey key
     entry_key_start(&key, rule, NULL)
     return tree_put(tree, &key, RULE_KEY_SIZE, &etag, sizeof(uint64_t), PUT_UPSERT)
+
+
+cdef bint is_set_aside(const Writer* writer, uint64_t rule_id) noexcept nogil:
+    """Return whether the entries of a rule could not be completed (`unique_rules.pyx`)."""
+    cdef size_t index
+    for index in range(writer.unique.aside_ids.size // sizeof(uint64_t)):
+        if load64(writer.unique.aside_ids.data + index * sizeof(uint64_t)) == rule_id:
+            return True
+    return False
 
 
 cdef inline bint are_same_bytes(const Output* first, const Output* second) noexcept nogil:
@@ -178,7 +191,7 @@ cdef int entries_replace(Writer* writer, Subject* subject, uint32_t collection, 
     for index in range(blittable_count(&rules)):
         rule = element_of(&rules, index)
         code = entry_replace(writer, subject, &rule, &before, &after, &is_suspect)
-        if code == OK and after.type != 0:
+        if code == OK and after.type != 0 and not is_set_aside(writer, rule_id_of(&rule)):
             code = rule_position_write(&writer.tables.database, &rule, subject.etag)
         if code == OK and is_suspect and may_refuse:
             code = suspect_add(writer, subject, collection, index)
@@ -202,11 +215,14 @@ cdef int entry_replace(Writer* writer, const Subject* subject, const BlittableVa
     if held == holds == HOLDS_VALUE and are_same_bytes(old_value, new_value):
         # An expired document has given up its value, so a renewal takes it again.
         is_suspect[0] = has_expired(before, now) and not has_expired(after, now)
+        writer.unique.has_taken_value |= now != 0 and has_expired(before, TICKS_MAX)  # perhaps just after a trial
         return OK
     if held == HOLDS_VALUE:
         code = entry_remove(&writer.tables.database, rule, old_value, subject.key, subject.key_size)
     if code == OK and holds == HOLDS_VALUE:
         code = entry_add(&writer.tables.database, rule, new_value, subject.key, subject.key_size, is_suspect)
+        is_suspect[0] |= is_set_aside(writer, rule_id_of(rule))
+        writer.unique.has_taken_value = True
     return code
 
 

@@ -3,14 +3,19 @@
 **Invariant:** no batch is executed until the rules that were given before it are adopted. The merger sees to that with
 transactions of their own, each of which does one bounded step. A step finds its place in the tables, so a crash loses
 nothing. A writer that is given no rules, such as that of the C API, adopts the stored ones.
+
+Each step is about one rule. If it fails, as on a damaged page or a full disk, that rule is *set aside*: it refuses
+every new value, while all other writes go on.
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
-from pynori_core.base cimport E_NOT_FOUND, OK, atomic_load_pointer, load32, load64, output_append, output_clear
+from pynori_core.base cimport (
+    E_NOT_FOUND, OK, ErrorDetail, atomic_load_pointer, load32, load64, output_append, output_clear,
+)
 from pynori_core.documents cimport (
-    ID_KEY_SIZE_MAX, ITEM_DOCUMENT, Item, collection_find, identifier_key, tables_set,
+    ID_KEY_SIZE_MAX, ITEM_DOCUMENT, Item, collection_find, identifier_key, monotonic_ns, tables_set,
 )
 from pynori_core.encoding cimport BlittableValue, blittable_count, blittable_property, blittable_validate
 from pynori_core.storage cimport PAGE_SIZE, Env
@@ -21,6 +26,8 @@ from pynori_core.trees cimport (
 cdef enum:
     ADOPTION_CHANGES_MAX = 262144      # documents that one step reads, or entries that it drops
     ADOPTION_BYTES_MAX = 67108864      # of the pages that one step changes
+    ADOPTION_RETRY_MS = 5000           # A refusal leads to a new attempt only this long after the failure.
+    UPKEEP_ID = 0                      # in place of a rule's id, for storing the rules and dropping entries
 
 cdef const char* UNIQUE_RULES_KEY = b"unique"
 cdef size_t UNIQUE_RULES_KEY_SIZE = 6
@@ -32,12 +39,33 @@ cdef inline bint unique_is_adopted(Writer* writer) noexcept nogil:
 
 cdef int unique_adopt_step(Writer* writer, uint32_t* change_count) noexcept nogil:
     """Do the next step. The rules are adopted when one finds nothing to change."""
-    change_count[0] = 0
-    cdef int code = rules_take(writer, change_count)
-    code = code or orphans_drop(writer, change_count)
-    code = code or entries_complete(writer, change_count)
-    writer.unique.is_adopted = code == OK and change_count[0] == 0
-    return code
+    cdef void* given = atomic_load_pointer(&writer.unique.given)
+    if writer.unique.wants_retry or given != writer.unique.taken:
+        output_clear(&writer.unique.aside_ids)
+    writer.unique.wants_retry = False
+    writer.unique.taken = given
+    writer.unique.step_rule_id = UPKEEP_ID
+    cdef int code = rules_take(writer, <const uint8_t*>given, change_count)
+    if code == OK and not is_set_aside(writer, UPKEEP_ID):
+        code = orphans_drop(writer, change_count)
+    return code or entries_complete(writer, change_count)
+
+
+cdef bint unique_set_aside(Writer* writer, const ErrorDetail* cause) noexcept nogil:
+    """Let the adoption go on without the subject of a step that has failed. Return False if it cannot."""
+    if is_set_aside(writer, writer.unique.step_rule_id):
+        writer.unique.wants_retry = True
+        return False
+    output_append(&writer.unique.aside_ids, &writer.unique.step_rule_id, sizeof(uint64_t))
+    writer.unique.aside_cause = cause[0]
+    writer.unique.aside_ns = monotonic_ns()
+    return writer.unique.aside_ids.failure == OK
+
+
+cdef void unique_retry_if_due(Writer* writer) noexcept nogil:
+    if monotonic_ns() - writer.unique.aside_ns >= <uint64_t>ADOPTION_RETRY_MS * 1000000:
+        writer.unique.wants_retry = True
+        writer.unique.is_adopted = False
 
 
 cdef inline bint step_has_room(Writer* writer, uint32_t change_count) noexcept nogil:
@@ -45,9 +73,8 @@ cdef inline bint step_has_room(Writer* writer, uint32_t change_count) noexcept n
     return change_count == 0 or (change_count < ADOPTION_CHANGES_MAX and page_count * PAGE_SIZE < ADOPTION_BYTES_MAX)
 
 
-cdef int rules_take(Writer* writer, uint32_t* change_count) noexcept nogil:
+cdef int rules_take(Writer* writer, const uint8_t* given, uint32_t* change_count) noexcept nogil:
     """Copy the given rules, or else the stored ones, to `writer.unique.rules`. Store them if they are new."""
-    cdef const uint8_t* given = <const uint8_t*>atomic_load_pointer(&writer.unique.given)
     cdef Output* rules = &writer.unique.rules
     cdef Value stored
     cdef int code = tree_get(&writer.tables.database, UNIQUE_RULES_KEY, UNIQUE_RULES_KEY_SIZE, &stored)
@@ -55,14 +82,13 @@ cdef int rules_take(Writer* writer, uint32_t* change_count) noexcept nogil:
         stored.size = 0
     elif code != OK:
         return code
-    writer.unique.taken = <void*>given
     output_clear(rules)
     if given == NULL and stored.size:
         output_append(rules, stored.data, stored.size)
         return rules.failure or blittable_validate(rules.data, rules.size, &writer_txn(writer).error)
     if given != NULL and load32(given):
         output_append(rules, given + sizeof(uint32_t), load32(given))
-    if rules.failure != OK:
+    if rules.failure != OK or is_set_aside(writer, UPKEEP_ID):
         return rules.failure
     if rules.size == stored.size and (rules.size == 0 or not memcmp(rules.data, stored.data, rules.size)):
         return OK
@@ -84,7 +110,7 @@ cdef bint has_rule(Writer* writer, uint64_t rule_id) noexcept nogil:
         collection_index += 1
         for index in range(blittable_count(&rules)):
             rule = element_of(&rules, index)
-            if <uint64_t>member_of(&rule, b"Id").integer == rule_id:
+            if rule_id_of(&rule) == rule_id:
                 return True
     return False
 
@@ -131,7 +157,9 @@ cdef int entries_complete(Writer* writer, uint32_t* change_count) noexcept nogil
             continue
         for index in range(blittable_count(&rules)):
             rule = element_of(&rules, index)
-            code = code or rule_catch_up(writer, &rule, collection, change_count)
+            if code == OK and change_count[0] == 0 and not is_set_aside(writer, rule_id_of(&rule)):
+                writer.unique.step_rule_id = rule_id_of(&rule)
+                code = rule_catch_up(writer, &rule, collection, change_count)
         if code != OK:
             return code
     return OK

@@ -6,11 +6,11 @@ Each function raises NeedsClient for an expression whose meaning the writer does
 from __future__ import annotations
 
 import inspect
-import math
 import re
 from datetime import UTC, date, datetime, timedelta
 from enum import Enum
 from typing import Any, Final, Literal
+from uuid import UUID
 
 from pynori.api import edits
 from pynori.api.computed import Applied, Computed
@@ -112,11 +112,13 @@ def _equal_operand(kind: Any, operand: Any) -> Any:
         return None
     if type(operand) is kind and isinstance(operand, Enum) and not inspect.isfunction(kind.__eq__):
         return operand.value
+    if type(operand) is kind is UUID:
+        return str(operand)
     return _operand(kind, operand)
 
 
 def _operand(kind: Any, operand: Any) -> Any:
-    is_plain = type(operand) in (str, int, bool) or (type(operand) is float and math.isfinite(operand))
+    is_plain = type(operand) in (str, bool) or edits.is_json_number(operand)
     if not is_plain or shapes.origin_of(kind) not in _PLAIN_TYPES:
         raise NeedsClient
     return operand

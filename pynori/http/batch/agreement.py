@@ -17,6 +17,7 @@ from functools import partial
 from typing import Any, Final
 
 import msgspec
+from pynori_core.documents import select_commands
 
 from pynori import limits
 from pynori.cluster.commands.levels import Feature
@@ -119,13 +120,26 @@ class Agreement:
     async def _hold_share(self, shard: Shard | None, trial: Trial) -> tuple[Instance | None, Check]:
         index = self._server.state.raft_index
         if shard is None:
-            # Any other document could take one of its unique values. With more writers, clients reserve them.
-            unique = self._opened.unique
-            locks_all = trial.locks_all or (unique.has_one_writer and unique.apply_to(trial.batch))
-            return None, await self._opened.holds.take(self._hold_id, index, trial.batch, trial.writes, locks_all)
+            return None, await self._hold_here(index, trial)
         part = await gil.run(self._is_long, partial(Part.of_documents, trial.batch))
         holder, check = await self._call(shard, HOLD_CALL, self._hold_id, index, part, trial.writes)
         return holder, msgspec.convert(check, Check)
+
+    async def _hold_here(self, index: int, trial: Trial) -> Check:
+        """Hold all documents for a transaction with a new unique value, since any of them could take that meanwhile.
+
+        With several writers that would not be enough, and clients reserve the value instead.
+        """
+        holds = self._opened.holds
+        unique = self._opened.unique
+        if trial.locks_all or not (unique.has_one_writer and unique.apply_to(trial.batch)):
+            return await holds.take(self._hold_id, index, trial.batch, trial.writes, trial.locks_all)
+        copy = await gil.run(self._is_long, partial(select_commands, trial.batch, list(range(len(trial.batch)))))
+        check = await holds.take(self._hold_id, index, copy, trial.writes)
+        if not holds.takes_unique_value(self._hold_id):
+            return check
+        holds.release(self._hold_id)
+        return await holds.take(self._hold_id, index, trial.batch, trial.writes, locks_all=True)
 
     async def end_holds(self, index: int) -> None:
         """Release the holds. `index` is the transaction's raft index, or 0 if it was not committed.

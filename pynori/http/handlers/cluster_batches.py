@@ -22,6 +22,7 @@ from pynori_core.documents import select_commands
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import CommandResult
+from pynori.documents.trial import try_batch
 from pynori.documents.view import key
 from pynori.errors import (
     ClusterTransactionConcurrency,
@@ -101,6 +102,8 @@ async def agree(request: Request, proposal: Proposal, agreement: Agreement) -> i
     unguarded = proposal.unguarded if is_guarded else {}
     has_rules = request.open_database().unique.apply_to(proposal.trial)
     if not ((unguarded or has_rules) and await is_supported(state)):
+        if has_rules and not state.transactions.index_of(request_id):  # beside an older node, and so without a hold
+            await try_batch(request.open_database().database, proposal.trial)
         return await state.transactions.propose(*transaction, is_guarded, request_id)
 
     async def propose(holds: Sequence[Basis]) -> int:

@@ -94,7 +94,7 @@ class OpenDatabase:
         self._parts = parts = Parts(database, ClusterHost(database, state, clock))
         self.tasks = parts.tasks
         self.revisions = parts.revisions
-        self.unique = parts.add(DatabaseUniqueRules(database, record))
+        self.unique = parts.add(DatabaseUniqueRules(database, record, state))
         parts.add(FirstCopy(database, record, state.node_tag, clock))
         self.shard = parts.add(DatabaseShard(database, record, state, shard_host))
         self.shard.on_look = self._seal_in_memory

@@ -64,6 +64,7 @@ class _Hold:
     lock: Lock
     since: int
     timer: asyncio.TimerHandle
+    takes_unique_value: bool
 
 
 class Holds(Part):
@@ -140,7 +141,7 @@ class Holds(Part):
         try:
             since = await self.catch_up(index)
             versions = await self._read_versions(writes)
-            await try_batch(self._database, trial)
+            takes_unique_value = await try_batch(self._database, trial)
             await self._note()
         except BaseException:
             self._database.locks.release(lock)
@@ -148,8 +149,12 @@ class Holds(Part):
         finally:
             self._taking_count -= 1
         timer = asyncio.get_running_loop().call_later(PROPOSER_SILENCE_S, self._start_revoking, id)
-        self._held[id] = _Hold(lock, since, timer)
+        self._held[id] = _Hold(lock, since, timer, takes_unique_value)
         return Check(since, versions)
+
+    def takes_unique_value(self, id: str) -> bool:
+        """Return whether the transaction of a hold that was just taken gives a document a new unique value."""
+        return self._held[id].takes_unique_value
 
     async def _read_versions(self, writes: Mapping[str, bool]) -> CheckedVersions:
         """Return the versions of locked documents, including the writes that were submitted before the lock.

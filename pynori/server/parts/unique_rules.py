@@ -12,7 +12,9 @@ import msgspec
 from pynori_core.documents import Batch, key_of, now_ticks
 from pynori_core.writer import CollectionFilter, first_duplicate
 
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.records import instances
+from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.time_rules import EXPIRATION
 from pynori.documents.unique_rules import UniqueRule, UniqueState, marks_of, rules_of
@@ -28,8 +30,9 @@ _ADVICE = "List all of them with Collection.duplicates() in Python, and change o
 class DatabaseUniqueRules(Part):
     """The rules of one instance. Belongs to its event loop."""
 
-    def __init__(self, database: Database, record: Record) -> None:
+    def __init__(self, database: Database, record: Record, state: ClusterState) -> None:
         self._database = database
+        self._state = state
         self._enforced: list[UniqueRule] | None = None
         self._tasks = Tasks()
         self.follow(record)  # before any write, since the files may have the rules of another time
@@ -56,8 +59,14 @@ class DatabaseUniqueRules(Part):
 
     @property
     def has_one_writer(self) -> bool:
-        """Whether this instance's writer sees every write of the database before it is acknowledged."""
-        return not self._is_replicated and self._database.neighbours is None
+        """Whether this instance's writer can refuse every write of the database.
+
+        Beside a node of version 0.3.0 it cannot, because cluster-wide transactions then take no holds.
+        """
+        if self._is_replicated or self._database.neighbours is not None:
+            return False
+        level = Feature.CHECKED_TRANSACTIONS
+        return self._state.were_all_upgraded(level) or self._state.is_known_to_support(level)
 
     def state(self) -> UniqueState:
         return UniqueState(self.rules, self.marks, self.has_one_writer)

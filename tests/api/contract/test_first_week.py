@@ -264,3 +264,10 @@ def test_unique_fields_with_expiry_and_refusals(db: pynori.Database) -> None:
     with pytest.raises(errors.DuplicateValue):
         orders.put(refused)
     assert refused.id is None and db.collection("Orders").upsert({"product": "tea", "count": 1.0}, on="count") == key
+
+
+def test_an_increment_that_raises_stores_nothing(db: pynori.Database) -> None:
+    db.put("items/1", {"sku": None, "price": 3})
+    with pytest.raises(errors.DocumentDoesNotFit):
+        db.collection(Item).increment(1, price=1)
+    assert db.get("items/1")["price"] == 3

@@ -34,6 +34,8 @@ def test_a_program_that_does_not_declare_the_field_keeps_it_unique(db: pynori.Da
     db.delete_index("Unique/Items/sku")
     early.collection("Items").put({"sku": "tea"})
     assert early.collection("Items").count("sku = 'tea'") == 2
+    with pytest.raises(errors.DuplicateValue):
+        db.collection("Items", unique=["sku"]).put({"sku": "tea"})
 
 
 def test_earlier_duplicates_can_be_updated(db: pynori.Database) -> None:
