@@ -6,7 +6,7 @@ all or nothing, so one that covers all candidates needs none of the checks that 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from itertools import repeat
 from typing import Any
 
@@ -52,7 +52,7 @@ class ConditionalEdit:
         """Edit all matches in one transaction. Return None if that is declined, as it is for too many candidates."""
         return self._send(CANDIDATES_MAX, query=self._ids_query(self._matching.upper))
 
-    def claim(self, keys: Sequence[SortKey]) -> Edited | None:
+    def claim(self, keys: tuple[SortKey, ...]) -> Edited | None:
         """Edit the first match in the order of some keys."""
         if (order := ordering.index_order(keys)) is None:
             return None

@@ -15,11 +15,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
+from functools import lru_cache
 from itertools import islice
 from typing import Any, NamedTuple, TypeVar
 
 from pynori import limits
-from pynori.api.names import folded
+from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.querying import bounds
 from pynori.api.querying.bounds import EXACT_NUMBER_MAX, EXACT_TEXT_LENGTH
 from pynori.api.querying.conditions import comparable
@@ -132,13 +133,14 @@ def _sort_and_take(rows: Iterable[Row[T]], keys: Sequence[SortKey], count: int |
 
 def settled_order(matching: Matching[Any], keys: Sequence[SortKey]) -> str | None:
     """Return the `order by` clause with which the database returns exactly the matches in Python's order, or None."""
-    order = index_order(keys)
+    order = index_order(tuple(keys))
     if order is None or not matching.is_settled() or matching.count_in(all_of(matching.upper, order.doubts)):
         return None
     return order.text
 
 
-def index_order(keys: Sequence[SortKey]) -> IndexOrder | None:
+@lru_cache(NAMES_CACHED)
+def index_order(keys: tuple[SortKey, ...]) -> IndexOrder | None:
     """Return how an index sorts by some keys, or None if it may be wrong for any document."""
     doubts = []
     for key in keys:

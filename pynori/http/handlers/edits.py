@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final
 
 import msgspec
+from pynori_core.plans import Finished
 
 from pynori.documents.database import Batch, CommandResult
 from pynori.documents.editing import Editor, outcome_of
@@ -17,8 +18,10 @@ from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Response
 from pynori.http.handlers import request_ids
-from pynori.http.handlers.queries import plan_request
+from pynori.http.handlers.queries import pipelines_of, plan_request, with_known_indexes
 from pynori.limits import KIB
+from pynori.queries.pipeline.cache import NO_FLAGS
+from pynori.queries.pipeline.planned import PlannedQuery
 from pynori.queries.serializable import read_response, request_in
 from pynori.runtime.scheduling import gil
 
@@ -33,9 +36,19 @@ class _ServerEditor(Editor):
         self._receipt = receipt
 
     async def _run_query(self, body: bytes) -> bytes:
-        query = await gil.run(len(body) > _LOOP_QUERY_SIZE_BYTES_MAX, partial(request_in, body))
-        planned = await plan_request(self._request, query)
-        response, _ = await self._request.server.query_threads.answer(planned, partial(read_response, planned))
+        server = self._request.server
+        pipelines = pipelines_of(server, self._request.open_database())
+        is_cold = pipelines.database.cold_reads.are_likely  # The event loop must not wait for the disk.
+        outcome = None if is_cold else pipelines.try_run(body, NO_FLAGS)
+        if isinstance(outcome, Finished):
+            return outcome.body
+        if outcome is None:
+            query = await gil.run(len(body) > _LOOP_QUERY_SIZE_BYTES_MAX, partial(request_in, body))
+            planned = await plan_request(self._request, query)
+        else:
+            planned = PlannedQuery.of_call(pipelines, outcome)
+            await with_known_indexes(self._request, planned.wait)
+        response, _ = await server.query_threads.answer(planned, partial(read_response, planned))
         return response
 
     async def _write(self, batch: Batch) -> Sequence[CommandResult]:
