@@ -16,7 +16,7 @@ _REFUSAL_AFTER_TAKING = 17  # as in ext/pynori_core/writer/unique_checks.pyx
 async def try_batch(database: Database, batch: Batch) -> bool:
     """Raise the error that writing a batch would raise after all pending writes. The batch cannot be reused.
 
-    Return whether it would give a document a new unique value.
+    Return whether it would give a document a new unique value, or keep one that may expire meanwhile.
     """
     batch.extend(Kind.NOTE, "trial", b"", grows=False)  # the writer always refuses this last command
     last_position = len(batch) - 1

@@ -30,6 +30,8 @@ from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file
 
 FORMAT = 1
+# Of `indexes.json` with a nested or case-insensitive unique rule. Version 0.3.0 would write without enforcing that.
+FORMAT_WITH_NEW_RULES = 2
 COMMANDS: dict[str, Callable[[Any, Mapping[str, Any], int], bool]] = {
     "index.put": commands.put_together,
     "index.put_auto": commands.put_auto,
@@ -131,7 +133,7 @@ class FolderDefinitions:
         """Run one of COMMANDS and save the definitions. Return 0 in place of a raft index, and the command's result."""
         change = _Change(self._saved)
         result = COMMANDS[command](change, fields, 0)
-        saved = Saved(FORMAT, change.tables["Indexes"], change.tables["AutoIndexes"])
+        saved = _saved_of(change.tables["Indexes"], change.tables["AutoIndexes"])
         if self._is_of_server and saved.indexes != self._saved.indexes:
             raise OperationFailed(
                 "this folder belongs to a server, which stores its index definitions. Change them there."
@@ -143,6 +145,11 @@ class FolderDefinitions:
         return 0, result
 
 
+def _saved_of(static: Table, automatic: Table) -> Saved:
+    is_plain = all(rule.is_plain for rule in rules_of(static.values()))
+    return Saved(FORMAT if is_plain else FORMAT_WITH_NEW_RULES, static, automatic)
+
+
 def data_directory_of(directory: Path) -> Path | None:
     """Return the server's data directory if this folder is one of a server's databases, and otherwise None."""
     is_of_server = directory.parent.name == "Databases" and directory.parent.with_name("PYNORI").exists()
@@ -151,7 +158,7 @@ def data_directory_of(directory: Path) -> Path | None:
 
 def save_definitions(directory: Path, static: Table, automatic: Table, key: Key | None) -> None:
     """Write the index definitions of a folder that no process has open."""
-    _write(directory / DEFINITIONS, Saved(FORMAT, static, automatic), key)
+    _write(directory / DEFINITIONS, _saved_of(static, automatic), key)
 
 
 def read_configuration(directory: Path | None, key: Key | None) -> dict[str, Any]:
@@ -172,8 +179,9 @@ def _read(path: Path, key: Key | None, shape: type[Stored], repair: str) -> Stor
         raise StorageFailed(f"{path} cannot be read: {error.strerror}") from error
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Corrupt(f"{path} is damaged: {error}. Delete it, and {repair} again.") from error
-    if saved.format != FORMAT:
-        raise StorageFailed(f"{path} has format {saved.format}, but this version of Pynori reads format {FORMAT}")
+    latest = FORMAT_WITH_NEW_RULES if shape is Saved else FORMAT
+    if not FORMAT <= saved.format <= latest:
+        raise StorageFailed(f"{path} has format {saved.format}, but this version of Pynori reads format {latest}")
     return saved
 
 

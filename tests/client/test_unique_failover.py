@@ -126,5 +126,5 @@ def test_an_instance_that_is_not_filled_takes_no_value(relays, no_replication):
         prefer(db, b.url)
         with pytest.raises(errors.DuplicateValue, match="users/first"):
             db.put("users/second", ADA)
-    assert b.count(b"/bulk_docs") > 0
+    assert b.count(b"-r&") == 1  # the put, with the mark of reserved values
     call(a, "DELETE", "/admin/databases", {"DatabaseNames": [db.name], "HardDelete": True})

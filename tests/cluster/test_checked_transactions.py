@@ -9,7 +9,7 @@ from msgspec.structs import astuple
 
 import pynori
 from pynori import errors
-from pynori.client.http import HttpClient
+from pynori.client.http import HttpClient, RequestFailed
 from pynori.client.node import NoAnswer
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.state import cluster_state
@@ -365,6 +365,9 @@ def test_beside_an_older_node_values_are_reserved_also_for_one_instance(tmp_path
                 users.put({"email": "ada"})
         with HttpClient(node.server.url) as client:
             assert len(client.get_json("/databases/db/cmpxchg?startsWith=pynori/unique/")["Results"]) == 1
+            put = {"Type": "PUT", "Id": "users/2", "Document": {"email": "ada", "@metadata": {"@collection": "Users"}}}
+            with pytest.raises(RequestFailed, match="must be unique"):
+                client.call("POST", "/databases/db/bulk_docs", {"Commands": [put], "TransactionMode": "ClusterWide"})
 
     async def steps(cluster):
         a, _ = await cluster.of(2)

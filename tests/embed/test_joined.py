@@ -177,7 +177,7 @@ def test_definitions_of_format_1_are_read(tmp_path: Path) -> None:
     path = tmp_path / "indexes.json"
     with pynori.open(tmp_path) as db:
         db.put("rows/1", {"n": 1})
-        for text, words in (("{", "is damaged"), ('{"Format": 2}', "has format 2")):
+        for text, words in (("{", "is damaged"), ('{"Format": 3}', "has format 3")):
             path.write_text(text)
             with pytest.raises(errors.StorageFailed, match=words):
                 db.query("from Rows")

@@ -328,15 +328,17 @@ cdef int execute_list(Merger* merger, Txn* txn, UserTxn* user, UserTxn** broke) 
 cdef int adopt_unique_rules(Merger* merger, ErrorDetail* error) noexcept nogil:
     """Commit the steps of `unique_rules.pyx` until none is left. The caller has the role."""
     cdef Txn txn
+    cdef uint64_t began_ns
     cdef int code
     while not unique_is_adopted(merger.writer):
+        began_ns = monotonic_ns()
         txn.error.code = OK
         code = env_begin_write(merger.env, &txn)
         if code != OK:
             error_take(error, &txn, code)
             return code
         code = adoption_commit(merger, &txn, error)
-        if code != OK and not unique_set_aside(merger.writer, error):
+        if code != OK and not unique_set_aside(merger.writer, error, monotonic_ns() - began_ns):
             return code
         error_clear(error)
     return OK

@@ -48,7 +48,7 @@ cdef struct UniqueState:
     uint64_t step_rule_id              # the rule that the last step of the adoption was about
     Output aside_ids                   # u64: the rules whose steps have failed
     ErrorDetail aside_cause            # of the last such failure
-    uint64_t aside_ns                  # its time, monotonic
+    uint64_t retry_ns                  # from when on a refusal leads to a new attempt, monotonic
     bint wants_retry                   # The next step forgets those failures.
     Output rules                       # a binary document, or empty if there are none
     Output value                       # of the document that is being written

@@ -1,7 +1,8 @@
 """Refuses a batch that gives a document the unique value of another one, its *owner*, and reports existing duplicates.
 
-An expired owner has given up its value, and is deleted with the batch. The description of a refusal is too long for an
-ErrorDetail, so it takes the place of the batch's results, as JSON.
+An expired owner has given up its value, and is deleted with the batch. After a trial, which is rolled back, the next
+sweep deletes it. The description of a refusal is too long for an ErrorDetail, so it takes the place of the batch's
+results, as JSON.
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t

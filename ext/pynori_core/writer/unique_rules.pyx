@@ -4,7 +4,7 @@
 transactions of their own, each of which does one bounded step. A step finds its place in the tables, so a crash loses
 nothing. A writer that is given no rules, such as that of the C API, adopts the stored ones.
 
-Each step is about one rule. If it fails, as on a damaged page or a full disk, that rule is *set aside*: it refuses
+Each step is about one rule. If it fails, as on a damaged page, that rule is *set aside*: it refuses
 every new value, while all other writes go on.
 """
 
@@ -26,7 +26,7 @@ from pynori_core.trees cimport (
 cdef enum:
     ADOPTION_CHANGES_MAX = 262144      # documents that one step reads, or entries that it drops
     ADOPTION_BYTES_MAX = 67108864      # of the pages that one step changes
-    ADOPTION_RETRY_MS = 5000           # A refusal leads to a new attempt only this long after the failure.
+    ADOPTION_PAUSE_FACTOR = 100        # so that steps which keep failing take a hundredth of the writer's time
     UPKEEP_ID = 0                      # in place of a rule's id, for storing the rules and dropping entries
 
 cdef const char* UNIQUE_RULES_KEY = b"unique"
@@ -51,19 +51,19 @@ cdef int unique_adopt_step(Writer* writer, uint32_t* change_count) noexcept nogi
     return code or entries_complete(writer, change_count)
 
 
-cdef bint unique_set_aside(Writer* writer, const ErrorDetail* cause) noexcept nogil:
+cdef bint unique_set_aside(Writer* writer, const ErrorDetail* cause, uint64_t wasted_ns) noexcept nogil:
     """Let the adoption go on without the subject of a step that has failed. Return False if it cannot."""
     if is_set_aside(writer, writer.unique.step_rule_id):
         writer.unique.wants_retry = True
         return False
     output_append(&writer.unique.aside_ids, &writer.unique.step_rule_id, sizeof(uint64_t))
     writer.unique.aside_cause = cause[0]
-    writer.unique.aside_ns = monotonic_ns()
+    writer.unique.retry_ns = monotonic_ns() + wasted_ns * ADOPTION_PAUSE_FACTOR
     return writer.unique.aside_ids.failure == OK
 
 
 cdef void unique_retry_if_due(Writer* writer) noexcept nogil:
-    if monotonic_ns() - writer.unique.aside_ns >= <uint64_t>ADOPTION_RETRY_MS * 1000000:
+    if monotonic_ns() >= writer.unique.retry_ns:
         writer.unique.wants_retry = True
         writer.unique.is_adopted = False
 

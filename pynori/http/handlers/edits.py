@@ -24,6 +24,7 @@ from pynori.queries.pipeline.cache import NO_FLAGS
 from pynori.queries.pipeline.planned import PlannedQuery
 from pynori.queries.serializable import read_response, request_in
 from pynori.runtime.scheduling import gil
+from pynori.server.databases.open_database import OpenDatabase
 
 _BODY_SIZE_BYTES_MAX: Final = 256 * KIB  # A larger edit is declined, since the event loop parses it.
 _LOOP_QUERY_SIZE_BYTES_MAX: Final = 16 * KIB
@@ -37,7 +38,7 @@ class _ServerEditor(Editor):
 
     async def _run_query(self, body: bytes) -> bytes:
         server = self._request.server
-        pipelines = pipelines_of(server, self._request.open_database())
+        pipelines = pipelines_of(server, self._open())
         is_cold = pipelines.database.cold_reads.are_likely  # The event loop must not wait for the disk.
         outcome = None if is_cold else pipelines.try_run(body, NO_FLAGS)
         if isinstance(outcome, Finished):
@@ -52,12 +53,16 @@ class _ServerEditor(Editor):
         return response
 
     async def _write(self, batch: Batch) -> Sequence[CommandResult]:
+        admission = self._open().database.admission
+        if self._receipt is not None:
+            self._receipt.add(batch)
+        return await admission.submit_edit(batch)
+
+    def _open(self) -> OpenDatabase:
         opened = self._request.open_database()
         if not opened.unique.has_one_writer:
             raise EditDeclined("the database has several writers")
-        if self._receipt is not None:
-            self._receipt.add(batch)
-        return await opened.database.admission.submit_edit(batch)
+        return opened
 
 
 async def post(request: Request) -> Answer:
