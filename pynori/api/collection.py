@@ -334,9 +334,7 @@ class Collection(Generic[T]):
         """
         from pynori.api.upsert import Upsert
 
-        wanted = rule_of(self.documents, on)
-        database = self._database
-        rules = rules_on(wanted, database.unique.copy()) or rules_on(wanted, database.unique_rules(self.name))
+        rules = rules_on(rule_of(self.documents, on), self._database.unique_rules(self.name))
         if not rules:
             raise InvalidArgument(
                 f"upsert() needs a unique field, got {on!r}. Pass unique=[{on!r}] to db.collection()."

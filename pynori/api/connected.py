@@ -174,7 +174,8 @@ class Connected(Locked):
     def __reduce__(self) -> tuple[Any, ...]:
         if self.backend.location.startswith("mem:"):
             raise TypeError("an in-memory database cannot be passed to another process. Use a folder.")
-        return _reconnected, (self.backend.location, self.options, list(self.unique))
+        pending = [rule for rule, is_stored in self.unique.copy().items() if not is_stored]
+        return _reconnected, (self.backend.location, self.options, pending)
 
     def running_transaction(self) -> Running | None:
         """Return the innermost transaction of this database whose function the caller is inside, or None."""
@@ -322,26 +323,21 @@ class Connected(Locked):
         with self._lock:
             self._checks = self._checks | {declaration: check}
 
-    def note_unique(self, declarations: Iterable[UniqueRule]) -> None:
-        """Remember declarations of unique fields. `declare` stores them, at the latest before the next write."""
-        with self._lock:
-            for declaration in declarations:
-                self.unique.setdefault(declaration, False)
-            self._has_declared = all(self.unique.values())
+    def note_unique(self, rules: Iterable[UniqueRule]) -> None:
+        """Remember some declarations, which `declare` stores at the latest before the next write.
 
-    def forget_unique(self, index_name: str) -> None:
-        """Forget that a rule is stored, after its index was deleted, so that it can be declared again."""
+        A repeated one counts too. Only the database knows its rules, since any program may have deleted one.
+        """
         with self._lock:
-            for rule, is_stored in self.unique.copy().items():
-                if is_stored and folded(rule.name) == folded(index_name):
-                    del self.unique[rule]
+            self.unique.update(dict.fromkeys(rules, False))
+            self._has_declared = all(self.unique.values())
 
     def declare(self) -> None:
         """Store the declarations of unique fields that are not stored yet."""
-        while waiting := [each for each, is_stored in self.unique.copy().items() if not is_stored]:
-            self.backend.declare_rule(waiting[0])
+        for rule in [rule for rule, is_stored in self.unique.copy().items() if not is_stored]:
+            self.backend.declare_rule(rule)
             with self._lock:
-                self.unique[waiting[0]] = True
+                self.unique[rule] = True
                 self._has_declared = all(self.unique.values())
 
     def unique_rules(self, collection: str) -> list[UniqueRule]:
@@ -379,7 +375,7 @@ def _reconnected(location: str, options: Options, unique: list[UniqueRule]) -> C
     if known is None or known not in _in_use or known.options.key != options.key:
         known = _unpickled[location] = pynori.open(location, **msgspec.structs.asdict(options)).connected
     # A pickle of version 0.3.0 has tuples, for rules that its program has stored.
-    known.note_unique(rule for rule in unique if type(rule) is not tuple)  # type: ignore[comparison-overlap]
+    known.note_unique([rule for rule in unique if type(rule) is not tuple])  # type: ignore[comparison-overlap]
     return known
 
 

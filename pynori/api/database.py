@@ -469,7 +469,6 @@ class Database(Closing):
     def delete_index(self, name: str) -> None:
         """Delete an index. An automatic index is rebuilt by the next query that needs it."""
         self.backend.delete_index(name)
-        self.connected.forget_unique(name)
 
     def indexes(self) -> dict[str, dict[str, Any]]:
         """Return the definitions of all static and automatic indexes, by name."""

@@ -97,6 +97,7 @@ class FolderDefinitions:
             if self._is_of_server:
                 self._path, self.index_directory = None, directory.parent.with_name(INDEXES) / directory.name
                 self._learn_from(IndexFolders(self.index_directory, database_id, key))
+        self._rules = rules_of(self._saved.indexes.values())
 
     def _learn_from(self, folders: IndexFolders) -> None:
         """Read the definitions from the files of a stopped server's indexes. Of two with one name, the newer counts."""
@@ -116,7 +117,7 @@ class FolderDefinitions:
         return self._saved.indexes, self._saved.auto_indexes
 
     def unique_rules(self) -> list[UniqueRule]:
-        return rules_of(self._saved.indexes.values())
+        return self._rules
 
     def give_rules_to(self, enforce: Callable[[list[UniqueRule]], None]) -> None:
         """Call `enforce` with the unique rules now, and after each change of the definitions."""
@@ -141,6 +142,7 @@ class FolderDefinitions:
         if self._path is not None and saved != self._saved:
             _write(self._path, saved, self._key)
         self._saved = saved
+        self._rules = rules_of(saved.indexes.values())
         self._enforce(self.unique_rules())
         return 0, result
 

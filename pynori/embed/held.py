@@ -109,7 +109,8 @@ class Held(Backend):
         self._queries: EmbeddedQueries | None = None
         self._sleepers: set[Callable[[], object]] = set()  # callbacks, each called once after the next commit
         try:
-            if (rules := self._read_unique_rules()) is not None:
+            self._rules_at_open = rules = self._read_unique_rules()  # Only the query service changes them.
+            if rules is not None:
                 self._writer.enforce_unique(encode_rules(rules))
             if self._directory is not None and (self._directory / CONFIGURATION).exists():
                 self.parts()
@@ -424,7 +425,7 @@ class Held(Backend):
         self._check_open()
         if (queries := self._queries) is not None:
             return queries.unique_rules()
-        return self._read_unique_rules() or []
+        return self._rules_at_open or []
 
     def _read_unique_rules(self) -> list[UniqueRule] | None:
         """Read the rules from the index definitions without starting the query service. None: they are damaged.

@@ -31,7 +31,9 @@ def test_a_program_that_does_not_declare_the_field_keeps_it_unique(db: pynori.Da
         with pytest.raises(errors.DuplicateValue):
             write(other)
     assert connect().collection("Items").upsert({"sku": "tea", "n": 3}, on="sku") == tea
-    db.delete_index("Unique/Items/sku")
+    early.delete_index("Unique/Items/sku")
+    with pytest.raises(errors.InvalidArgument, match="needs a unique field"):
+        db.collection("Items").upsert({"sku": "tea"}, on="sku")
     early.collection("Items").put({"sku": "tea"})
     assert early.collection("Items").count("sku = 'tea'") == 2
     with pytest.raises(errors.DuplicateValue):
