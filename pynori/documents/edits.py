@@ -32,13 +32,19 @@ PLAN_SIZE_BYTES_MAX: Final = 64 * 1_024  # An event loop parses it.
 class EditDeclined(Conflict):
     """The edit is left to the client, and nothing was written. Like the next two, it never reaches a program."""
 
+    code = "edit_declined"
+
 
 class NothingMatched(Conflict):
     """No candidate has matched."""
 
+    code = "nothing_matched"
+
 
 class CandidatesStale(Conflict):
     """The index that the message names has not caught up in time."""
+
+    code = "candidates_stale"
 
 
 class Plan(msgspec.Struct, rename="pascal"):

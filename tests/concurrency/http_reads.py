@@ -3,11 +3,13 @@
 import json
 from functools import partial
 
+from pynori.documents.unique_rules import UniqueRule
 from tests.concurrency.http_caller import stable, waiting_query
 from tests.concurrency.queries import INDEXES, QUERIES, index_definition, parameters_of
 
 READING = "readings/1"
 REVISIONS = {"Collections": {"Readings": {}, "Drafts": {"MinimumRevisionsToKeep": 3}}}
+UNIQUE_RULE = UniqueRule("Logins", (("Name",),))
 
 
 def prepare(caller):
@@ -21,6 +23,7 @@ def prepare(caller):
         caller.call("POST", "counters", {"Documents": [increment(id, number)]})
         caller.call("POST", "timeseries", appends(200), docId=id)
     caller.call("PUT", "admin/indexes", {"Indexes": [index_definition(name, 0) for name in INDEXES]})
+    caller.call("PUT", "admin/indexes", {"Indexes": [UNIQUE_RULE.definition()]})
     for text in QUERIES.values():
         caller.query(text, **parameters_of(text))
 

@@ -4,12 +4,13 @@ import json
 import threading
 import uuid
 
+import pytest
 from websockets.sync.client import connect
 
 import pynori
 from pynori.limits import IMPORTS_RUNNING_MAX
 from tests.concurrency.http_caller import WAIT_S, Refused, eventually, own_name, stable, waiting_query
-from tests.concurrency.http_reads import appends, increment
+from tests.concurrency.http_reads import UNIQUE_RULE, appends, increment
 
 # A server refuses more than IMPORTS_RUNNING_MAX at once. One is left for the disturbances, and one for an import that
 # has responded and is about to end.
@@ -99,6 +100,20 @@ def precedence(caller):
     caller.save({"Type": "Guards", "Guards": guards}, put(id, note(Count=1)))
     caller.call("DELETE", "bulk_docs/precedence", id=caller.call("POST", "bulk_docs/precedence", wanted)["Id"])
     return stable([caller.get("docs", id=id)])
+
+
+def unique_values_and_edits(caller):
+    id = own_name()
+    caller.save(put(id, note("Logins", Name=id, Count=1)))
+    with pytest.raises(Refused, match="must be unique"):
+        caller.save(put(own_name(), note("Logins", Name=id)))
+    plan = {"Where": ["in", ["field", ["Count"], "json"], [1]], "Set": {"Count": ["value", 2]}, "Limit": 1}
+    edit = {"Collection": "Logins", "Ids": [id], "Plan": plan}
+    eventually(lambda: not caller.call("POST", "bulk_docs/edit", edit)["IsDeclined"])  # as it is beside a lock
+    wanted = {"Rule": UNIQUE_RULE.name, "Values": [[id]]}
+    (owner,) = eventually(lambda: caller.call("POST", "unique/owners", wanted)["Results"])
+    assert owner["Count"] == 2
+    return stable([owner, caller.get("unique")])
 
 
 def abandoned_work(caller):
@@ -206,6 +221,7 @@ SCENARIOS = {
     "reverted revision": reverted_revision,
     "repeated request": repeated_request,
     "precedence": precedence,
+    "unique values and edits": unique_values_and_edits,
     "abandoned work": abandoned_work,
     "writes by query": writes_by_query,
     "cluster-wide writes": cluster_wide_writes,

@@ -672,7 +672,7 @@ REST = (
     one(
         "refused batch leaves its first commands",
         "writer/merger",
-        "    cdef bint several = user.command_count > 1 or refuses_late(user)\n",
+        "    cdef bint several = user.command_count > 1 or refuses_late(user) or writer.unique.rules.size != 0\n",
         "    cdef bint several = False\n",
     ),
     one(

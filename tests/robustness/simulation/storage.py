@@ -349,6 +349,12 @@ class Writer:
     def exempt_versions_before(self, ticks: int) -> None:
         self.real.exempt_versions_before(ticks)
 
+    def enforce_unique(self, rules_json: bytes) -> None:
+        self.real.enforce_unique(rules_json)
+
+    def enable_expiration(self, is_enabled: bool) -> None:
+        self.real.enable_expiration(is_enabled)
+
     def limit_ages(self, ticks: int) -> None:
         self.real.limit_ages(ticks)
 
