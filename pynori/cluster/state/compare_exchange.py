@@ -9,6 +9,7 @@ state, and writes are Raft commands. A *group* is the `values_id` of a database,
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable
 
 import msgspec
@@ -50,6 +51,7 @@ class CompareExchange:
         self._clock = clock
         self._watchers: dict[str, list[Callable[[], None]]] = {}  # by `values_id`
         self._unchanged_since: dict[str, int] = {}  # likewise
+        self._unchanged_lock = threading.Lock()  # Queries ask from their threads.
 
     def get(self, db: str, key: str) -> StoredValue | None:
         """The value under a key of a database, as this node has it."""
@@ -94,9 +96,10 @@ class CompareExchange:
 
         return stop
 
-    def unchanged_since(self, group: str, raft_index: int) -> int:
-        """Return a raft index since which the values of a group have not changed. `raft_index` is the present one."""
-        return self._unchanged_since.setdefault(group, raft_index)
+    def unchanged_since(self, group: str) -> int:
+        """Return a raft index since which the values of a group have not changed. Any thread may call this."""
+        with self._unchanged_lock:  # An index that was read before a change must not be stored after it.
+            return self._unchanged_since.setdefault(group, self._replica.raft_index)
 
     def changed(self, changed: Changed) -> None:
         """Tell the watchers of the groups whose values have changed. This is called for every change of the state.
@@ -105,8 +108,9 @@ class CompareExchange:
         """
         counts = self._replica.tables[COUNTS]  # a deleted database has none
         groups = {group_of(key) for table, key in changed if table == VALUES}
-        for group in groups | {key for table, key in changed if table == COUNTS}:
-            self._unchanged_since.pop(group, None)
+        with self._unchanged_lock:
+            for group in groups | {key for table, key in changed if table == COUNTS}:
+                self._unchanged_since.pop(group, None)
         groups |= {key for table, key in changed if table == COUNTS and key in counts}
         for group in groups & self._watchers.keys():
             for watcher in tuple(self._watchers[group]):

@@ -121,7 +121,7 @@ def finder(state: ClusterState, database_name: str) -> Callable[[str], dict[str,
 def versioner(state: ClusterState, record: Mapping[str, Any]) -> Callable[[], int]:
     """Return a function whose result changes whenever the values of a database do."""
     group = values_id(record)
-    return lambda: state.compare_exchange.unchanged_since(group, state.raft_index)
+    return lambda: state.compare_exchange.unchanged_since(group)
 
 
 def shown_value(database: Database, key: str, value: msgspec.Raw) -> msgspec.Raw:
