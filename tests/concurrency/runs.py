@@ -41,6 +41,7 @@ PUBLISHED = {
     "Node.answer_ms",
     "Node.has_failed",
     "Node.ticket",
+    "PlannedSearch._stored",
     "Router._existing",
     "Router._existing_due_ms",
     "Router._next_return_ms",

@@ -34,7 +34,7 @@ class IndexNames:
         self._auto = auto
         self._fields = {field.name: field for field in snapshot.fields()}
         self._lowered: dict[str, IndexField] | None = None  # By lower-case name. Built on first use.
-        self._boosts: dict[int, IndexField | None] = {}  # what `boosts_of` has found
+        self._boosts = {field.number: self._fields.get(name + BOOST) for name, field in self._fields.items()}
         self._declared = declared
 
     def all(self) -> Collection[IndexField]:
@@ -50,9 +50,6 @@ class IndexNames:
 
     def boosts_of(self, number: int) -> IndexField | None:
         """Return the field that has the boosts of the field with this number, or None if no map boosts that."""
-        if number not in self._boosts:
-            name = next(field.name for field in self._fields.values() if field.number == number)
-            self._boosts[number] = self._fields.get(name + BOOST)
         return self._boosts[number]
 
     def find_of(self, expression: Expression, *, exact: bool = False, search: bool = False) -> IndexField | None:
