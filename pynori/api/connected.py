@@ -369,13 +369,13 @@ _in_use: SharedWeakSet[Connected] = SharedWeakSet()
 _unpickled: dict[str, Connected] = {}  # a worker of a pool opens each database once
 
 
-def _reconnected(location: str, options: Options, unique: list[UniqueRule]) -> Connected:
+def _reconnected(location: str, options: Options, unique: list[UniqueRule | tuple[object, ...]]) -> Connected:
     """Open the database for a `Connected` that is being unpickled, or reuse the one that an earlier one has opened."""
     known = _unpickled.get(location)
     if known is None or known not in _in_use or known.options.key != options.key:
         known = _unpickled[location] = pynori.open(location, **msgspec.structs.asdict(options)).connected
     # A pickle of version 0.3.0 has tuples, for rules that its program has stored.
-    known.note_unique([rule for rule in unique if type(rule) is not tuple])  # type: ignore[comparison-overlap]
+    known.note_unique([rule for rule in unique if not isinstance(rule, tuple)])
     return known
 
 

@@ -26,14 +26,7 @@ from pynori.documents.locks import Lock, Locks
 from pynori.documents.other_shards import Neighbours
 from pynori.documents.precedence import Entry, PrecedenceQueue
 from pynori.documents.validation import Schemas
-from pynori.errors import (
-    DatabaseClosed,
-    DiskFull,
-    NotSupportedInSharding,
-    PynoriError,
-    from_engine,
-    with_our_errors,
-)
+from pynori.errors import DatabaseClosed, DiskFull, NotSupportedInSharding, PynoriError, from_engine, with_our_errors
 from pynori.runtime.threadsafe.locking import OwningThread
 from pynori.schemas.child import SchemaChild
 from pynori.schemas.schema import Schema
