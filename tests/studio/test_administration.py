@@ -196,6 +196,26 @@ def test_other_etl(page: Page, scenario: Scenario, database: str, tmp_path: Path
         confirm(page, "Delete")
 
 
+def test_a_new_connection_string_works_before_the_list_has_it(
+    page: Page,
+    scenario: Scenario,
+    database: str,
+    kafka: str,  # noqa: F811
+) -> None:
+    visit(page, scenario.url(1), "databases/tasks", database=database)
+    # The list never arrives.
+    page.route("**/admin/connection-strings", lambda route: route.request.method == "GET" or route.continue_())
+    new_task(page, "ETL to a queue")
+    new_connection(page, Name="broker", Bootstrap_servers=kafka)
+    press(page, "Test connection")
+    expect(main(page)).to_contain_text("This node reaches")
+    with page.expect_request("**/admin/etl*") as saving:
+        press(page, "Save")
+    assert saving.value.post_data_json["BrokerType"] == "Kafka"
+    press(row(page, "ETL to a queue"), "Delete")
+    confirm(page, "Delete")
+
+
 def test_capture(page: Page, scenario: Scenario, database: str, postgresql) -> None:
     """A table of PostgreSQL is picked, tested and captured."""
     postgresql.execute("CREATE TABLE items (id int PRIMARY KEY, unit_name text); INSERT INTO items VALUES (1, 'spade')")

@@ -194,7 +194,7 @@ interface DialogProps {
   type?: StringType;
   /** The one to edit, as the list has it. */
   listed?: Connection;
-  onSaved?: (name: string) => void;
+  onSaved?: (connection: Connection) => void;
   onClose: () => void;
 }
 
@@ -224,7 +224,7 @@ function ConnectionDialog({ database, type, listed, onSaved, onClose }: DialogPr
   });
   const test = useConnectionTest(database, editing.definition);
   function finish() {
-    onSaved?.(editing.definition().Name);
+    onSaved?.(editing.definition());
     onClose();
   }
   return (

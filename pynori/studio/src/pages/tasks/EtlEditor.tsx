@@ -11,7 +11,6 @@ import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { useTest } from "../../parts/Test";
 import { databasePath, post, useAnswer } from "../../server";
-import { useConnections } from "./Connections";
 import { type Common, type EditorProps, KINDS, taskOptions } from "./kinds";
 import { Schedule } from "./Schedule";
 import { TaskFrame } from "./TaskFrame";
@@ -167,15 +166,8 @@ const namesToReset = (draft: EtlDraft) => draft.Transforms.filter((script) => sc
 export function EtlEditor(props: EditorProps) {
   const { database, type } = props;
   const collection = useFirstCollection();
-  const connections = useConnections(database).value ?? [];
   const EtlType = KINDS[type].stringType!;
-
-  /** Adds to a definition the fields that follow from its type and its connection string. */
-  function complete(task: Etl) {
-    const queue = connections.find(({ Type, Name }) => Type === "Queue" && Name === task.ConnectionStringName);
-    return { ...task, EtlType, ...(EtlType === "Queue" && queue && { BrokerType: queue.BrokerType }) };
-  }
-
+  const complete = (task: Etl) => ({ ...task, EtlType });
   const editing = useDefinitionDraft<Etl, EtlDraft>({
     ...taskOptions(props),
     toDraft: (task) => ({

@@ -1,6 +1,7 @@
 // The form of a task, with the fields that all types have: name, connection string and preferred node.
 
 import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
 import { checkbox } from "../../formValues";
 import { DefinitionForm } from "../../parts/DefinitionForm";
 import type { DefinitionDraft } from "../../parts/definitionDraft";
@@ -9,7 +10,7 @@ import { leave, linkWithin } from "../../route";
 import { pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import type { GroupInfo } from "../cluster/groups";
-import { ConnectionButton, useConnections, useConnectionTest } from "./Connections";
+import { type Connection, ConnectionButton, useConnections, useConnectionTest } from "./Connections";
 import { type Common, type EditorProps, KINDS } from "./kinds";
 
 interface ChoiceProps extends EditorProps {
@@ -26,12 +27,21 @@ interface FrameProps<Definition, Draft extends Common, Stored> extends EditorPro
 /** Lets the user choose, create and test a connection string of the type that the task needs. */
 function ConnectionChoice({ database, type, draft, change }: ChoiceProps) {
   const stringType = KINDS[type].stringType!;
-  const all = useConnections(database).value ?? [];
-  const own = all.filter((connection) => connection.Type === stringType);
-  const test = useConnectionTest(database, () =>
-    own.find((connection) => connection.Name === draft.ConnectionStringName),
-  );
-  const choose = (ConnectionStringName: string) => change({ ConnectionStringName });
+  const all = useConnections(database).value;
+  const [created, setCreated] = useState<Connection>();
+  const own = (all ?? []).filter((connection) => connection.Type === stringType);
+  const find = (name?: string) => own.find((connection) => connection.Name === name);
+  // One that was created here can be used before the list has been loaded again.
+  if (created && !find(created.Name)) own.push(created);
+  const test = useConnectionTest(database, () => find(draft.ConnectionStringName));
+  function choose(connection?: Connection) {
+    const broker = stringType === "Queue" && { BrokerType: connection?.BrokerType };
+    change({ ConnectionStringName: connection?.Name ?? "", ...broker });
+  }
+  function chooseCreated(connection: Connection) {
+    setCreated(connection);
+    choose(connection);
+  }
   return (
     <>
       <div class="bar filters">
@@ -40,7 +50,7 @@ function ConnectionChoice({ database, type, draft, change }: ChoiceProps) {
             label="Connection string"
             required
             value={draft.ConnectionStringName ?? ""}
-            onChange={choose}
+            onChange={(name) => choose(find(name))}
             options={[
               [
                 "",
@@ -54,8 +64,8 @@ function ConnectionChoice({ database, type, draft, change }: ChoiceProps) {
             ]}
           />
         </div>
-        <ConnectionButton database={database} type={stringType} onSaved={choose} />
-        {may("operator") && test.button}
+        <ConnectionButton database={database} type={stringType} onSaved={chooseCreated} />
+        {may("operator") && (all || created) && test.button}
       </div>
       {test.result}
     </>

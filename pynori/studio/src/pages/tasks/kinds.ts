@@ -85,6 +85,8 @@ export interface Common {
   TaskId?: number;
   Name: string;
   ConnectionStringName?: string;
+  /** Of an ETL task to a queue. It follows from the connection string. */
+  BrokerType?: string;
   MentorNode?: string | null;
   PinToMentorNode?: boolean;
   AllowEtlOnNonEncryptedChannel?: boolean;
