@@ -18,6 +18,7 @@ SYSTEMS = ("keyvalue", "sharding")  # each has files of its name in many package
 # The folders that test modules of the engine. The others have a folder of their own name, or are tested in `core`.
 FOLDERS_OF_ENGINE_MODULES = {
     "capi": "embed",
+    "conditions": "api",
     "documents": "core",
     "expressions": "expr",
     "index": "indexes",

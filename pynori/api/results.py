@@ -41,6 +41,7 @@ class Answer(msgspec.Struct, rename="pascal"):
     highlightings: Any = None
     explanations: Any = None
     timings: Any = None
+    scanned_results: int | None = None  # only with a `filter`
 
 
 read_answer = msgspec.json.Decoder(Answer).decode

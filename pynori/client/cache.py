@@ -22,7 +22,7 @@ from pynori import limits
 from pynori.api.options import CacheMode
 from pynori.client.node import Call, Reply
 from pynori.client.router import Router
-from pynori.documents.wire import ChangePage
+from pynori.documents.wire import STAMP_FIELD, ChangePage
 from pynori.errors import PynoriError
 from pynori.runtime.scheduling import threads
 from pynori.runtime.threadsafe.cache import LruCache
@@ -30,6 +30,7 @@ from pynori.runtime.time.clock import SystemClock
 
 ENTRY_SIZE_BYTES = 1_000  # The estimated overhead of an entry, in addition to its path and bodies.
 DEFINITIONS_TRUSTED_MS = 1_000
+_STAMP_KEY = STAMP_FIELD.lower()
 _STATIC_INDEX = re.compile(rb'"IndexName":"(?!Auto/|collection/|AllDocs")')
 _CUSTOM_SORTER = re.compile(rb"custom\s*\(", re.IGNORECASE)
 
@@ -38,6 +39,14 @@ class Entry(NamedTuple):
     reply: Reply
     era: object  # The era in which the request was sent.
     trusted_until_ms: float  # After this time, the entry is revalidated even if no change was seen.
+
+
+def _with_stamp_of(confirmation: Reply, cached: Reply) -> Reply:
+    """Return a cached response with the present stamp, which may change although the documents do not."""
+    stamp = confirmation.fields.get(_STAMP_KEY, "")
+    if stamp == cached.fields.get(_STAMP_KEY, ""):
+        return cached
+    return Reply(cached.status, {**cached.fields, _STAMP_KEY: stamp}, cached.body)
 
 
 class Cache:
@@ -71,7 +80,7 @@ class Cache:
         # Do not balance reads while watching: another node may lack a change that the watcher has already seen.
         reply, _ = self._router.send(call, is_balanced=not is_watched, fields=fields)
         if reply.status == 304 and entry is not None:
-            reply = entry.reply
+            reply = _with_stamp_of(reply, entry.reply)
         if self._mode != "none" and b'"IsStale":true' not in reply.body:
             self._keep(call, reply, era)
         return reply

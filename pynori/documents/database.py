@@ -138,6 +138,7 @@ class Database:
         self._writer = writer or DocumentWriter(store)
         self.report_child = SchemaChild()  # reports have their own, so that writes do not wait for them
         self.query_memory = QueryMemory()
+        self.may_expire = True  # until the host says that expiration is disabled
         self._loop = asyncio.get_running_loop()
         self.owner = OwningThread(f"database {name}")  # other threads may only read, through snapshots
         self._dispatcher = Dispatcher.acquire(self._loop, from_engine)
@@ -594,6 +595,7 @@ class Database:
     def enable_expiration(self, is_enabled: bool) -> None:
         """Tell the writer whether a document counts as gone once its `@expires` has come."""
         self._writer.enable_expiration(is_enabled)
+        self.may_expire = is_enabled
 
     @with_our_errors
     def limit_ages(self, ticks: int) -> None:

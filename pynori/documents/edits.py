@@ -1,11 +1,14 @@
 """An *edit* is an update or a delete that the writer carries out by itself (`ext/pynori_core/writer/edits.pyx`).
 
-This module has its form on the wire, and does not import the engine. The parts of a plan are trees of JSON arrays:
+This module has its form on the wire, and that of a query's `FilterPlan`. It does not import the engine. The parts of a
+plan are trees of JSON arrays, for `pynori_core.conditions`:
 
 - A *field* is `["field", names, reading]`. The reading is "json", "float" or "time". A fourth item is the value to
   use if the field is missing or null.
 - A *condition* is `["and", ...]`, `["or", ...]`, `["not", condition]`, or `[test, field, operand]`. The tests "in" and
-  "contains" have a list of operands. The others are "<", "<=", ">", ">=", "starts" and "ends". A time is in ticks.
+  "contains" have a list of operands. The others are "<", "<=", ">", ">=", "starts", "ends", and "folds", whose operand
+  is the string in lower case. A time is in ticks. `["id", ids]` has ids in lower case. In `["any", field, condition]`,
+  the fields of the condition are those of one item of a list.
 - A *number* is a constant, a field, or `[sign, number, number]` with "+", "-", "*" or "/".
 - An *assignment* is `["value", json]`, `["number", number]`, or `["fields", assignments]` for a nested object.
   `["absent"]` assigns nothing, and declines a document that has the field.
@@ -57,6 +60,15 @@ class Plan(msgspec.Struct, rename="pascal"):
     limit: int = 1  # of the matches. With 1, the result has the updated document.
     rewrites: bool = False  # A match gets a new version even if no value changes.
     write_id: str | None = None
+
+
+class FilterPlan(msgspec.Struct, rename="pascal"):
+    """Which documents pass the filter `pynori.holds()`. One for which the condition is false never does."""
+
+    where: Tree
+    type: Tree
+    passes_matches: bool = True
+    passes_undecided: bool = True  # A match with `@expires` is undecided too.
 
 
 class Edit(msgspec.Struct, rename="pascal", omit_defaults=True):

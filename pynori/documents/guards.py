@@ -14,6 +14,7 @@ import msgspec
 GUARDS_COMMAND: Final = "Guards"  # the `Type` of the first command of a batch that has `Guards`
 # This stands between the instance and the etag in a stamp, only if the database can guard the query. Shards cannot.
 GUARDABLE: Final = "@"
+NOTHING_EXPIRES: Final = "!"  # ends a stamp if expiration is disabled, which saves the client from asking
 ANY_CHANGE: Final = ""  # in place of a digest: every change of the query's collection counts as another result
 SCRIPT_FAILS: Final = "script fails"  # in place of a digest: a script of the query has raised an error
 NOT_ON_SHARDS: Final = "neither guards the queries of a transaction nor gives it precedence"  # "a sharded database ..."

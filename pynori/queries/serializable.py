@@ -27,6 +27,7 @@ from pynori.documents.database import Database
 from pynori.documents.guards import (
     ANY_CHANGE,
     GUARDABLE,
+    NOTHING_EXPIRES,
     SCRIPT_FAILS,
     Guards,
     PrecedenceRequest,
@@ -58,8 +59,8 @@ COMMIT_MS: Final = 1_000
 _UNKNOWN_ETAG: Final = -1
 # The functions that are known to read no other collection, in lower case.
 _LOCAL_FUNCTIONS: Final = frozenset((
-    "avg", "boost", "count", "endswith", "exact", "exists", "facet", "id", "key", "max", "min", "regex", "score",
-    "search", "startswith", "sum", "vector.search",
+    "avg", "boost", "count", "endswith", "exact", "exists", "facet", "id", "key", "max", "min", "pynori.holds",
+    "regex", "score", "search", "startswith", "sum", "vector.search",
 ))  # fmt: skip
 
 
@@ -136,7 +137,7 @@ class Committer(ABC):
 
     def _etag_in(self, stamp: str) -> int:
         """Return the etag of a stamp, if this instance has issued it."""
-        instance, _, digits = stamp.partition(GUARDABLE)
+        instance, _, digits = stamp.removesuffix(NOTHING_EXPIRES).partition(GUARDABLE)
         if instance != self._database.id or not digits.isdecimal() or len(digits) > len(str(2**64)):
             return _UNKNOWN_ETAG
         return int(digits) if int(digits) <= self._database.last_etag else _UNKNOWN_ETAG

@@ -436,6 +436,13 @@ def is_call(expression: Expression, name: str) -> TypeGuard[Call]:
     return isinstance(expression, Call) and expression.name == name
 
 
+def field_filter_of(query: Query) -> Expression | None:
+    """Return the argument of `filter pynori.holds(plan)`, by which the Python API tests a field expression."""
+    if query.filter is not None and is_call(query.filter, "pynori.holds") and len(query.filter.arguments) == 1:
+        return query.filter.arguments[0]
+    return None
+
+
 def is_id(expression: Expression) -> TypeGuard[Call]:
     """`id()`, or `id(alias)`."""
     return is_call(expression, "id")

@@ -6,7 +6,19 @@ functions.py. The values of the arguments are checked later, by the code that im
 
 from __future__ import annotations
 
-from pynori.rql.ast import And, Between, Call, Comparison, Expression, In, Not, Or, Query, declared_functions
+from pynori.rql.ast import (
+    And,
+    Between,
+    Call,
+    Comparison,
+    Expression,
+    In,
+    Not,
+    Or,
+    Query,
+    declared_functions,
+    field_filter_of,
+)
 from pynori.rql.functions import FUNCTIONS, Argument, Role, is_a, misused, refused
 
 # For each kind of argument, the role that a call must have to be passed there. Arguments of other kinds are checked by
@@ -32,7 +44,7 @@ def check_calls(query: Query) -> None:
     declared = declared_functions(query)
     if query.where is not None:
         _check_condition(query.where)
-    if query.filter is not None:
+    if query.filter is not None and field_filter_of(query) is None:
         _check_condition(query.filter, declared)
     for order in query.order_by:
         _check(order.exact_path or order.expression, Role.ORDER)

@@ -147,11 +147,11 @@ def test_a_projection_is_of_a_version_that_matches(memory: pynori.Database, monk
     renamed, touched = files.put_many([{"name": "a.pdf"}, {"name": "b.pdf"}])
     changes, ask = [(renamed, "a.txt"), (touched, "c.pdf")], Matching.ask
 
-    def ask_after_changes(self: Any, clause: Any, rest: str = "", *more: Any, **keywords: Any) -> Any:
-        while "select name" in rest and changes:
+    def ask_after_changes(self: Any, lookup: Any) -> Any:
+        while "select name" in lookup.results and changes:
             key, name = changes.pop()
             files.update(key, name=name)
-        return ask(self, clause, rest, *more, **keywords)
+        return ask(self, lookup)
 
     monkeypatch.setattr(Matching, "ask", ask_after_changes)
     assert files.where(files.fields.name.endswith(".pdf")).select(files.fields.name) == [{"name": "c.pdf"}]

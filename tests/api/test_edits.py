@@ -49,6 +49,7 @@ class Row:
     at: datetime | None = None
     tags: list[str] = field(default_factory=list)
     box: Box | None = None
+    boxes: list[Box] | None = None
     free: Any = None
     serial: int = 0
     id: str | None = None
@@ -69,8 +70,10 @@ class RowModel(pydantic.BaseModel):
     at: datetime | None = None
     tags: list[str] = []
     box: BoxModel | None = None
+    boxes: list[BoxModel] | None = None
     free: Any = None
     serial: int = 0
+    id: str | None = None
 
 
 NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
@@ -78,13 +81,14 @@ STORED = {
     "n": "0 1 2 -3 7 9007199254740993 9223372036854775807",
     "x": "0.0 1.5 1.50 2 -0.1 0.30000000000000004 1e3",
     "y": "null 0.5 3",
-    "s": '"" "a" "ab" "B" "ä" "\\uffff" "😀" "{"',
+    "s": '"" "a" "ab" "B" "ä" "Ä" "\\u212a" "\\uffff" "😀" "{"',
     "flag": "true false",
     "state": '"new" "done"',
     "mode": '"a" "b"',
     "at": 'null "2026-03-01T12:00:00Z" "2026-03-01T13:30:00.5+02:00" "2026-03-01T12:00:00.000001"',
     "tags": '[] ["a"] ["b","a"]',
     "box": 'null {"size":1} {"size":2,"hidden":1.10} {"size":0}',
+    "boxes": 'null [] [{"size":1}] [{"size":2},{"size":0}] [{"size":0},{}]',
     "free": 'null 1 1.0 true "a" 0 2.5',
 }
 ODD = """null true "7" 1.0 -0 -0.0 1E2 1e-9 [1] ["a"] [[1]] {} {"size":"x"} [{"size":1}] 123456789012345678901234567890
@@ -115,12 +119,27 @@ NUMBERS = ["n", "x", "y", "free", "box.size"]
 def random_document(rand, serial):
     members = {name: rand.choice(texts.split()) for name, texts in STORED.items()}
     if rand.random() < 0.1:
-        members[rand.choice([*members, "box.size", "@class"])] = rand.choice(ODD)
+        members[rand.choice([*members, "box.size", "@class", "id"])] = rand.choice(ODD)
     if rand.random() < 0.1:
         del members[rand.choice(list(STORED))]
     members["serial"] = serial  # breaks ties, whose order is not defined
     members["@metadata"] = '{"@collection":"Rows","own":1.10}'
     return "{" + ",".join(f'"{name}":{text}' for name, text in members.items()) + "}"
+
+
+def random_special_condition(rand, fields):
+    """Return a test of the items of a list, of a string in any case, or of the id."""
+    size = rand.choice(VALUES["box.size"])
+    match rand.randrange(5):
+        case 0:
+            return fields.boxes.size == size
+        case 1:
+            return fields.boxes.any(lambda box: (box.size != size) & (box.size < 2))
+        case 2:
+            return fields.tags.any(lambda tag: tag > "a")
+        case 3:
+            return fields.s.equals_ignoring_case(rand.choice(["b", "AB", "Ä", "k", ""]))
+    return fields.id.is_in(rand.sample(["1", "ROWS/2", "rows/0", "rows/", "x"], 2))
 
 
 def random_condition(rand, fields):
@@ -130,6 +149,8 @@ def random_condition(rand, fields):
         return rand.choice([operator.and_, operator.or_])(
             random_condition(rand, fields), random_condition(rand, fields)
         )
+    if rand.random() < 0.2:
+        return random_special_condition(rand, fields)
     name = rand.choice(list(VALUES))
     path = operator.attrgetter(name)(fields)
     value = rand.choice(VALUES[name])
@@ -296,6 +317,7 @@ def test_no_match_is_reported_only_from_durable_documents(tmp_path):
 def random_tree(rand, depth=0):
     words = (
         "and or not in contains < starts ends field time float value number fields absent + / class list choice n box"
+        " any id folds"
     )
     choice = rand.random()
     if depth > 3 or choice < 0.3:

@@ -98,7 +98,7 @@ class DocumentFilter:
 
     def __init__(
         self,
-        program: Program,
+        program: Program | None,
         parameters: Document,
         reads_metadata: bool,
         script: BoundScript | None = None,
@@ -107,6 +107,7 @@ class DocumentFilter:
     ) -> None:
         """With `reads_metadata`, the condition also sees the metadata that the server adds to a document.
 
+        Without a program, `parameters` is the plan of `pynori.holds()`.
         A match also has to pass `script`, which gets the outcomes of `inner`. Only `NativeStages` take one.
         For a script that is not simple, `open_batches` instead returns a function like `PlainCalls.run_joined`.
         """

@@ -1,7 +1,8 @@
 """Tests stored documents and groups against a `filter` clause, without a Python object for any of them.
 
 The condition is a program of `pynori_core.expressions`. A `DocumentFilter` holds it with the parameters of one request,
-and never changes. A `Filtering` is the memory that one thread needs to evaluate it.
+and never changes. A `Filtering` is the memory that one thread needs to evaluate it. A filter without a program is
+that of `pynori.holds()`, and has the plan for `pynori_core.conditions` in place of parameters.
 
 The filter of native stages may also have a simple script, which decides about the matches that meet the condition.
 A test fails with E_BUSY where that script needs the script engine. Any other script runs in batches
@@ -18,6 +19,7 @@ from pynori_core.base cimport (
     E_BUSY, E_CONFLICT, E_NO_MEMORY, E_NOT_FOUND, OK, Output, atomic_store64, compare_swap64, error_clear,
     output_append, output_byte, output_clear, output_init, output_release, raise_error,
 )
+from pynori_core.conditions cimport filter_passes
 from pynori_core.documents cimport (
     FORM_FULL, ID_KEY_SIZE_MAX, ID_SIZE_MAX, DocumentSnapshot, Item, Snapshot, SnapshotScan, Text, Walk,
     identifier_key, item_write, snapshot_exception, snapshot_find, snapshot_view, stored_document, walk_next,
@@ -40,6 +42,7 @@ cdef Text EMPTY_GROUP = Text(<const uint8_t*>b"{}", 2)
 cdef struct Filtering:
     Evaluation evaluation              # `evaluation.work.error` has a code if the condition has failed
     FieldValue parameters
+    const BlittableValue* plan         # NULL if the filter has a program
     bint reads_metadata
     Output json                        # a document with the metadata that the server adds
     Builder* builder                   # turns JSON into a binary document; NULL until it is needed
@@ -56,7 +59,7 @@ cdef struct Batch:                     # the outcome of testing some consecutive
 @cython.final
 cdef class DocumentFilter:
     """A condition with its parameters. Any thread may use it."""
-    cdef Program program
+    cdef Program program               # or None
     cdef object parameters             # a Document, which owns the bytes of `parameters_root`
     cdef BlittableValue parameters_root
     cdef bint reads_metadata
@@ -64,9 +67,9 @@ cdef class DocumentFilter:
     cdef object open_batches           # or None; returns what runs a script that is not simple on a snapshot
     cdef tuple inner                   # a DocumentFilter for each condition within the script
 
-    def __cinit__(self, Program program not None, parameters not None, bint reads_metadata, BoundScript script=None,
+    def __cinit__(self, Program program, parameters not None, bint reads_metadata, BoundScript script=None,
                   tuple inner not None=(), open_batches=None):
-        if program.is_map:
+        if program is not None and program.is_map:
             raise TypeError("a filter needs the program of a condition, got that of a map")
         document_view(parameters, &self.parameters_root)
         self.program = program
@@ -143,6 +146,9 @@ cdef class DocumentFilter:
 cdef int filtering_open(Filtering* filtering, DocumentFilter condition) except -1:
     """Set up a Filtering that is all zero. The caller keeps the condition alive, and closes it even after an error."""
     output_init(&filtering.json, 0)
+    if condition.program is None:
+        filtering.plan = &condition.parameters_root
+        return 0
     set_blittable(&filtering.parameters, &condition.parameters_root)
     filtering.reads_metadata = condition.reads_metadata
     if evaluation_open(&filtering.evaluation, &condition.program.code) != OK:
@@ -186,6 +192,9 @@ cdef int body_test(Filtering* filtering, Snapshot* documents, Text id, Text body
     cdef int code = blittable_root(body.data, body.size, &root)
     if code != OK:
         return code
+    if filtering.plan != NULL:
+        passes[0] = filter_passes(filtering.plan, id, root)
+        return OK
     document_input(&document, &root, id.data, id.size, 0)
     code = program_value(&filtering.evaluation, &document, &filtering.parameters, documents, &value)
     if code != OK:

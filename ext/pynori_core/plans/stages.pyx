@@ -451,8 +451,8 @@ cdef int run_check(Run run) except -1:
 
 cdef uint64_t total_of(const Work* work) noexcept:
     """Return the `TotalResults` of a response."""
-    if work.answer.is_filtered and work.source.access != OF_INDEX:     # it is what has passed so far
-        return work.answer.passed
+    if work.answer.is_filtered and (work.source.access != OF_INDEX or work.answer.filtering.plan != NULL):
+        return work.answer.passed          # so far
     if work.answer.is_distinct and work.answer.take == 0:
         return work.answer.seen.count
     return work.answer.finding.total

@@ -16,6 +16,10 @@ from pynori_core.base cimport (
     E_INVALID, OK, ErrorDetail, Output, atomic_load_pointer, error_clear, error_set, output_append, output_byte,
     output_decimal, output_init, output_release,
 )
+from pynori_core.conditions cimport (
+    SCALAR_FLOAT, SCALAR_INTEGER, TEXT_BYTES_PER_STEP, Evaluation, Scalar, condition_holds, element_of, give_up,
+    is_word, may_go_on, member_of, number_compute, root_of, type_fits,
+)
 from pynori_core.documents cimport (
     COMMAND_CHECK, COMMAND_DELETE, COMMAND_PUT, FORM_FULL, ITEM_FROM_INDEX, Batch, Command, CommandFailure,
     CommandHeader, CommandParts, Item, ResultHeader, builder_borrow, builder_return, command_collection, command_decode,
@@ -135,6 +139,8 @@ cdef int edit_candidate(Writer* writer, Edit* edit, const Command* command, Outp
 cdef bint edit_matches(Writer* writer, Edit* edit, const Item* item) noexcept nogil:
     cdef Evaluation* evaluation = &edit.evaluation
     evaluation.document = root_of(item.body, item.body_size)
+    evaluation.id.data = item.id
+    evaluation.id.size = item.header.id_size
     if item.header.flags & ITEM_FROM_INDEX or has_expired(&evaluation.document, expiration_now(writer)):
         return give_up(evaluation)
     if not edit_fits(edit, evaluation.document):

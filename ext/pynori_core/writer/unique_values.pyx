@@ -6,13 +6,14 @@ The hash of these bytes is stored, so they are part of the format (`pynori/docum
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcpy, memset, strlen
+from libc.string cimport memset
 
 from pynori_core.base cimport OK, Output, output_append, output_byte, output_clear, output_reserve
-from pynori_core.documents cimport TIMESTAMP_TEXT_SIZE, identifier_key, timestamp_parse
+from pynori_core.conditions cimport element_of, is_digit, iso_ticks, member_of
+from pynori_core.documents cimport identifier_key
 from pynori_core.encoding cimport (
-    BLITTABLE_ARRAY, BLITTABLE_NULL, BLITTABLE_OBJECT, BLITTABLE_STRING, BLITTABLE_TRUE, BlittableValue, blittable_at,
-    blittable_count, blittable_get, blittable_is_number, blittable_root, blittable_string, json_write,
+    BLITTABLE_ARRAY, BLITTABLE_NULL, BLITTABLE_OBJECT, BLITTABLE_STRING, BLITTABLE_TRUE, BlittableValue,
+    blittable_count, blittable_get, blittable_is_number, blittable_string, json_write,
 )
 
 cdef enum Holding:                     # what a document has in the fields of a rule
@@ -21,31 +22,7 @@ cdef enum Holding:                     # what a document has in the fields of a 
     HOLDS_CONTAINER                    # a list or an object, which no rule compares
 
 cdef enum:
-    TICKS_PER_MINUTE = 600000000
     EXPONENT_MAX = 1000000000          # digits that would take an exponent beyond it are not read
-
-
-cdef inline BlittableValue member_of(const BlittableValue* container, const char* name) noexcept nogil:
-    """Return a property of an object. A missing one has the type 0."""
-    cdef BlittableValue member
-    memset(&member, 0, sizeof(BlittableValue))
-    blittable_get(container, name, strlen(name), &member)
-    return member
-
-
-cdef inline BlittableValue element_of(const BlittableValue* array, size_t index) noexcept nogil:
-    cdef BlittableValue element
-    memset(&element, 0, sizeof(BlittableValue))
-    blittable_at(array, index, &element)
-    return element
-
-
-cdef inline BlittableValue root_of(const uint8_t* document, size_t size) noexcept nogil:
-    """Return the root of a binary document. That of no bytes has the type 0."""
-    cdef BlittableValue root
-    memset(&root, 0, sizeof(BlittableValue))
-    blittable_root(document, size, &root)
-    return root
 
 
 cdef BlittableValue value_at(const BlittableValue* document, const BlittableValue* path) noexcept nogil:
@@ -64,60 +41,6 @@ cdef BlittableValue value_at(const BlittableValue* document, const BlittableValu
         memset(&value, 0, sizeof(BlittableValue))
         blittable_get(&container, <const char*>name, name_size, &value)
     return value
-
-
-# ---- timestamps
-
-cdef inline bint is_digit(uint8_t character) noexcept nogil:
-    return c'0' <= character <= c'9'
-
-
-cdef int digit_pair(const uint8_t* text) noexcept nogil:
-    return (text[0] - c'0') * 10 + text[1] - c'0' if is_digit(text[0]) and is_digit(text[1]) else -1
-
-
-cdef bint zone_read(const uint8_t* text, size_t size, int* offset_minutes) noexcept nogil:
-    """Read "Z", "+02", "+0200" or "+02:00". Return False for anything else."""
-    cdef int hours, minutes
-    offset_minutes[0] = 0
-    if size == 1:
-        return text[0] == c'Z'
-    if text[0] not in b"+-" or not (size == 3 or size == 5 or (size == 6 and text[3] == c':')):
-        return False
-    hours = digit_pair(text + 1)
-    minutes = 0 if size == 3 else digit_pair(text + size - 2)
-    offset_minutes[0] = (hours * 60 + minutes) * (-1 if text[0] == c'-' else 1)
-    return 0 <= hours < 24 and 0 <= minutes < 60
-
-
-cdef int64_t iso_ticks(const BlittableValue* value, bint* has_zone) noexcept nogil:
-    """Return the ticks in UTC of an ISO 8601 date or timestamp, or a negative number for any other value.
-
-    Digits beyond microseconds are dropped, as in Python.
-    """
-    cdef uint8_t full[TIMESTAMP_TEXT_SIZE]
-    cdef const uint8_t* text = NULL
-    cdef size_t size = 0
-    cdef size_t end = 10
-    cdef int offset_minutes = 0
-    cdef int64_t ticks
-    blittable_string(value, &text, &size)
-    if value.type != BLITTABLE_STRING or not (size == 10 or (size >= 16 and text[10] in b"T ")):
-        return -1
-    if size > 10:
-        end = 19 if size >= 19 and text[16] == c':' else 16
-    if end == 19 and end < size and text[end] == c'.':
-        end += 1
-        while end < size and is_digit(text[end]):
-            end += 1
-    memcpy(full, b"0000-00-00T00:00:00.0000000Z", TIMESTAMP_TEXT_SIZE)
-    memcpy(full, text, min(end, <size_t>TIMESTAMP_TEXT_SIZE - 2))
-    full[10] = c'T'
-    ticks = timestamp_parse(full, TIMESTAMP_TEXT_SIZE)
-    has_zone[0] = end < size
-    if ticks < 0 or (has_zone[0] and not zone_read(text + end, size - end, &offset_minutes)):
-        return -1
-    return ticks - <int64_t>offset_minutes * TICKS_PER_MINUTE
 
 
 cdef bint has_expired(const BlittableValue* document, uint64_t now) noexcept nogil:

@@ -488,8 +488,8 @@ def _times_near(path: FieldPath, low: str | None, high: str | None) -> Clause:
     """Match the strings that the index holds as times, and whose spelling may be between `low` and `high`."""
     if (low is not None and low >= ":") or (high is not None and high < "-"):
         return NEVER
-    first = _shifted(_day_of(low, "-01-01"), -_ZONE_MARGIN) or "0001-01-01"
-    last = _shifted(_day_of(high, "-12-31"), _ZONE_MARGIN) or _LAST_TIMESTAMP
+    first = shifted(_day_of(low, "-01-01"), -_ZONE_MARGIN) or "0001-01-01"
+    last = shifted(_day_of(high, "-12-31"), _ZONE_MARGIN) or _LAST_TIMESTAMP
     return any_of(timestamps(path, first, last), durations(path))
 
 
@@ -606,7 +606,7 @@ def _of_numbers(path: FieldPath, numbers: Sequence[Any]) -> _UpperAndLower:
     return any_of(lower, _equal_to(path, rounded), *near, _decimal_strings(path)), lower
 
 
-def _shifted(moment: datetime | None, by: timedelta) -> str | None:
+def shifted(moment: datetime | None, by: timedelta) -> str | None:
     """Return a time, moved by `by`, as a UTC string. Return None if `moment` is None or the result is out of range."""
     try:
         return None if moment is None else (moment.astimezone(UTC) + by).isoformat()
@@ -626,16 +626,16 @@ def _of_time_range(path: FieldPath, low: datetime | None, high: datetime | None,
         margin = timedelta(days=1) if path.is_lax else timedelta(0)
     if path.stored_types == {date, datetime} and path.is_lax:
         margin = timedelta(days=1)
-    inner = _shifted(low, margin), _shifted(high, -margin)
-    outer = _shifted(low, -margin), _shifted(high, margin)
+    inner = shifted(low, margin), shifted(high, -margin)
+    outer = shifted(low, -margin), shifted(high, margin)
     if any(end is not None and None in (one, other) for end, one, other in zip((low, high), inner, outer, strict=True)):
         return Clause(f"exists({path.text})"), NEVER
     lower = _between(path, *inner, includes_ends)
     upper = _between(path, *outer) if margin else lower
     if margin and (path.is_list or path.is_fanned_out or path.form is Form.MIXED):
         # Also find times in other spellings, which the index holds as strings. The "!" makes the ends plain strings.
-        first = _shifted(low, -_ZONE_MARGIN) or "0001-01-01"
-        last = _shifted(high, _ZONE_MARGIN) or "9999-12-32"
+        first = shifted(low, -_ZONE_MARGIN) or "0001-01-01"
+        last = shifted(high, _ZONE_MARGIN) or "9999-12-32"
         upper = any_of(upper, _between(path, first[:10] + "!", last[:10] + "!"))
     if not margin:
         return upper, lower

@@ -1,16 +1,19 @@
-"""Translates conditions and computed values into the trees that the writer evaluates (`documents/edits.py`).
+"""Translates conditions and computed values into the trees that the engine evaluates (`documents/edits.py`).
 
-Each function raises NeedsClient for an expression whose meaning the writer does not know.
+Each function raises NeedsClient for an expression whose meaning the engine does not know.
 """
 
 from __future__ import annotations
 
 import inspect
 import re
+from dataclasses import replace
 from datetime import UTC, date, datetime, timedelta
 from enum import Enum
 from typing import Any, Final, Literal
 from uuid import UUID
+
+import msgspec
 
 from pynori.api import edits
 from pynori.api.computed import Applied, Computed
@@ -18,15 +21,19 @@ from pynori.api.edit_types import NeedsClient, type_of
 from pynori.api.mapping import shapes
 from pynori.api.mapping.shapes import FieldShape, shape_of
 from pynori.api.models import Model
+from pynori.api.names import folded
 from pynori.api.querying.assignments import Assignments
 from pynori.api.querying.conditions import (
     AllOf,
     Among,
+    AnyItem,
     AnyOf,
     Condition,
     Contains,
     EndsWith,
+    EqualsIgnoringCase,
     FieldTest,
+    IdAmong,
     Not,
     Range,
     StartsWith,
@@ -34,12 +41,14 @@ from pynori.api.querying.conditions import (
 )
 from pynori.api.querying.fields import Field
 from pynori.api.querying.paths import FieldPath, Reading
-from pynori.documents.edits import Plan, Tree
+from pynori.documents.edits import PLAN_SIZE_BYTES_MAX, FilterPlan, Plan, Tree
 
 _SPECIAL_NAME: Final = re.compile(r"^$|^@|[.\[(]")  # such as `id()` or a dotted name, which have more than one meaning
 _PLAIN_TYPES: Final = (Any, str, int, float, bool, Literal)  # whose objects are the decoded JSON
 _FIRST_TICK: Final = datetime(1, 1, 1, tzinfo=UTC)
 _TICKS_PER_MICROSECOND: Final = 10
+# The engine compares a value with each operand in turn, so Python's sets are faster for a long list.
+_FILTER_SIZE_BYTES_MAX: Final = 4_096
 
 
 # ---- fields
@@ -47,7 +56,7 @@ _TICKS_PER_MICROSECOND: Final = 10
 
 def _declared_field(path: FieldPath) -> FieldShape:
     """Return the field at the end of a path. For a class, each step must be a field that the class itself declares."""
-    if path.is_id or path.is_fanned_out or path.start or path.may_be_size or path.reading is not Reading.PLAIN:
+    if path.is_id or path.may_be_size or path.reading is not Reading.PLAIN:
         raise NeedsClient
     if not path.steps or any(_SPECIAL_NAME.search(step.name) for step in path.steps):
         raise NeedsClient
@@ -55,15 +64,28 @@ def _declared_field(path: FieldPath) -> FieldShape:
     if path.root is Any:
         return field
     for step in path.steps:
-        shape = shape_of(shapes.sole(field.kind))
+        shape = shape_of(_item_kind(field.kind))
         if shape is None or step.attribute not in shape.by_attribute:
             raise NeedsClient
         field = shape.by_attribute[step.attribute]
     return field
 
 
+def _item_kind(kind: Any) -> Any:
+    """Return the type of the items of a list, or any other type itself."""
+    kind = shapes.sole(kind)
+    return shapes.sole(shapes.item_of(kind)) if shapes.is_sequence(kind) else kind
+
+
+def _single_field(path: FieldPath) -> FieldShape:
+    """As `_declared_field`, for a path that must not lead through a list."""
+    if path.is_fanned_out:
+        raise NeedsClient
+    return _declared_field(path)
+
+
 def _field(path: FieldPath, reading: str) -> Tree:
-    return "field", [step.name for step in path.steps], reading
+    return "field", [step.name for step in path.steps[path.start :]], reading
 
 
 def _reading_of(kind: Any) -> str:
@@ -73,14 +95,51 @@ def _reading_of(kind: Any) -> str:
 # ---- conditions
 
 
+def filter_plan(model: Model[Any], condition: Condition) -> FilterPlan:
+    """Return the plan of the filter that drops the documents for which a condition is false."""
+    try:
+        plan = FilterPlan(msgspec.Raw(msgspec.json.encode(condition_tree(condition))), type_of(model))
+    except (ValueError, RecursionError):
+        raise NeedsClient from None
+    if len(plan.where) > _FILTER_SIZE_BYTES_MAX or len(plan.type or b"") > PLAN_SIZE_BYTES_MAX // 2:
+        raise NeedsClient
+    return plan
+
+
 def condition_tree(condition: Condition) -> Tree:
     if isinstance(condition, Not):
         return "not", condition_tree(condition.operand)
     if isinstance(condition, AllOf | AnyOf):
         return "and" if isinstance(condition, AllOf) else "or", *map(condition_tree, condition.operands)
-    if not isinstance(condition, FieldTest):
+    if isinstance(condition, IdAmong):
+        return "id", sorted(condition.ids)
+    if not isinstance(condition, FieldTest | AnyItem):
         raise NeedsClient
-    kind = shapes.sole(_declared_field(condition.path).kind)
+    path = condition.path
+    _declared_field(path)
+    if (step_count := _steps_to_list(path)) is not None:
+        return _tree_through_list(condition, step_count)
+    if isinstance(condition, AnyItem):
+        return "any", _field(path, "json"), condition_tree(condition.condition)
+    return _test_tree(condition, shapes.sole(path.kind))
+
+
+def _steps_to_list(path: FieldPath) -> int | None:
+    """Return the number of steps to the next declared list through which a path leads, if there is one."""
+    counts = range(path.start + 1, len(path.steps))
+    return next((count for count in counts if path.steps[count - 1].rql.endswith(("[]", "[]'"))), None)
+
+
+def _tree_through_list(test: FieldTest | AnyItem, step_count: int) -> Tree:
+    """Such a test holds if it does for one item. Without a list, it would test None."""
+    if isinstance(test, AnyItem) or test.accepts(None):
+        raise NeedsClient
+    path = test.path
+    of_item = type(test)(replace(path, start=step_count), test.operands)
+    return "any", _field(replace(path, steps=path.steps[:step_count]), "json"), condition_tree(of_item)
+
+
+def _test_tree(condition: FieldTest, kind: Any) -> Tree:
     if isinstance(condition, Range):
         return _range_tree(condition, kind)
     if type(condition) is Contains and condition.path.is_list:
@@ -91,6 +150,8 @@ def condition_tree(condition: Condition) -> Tree:
         return "in" if type(condition) is Among else "contains", field, operands
     if type(condition) in (StartsWith, EndsWith) and type(condition.operands[0]) is str:
         return "starts" if type(condition) is StartsWith else "ends", field, _operand(kind, condition.operands[0])
+    if type(condition) is EqualsIgnoringCase and type(condition.operands[0]) is str:
+        return "folds", field, _operand(kind, folded(condition.operands[0]))
     raise NeedsClient
 
 
@@ -130,7 +191,7 @@ def _operand(kind: Any, operand: Any) -> Any:
 def assignments_plan(model: Model[Any], assignments: Assignments) -> Plan:
     plan = Plan(type=type_of(model))
     for name, path, value in assignments.values:
-        field = _declared_field(path)
+        field = _single_field(path)
         _place(plan.set, [step.name for step in path.steps], _assignment(model, field, value))
         if isinstance(name, str) and len(path.steps) > 1:
             plan.set[name] = ("absent",)  # A key with this dotted name would be meant instead.
@@ -163,7 +224,7 @@ def _number(value: Any) -> Tree:
     if type(value) is Applied and value._sign in ("+", "-", "*", "/"):
         return value._sign, *map(_number, value._operands)
     if isinstance(value, Field) and not value._is_descending:
-        if (kind := shapes.sole(_declared_field(value._path).kind)) in (Any, int, float):
+        if (kind := shapes.sole(_single_field(value._path).kind)) in (Any, int, float):
             return _field(value._path, _reading_of(kind))
     elif type(value) in (int, float):
         return _operand(Any, value)

@@ -20,6 +20,7 @@ from pynori.api.edit_types import NeedsClient
 from pynori.api.querying import ordering, writing
 from pynori.api.querying.conditions import Condition
 from pynori.api.querying.edit_plans import condition_tree
+from pynori.api.querying.lookups import SELECT_IDS, Lookup
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.rql import NEVER, Clause, all_of
@@ -66,7 +67,7 @@ class ConditionalEdit:
 
         `checked` has the condition that has passed the checks of `Selection`. The client writes the declined parts.
         """
-        ids = checked.ids_in(checked.upper)
+        ids = checked.candidate_ids()
         for start in range(0, len(ids), CANDIDATES_MAX):
             part = ids[start : start + CANDIDATES_MAX]
             edited = self._send(CANDIDATES_MAX, ids=part) if len(part) < len(ids) else None
@@ -76,7 +77,8 @@ class ConditionalEdit:
                 yield from repeat(None, edited.match_count)
 
     def _ids_query(self, clause: Clause, order: str = "") -> dict[str, msgspec.Raw]:
-        return members_of(self._matching.query_for(clause, f"{order} select id()")[1].body)
+        lookup = Lookup(clause, order, SELECT_IDS, filter=self._matching.useful_filter())
+        return members_of(self._matching.query_for(lookup)[1].body)
 
     def _send(self, limit: int, **candidates: Any) -> Edited | None:
         documents = self._matching.documents

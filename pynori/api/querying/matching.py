@@ -1,9 +1,10 @@
 """Finds the documents for which a condition holds. Every read and every write by condition goes through `Matching`.
 
-It works in two steps. A query with the condition's upper bound (`bounds.py`) gets the *candidates* from an index. Each
-candidate is then read as an object, and the condition is tested on that in Python. Those that pass are the *matches*.
-Parts of the condition that are RQL cannot be tested in Python, so the index *confirms* them. A read
-makes all these requests within `at_one_moment`. A write does not, because it expects the versions that it has tested.
+A query with the condition's upper bound (`bounds.py`) gets the *candidates* from an index. Where that bound may be
+loose, the query has a *filter*, by which the engine drops those for which the condition is false. The others are read
+as objects, and the condition is tested on them in Python. Those that pass are the *matches*. Parts of the condition
+that are RQL cannot be tested in Python, so the index *confirms* them. A read makes all these requests within
+`at_one_moment`. A write does not, because it expects the versions that it has tested.
 
 Three kinds of documents have no object to test:
 
@@ -16,7 +17,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import lru_cache, partial
+from contextlib import suppress
 from itertools import chain, islice
 from typing import Any, Generic, TypeVar
 
@@ -26,25 +27,27 @@ from pynori import limits
 from pynori.api import queries
 from pynori.api.backend import Load, Query, Question
 from pynori.api.documents import Documents
+from pynori.api.edit_types import NeedsClient
 from pynori.api.mapping.codec import CLASS
-from pynori.api.names import NAMES_CACHED, folded, quoted
+from pynori.api.names import folded, quoted
 from pynori.api.options import Options
 from pynori.api.query_guards import QueryGuards
 from pynori.api.querying.bounds import bounds_of
 from pynori.api.querying.conditions import AllOf, Condition, Rql
+from pynori.api.querying.edit_plans import filter_plan
+from pynori.api.querying.lookups import EVERYTHING, FILTER_FUNCTION, SELECT_IDS, Lookup
 from pynori.api.querying.one_moment import OneMoment
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped, name_in_rql, negated
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import Answer, fresh_answer, read_answer
-from pynori.errors import DocumentDoesNotFit
+from pynori.documents.edits import FilterPlan
+from pynori.errors import DocumentDoesNotFit, InvalidQuery
 from pynori.runtime.time.clock import SystemClock, wire_time
 
 T = TypeVar("T")
 Result = TypeVar("Result")
-EVERYTHING = 2**31 - 1  # The page size that means no limit.
 LOAD_DOCUMENTS_MIN = 64
 LOAD_SIZE_BYTES = 8 * limits.MIB  # about as much is loaded at a time
-ALIAS = "pynori_document"  # In `select`, a quoted name needs this alias before it, or it would be a string.
 _ALL_DOCUMENTS = "@all_docs"  # in a query, it stands for every collection
 _PAGE_GROWTH = 8
 _NO_ANSWER = Answer([])
@@ -79,6 +82,16 @@ class Row(Generic[T]):
         return self.record is not None and self.fits
 
 
+class _Known(msgspec.Struct):
+    """What one attempt of a read has learned of its moment."""
+
+    responses: dict[bytes, bytes] = {}  # to the queries that were asked ahead, by their bodies
+    page: tuple[Query, Answer] | None = None  # whose total is the number of all candidates
+    certain: Clause | None = None
+    are_all_certain: bool = False
+    assumes_no_expiry: bool = False
+
+
 class Matching(Generic[T]):
     """The state of one operation on the matches of a condition.
 
@@ -105,6 +118,7 @@ class Matching(Generic[T]):
         self.included: dict[str, msgspec.Raw] = {}
         self.answer = _NO_ANSWER
         self.has_rejected = False  # Whether some candidate has turned out not to match.
+        self.wants_total = False  # If set, the request for a page also asks what `count` will need.
         self.skips_invalid = False  # If set, a document that does not fit the class never matches.
         self._options = (
             msgspec.structs.replace(options, allow_stale=False) if is_for_write and options.allow_stale else options
@@ -113,6 +127,8 @@ class Matching(Generic[T]):
         self._includes = includes
         self._rql_parts = condition._rql_parts()
         self._moment: OneMoment | None = None  # during `at_one_moment`
+        self._has_lost_filter = False  # The database has refused one.
+        self._known = _Known()  # stays empty outside it
 
     # ---- requests
 
@@ -122,37 +138,58 @@ class Matching(Generic[T]):
         The function may be interrupted and run again (`one_moment.py`). So it must have no effects, and must not return
         a lazy iterator.
         """
-        if self._moment is not None or self._options.allow_stale:
+        if self._moment is not None:
             return read()
+        database = self.documents.database
+        moment = OneMoment(database.backend, self._is_for_write, self.guards, self._options.allow_stale)
 
         def attempt() -> Result:
             self.included = {}
             self.has_rejected = False
+            self._known = _Known()
             return read()
 
-        self._moment = OneMoment(self.documents.database.backend, self._is_for_write, self.guards)
+        self._moment = moment
         try:
-            return self._moment.run(attempt)
+            result = moment.run(attempt)
+            has_erred = self._known.assumes_no_expiry and moment.may_expire and database.expires()
         finally:
             self._moment = None
+            self._known = _Known()
+        return self.at_one_moment(read) if has_erred else result
 
-    def ask(self, clause: Clause, rest: str = "", take: int = EVERYTHING, skip: int = 0) -> Answer:
-        """Query the collection with `clause` as the condition. `rest` has the further clauses, such as `order by`."""
-        if clause is NEVER:
+    def ask(self, lookup: Lookup) -> Answer:
+        """Query the collection. If the database does not take the lookup's filter, the response is unfiltered."""
+        if lookup.clause is NEVER:
             return Answer([])
-        return self._answer_to(*self.query_for(clause, rest, take, skip))
+        try:
+            return self._answer_to(*self.query_for(lookup))
+        except InvalidQuery as error:
+            if lookup.filter is None:
+                raise
+            if FILTER_FUNCTION in error.message:  # Version 0.3.0 does not know it.
+                self.documents.database.backend.takes_filters = False
+        self._has_lost_filter = True
+        return self.ask(lookup._replace(filter=None))
 
-    def query_for(self, clause: Clause, rest: str, take: int = EVERYTHING, skip: int = 0) -> tuple[str, Query]:
+    def ask_ahead(self, *lookups: Lookup) -> None:
+        """Send the queries that a read is about to ask in one request, where that saves time."""
+        if self._moment is None or not self.documents.database.backend.is_remote or self._options.cache == "aggressive":
+            return
+        needed = [lookup for lookup in lookups if lookup.clause is not NEVER]
+        if len(needed) > 1:
+            with suppress(InvalidQuery):  # `ask` meets it again.
+                self._known.responses |= self._moment.ask_together(list(map(self.query_for, needed)))
+
+    def query_for(self, lookup: Lookup) -> tuple[str, Query]:
         """Return the text and the request of the query that `ask` runs."""
-        text, names = _query_text(self.documents.name, clause.text, len(clause.values), rest)
-        parameters = dict(zip(names, clause.values, strict=False))
-        build = queries.request if self._rql_parts else queries.unchecked_request
-        return text, build(text, parameters, self._options, None if take == EVERYTHING else take, skip)
+        return lookup.request(self.documents.name, self._options, checks_values=bool(self._rql_parts))
 
     def _answer_to(self, text: str, query: Query) -> Answer:
         self._last_query = query
-        response = self._send(query) if self._moment is None else self._moment.ask(text, query)
-        return fresh_answer(response, self._options)
+        if self._moment is None:
+            return fresh_answer(self._send(query), self._options)
+        return fresh_answer(self._known.responses.get(query.body) or self._moment.ask(text, query), self._options)
 
     def _send(self, question: Question) -> bytes:
         if self.guards is not None:
@@ -163,16 +200,37 @@ class Matching(Generic[T]):
     def count_in(self, clause: Clause) -> int:
         if clause is NEVER:
             return 0
-        answer = self.ask(clause, take=0)
+        if clause is self.upper and self._known.page is not None:
+            query, answer = self._known.page
+            return answer.total_results if self.guards is None else self.guards.use_total(query, answer)
+        return self._total_of(Lookup(clause, take=0))
+
+    def _total_of(self, lookup: Lookup) -> int:
+        answer = self.ask(lookup)
         return answer.total_results if self.guards is None else self.guards.use_total(self._last_query, answer)
 
+    def has_candidate_in(self, clause: Clause) -> bool:
+        """Return whether a candidate satisfies a clause. A transaction guards only that, and not their number."""
+        return self.ask(self._probe_for(clause)).total_results > 0
+
+    def _probe_for(self, clause: Clause) -> Lookup:
+        return Lookup(all_of(self.upper, clause), take=0)
+
     def ids_in(self, clause: Clause) -> list[str]:
-        return _ids_of(self.ask(clause, " select id()"))
+        return _ids_of(self.ask(Lookup(clause, results=SELECT_IDS)))
+
+    def candidate_ids(self) -> list[str]:
+        return _ids_of(self.ask(Lookup(self.upper, results=SELECT_IDS, filter=self.useful_filter())))
 
     def rows_in(self, clause: Clause, order: str = "", take: int = EVERYTHING, skip: int = 0) -> list[Row[T]]:
         """Return one page of the candidates that a clause finds, without testing them."""
-        self.answer = answer = self.ask(clause, order + _include_clause(self._includes), take, skip)
+        return self._rows_of(Lookup(clause, order, _include_clause(self._includes), take, skip))
+
+    def _rows_of(self, lookup: Lookup) -> list[Row[T]]:
+        self.answer = answer = self.ask(lookup)
         self.included |= answer.includes
+        if lookup.clause is self.upper and lookup.filter is None and self._moment is not None:
+            self._known.page = self._last_query, answer
         return [Row(self.documents, text) for text in answer.results]
 
     def load(self, ids: Sequence[str]) -> list[Row[T]]:
@@ -195,6 +253,26 @@ class Matching(Generic[T]):
         return self._answer_to(text, queries.unchecked_request(text, {"ids": ids}, self._options, None, 0))
 
     # ---- the rule
+
+    def filter_for(self, condition: Condition) -> FilterPlan | None:
+        """Return the filter for a condition, or None if the engine cannot evaluate it."""
+        documents = self.documents
+        if documents.name[:1] in ("", "@") or not getattr(documents.database.backend, "takes_filters", True):
+            return None
+        try:
+            return filter_plan(documents.model, condition)
+        except NeedsClient:
+            return None
+
+    def useful_filter(self) -> FilterPlan | None:
+        """Return the filter for the candidates, unless nearly all of them are expected to match.
+
+        In a transaction, even one that does not match would cause needless conflicts.
+        """
+        if self.upper is self._lower:
+            return None
+        is_loose = self.upper is ALWAYS or self._lower is NEVER or self.has_rejected
+        return self.filter_for(self.condition) if is_loose or self.guards is not None else None
 
     def matches_among(self, rows: list[Row[T]], unconfirmed: Sequence[Rql] | None = None) -> list[Row[T]]:
         """Return the rows for which the condition holds.
@@ -256,27 +334,56 @@ class Matching(Generic[T]):
         `wanted` is how many matches the caller will probably take. The first page comes from one query. For later pages
         only the ids do, and the documents are loaded in chunks, so that few are in memory at a time.
         """
+        return self.stream_from(self.first_page(within, order, wanted), is_short=bool(wanted))
+
+    def first_page(self, within: Clause = ALWAYS, order: str = "", wanted: int | None = None) -> Lookup:
+        """Return the query with which `stream` begins."""
         clause = self.upper if within is ALWAYS else all_of(self.upper, within)
         take = wanted or limits.BY_QUERY_BATCH
-        rows = self.rows_in(clause, order, take)
-        is_only_page = self.answer.total_results <= take
-        matches = self.matches_among(rows)
-        return iter(matches) if is_only_page else chain(matches, self._later(clause, order, wanted, rows))
+        return Lookup(clause, order, _include_clause(self._includes), take, filter=self.useful_filter())
 
-    def _later(self, clause: Clause, order: str, wanted: int | None, first_page: list[Row[T]]) -> Iterator[Row[T]]:
+    def stream_from(self, page: Lookup, is_short: bool) -> Iterator[Row[T]]:
+        """Iterate over the matches of a first page and of all later ones. `is_short`: few more will be taken."""
+        rows = self._rows_of(page)
+        is_only_page = page.has_all_in(self.answer)
+        matches = self.matches_among(rows)
+        return iter(matches) if is_only_page else chain(matches, self._later(page, is_short, rows))
+
+    def _later(self, page: Lookup, is_short: bool, first_rows: list[Row[T]]) -> Iterator[Row[T]]:
         """Yield the matches after the first page. Each query asks for more ids from the start, and skips those already
         seen.
         """
-        seen_ids = {row.stored.id for row in first_page}
-        take = wanted or limits.BY_QUERY_BATCH
-        while take < EVERYTHING:
-            take = min(max(take * _PAGE_GROWTH, LOAD_DOCUMENTS_MIN), EVERYTHING) if wanted else EVERYTHING
-            answer = self.ask(clause, f"{order} select id()", take)
+        seen_ids = {row.stored.id for row in first_rows}
+        while page.take < EVERYTHING:
+            take = min(max(page.take * _PAGE_GROWTH, LOAD_DOCUMENTS_MIN), EVERYTHING) if is_short else EVERYTHING
+            page = page._replace(results=SELECT_IDS, take=take, filter=page.filter or self.useful_filter())
+            answer = self.ask(page)
             ids = _ids_of(answer)
             yield from self.loaded(id for id in ids if id not in seen_ids)
-            if answer.total_results <= take:
+            if page.has_all_in(answer):
                 return
             seen_ids.update(ids)
+
+    def begin_page(self, page: Lookup, unusual: Clause = NEVER) -> bool:
+        """Ask for a first page and for what its total needs, and return whether no candidate is `unusual`.
+
+        One query looks for both the unusual and the uncertain candidates, since there are mostly none.
+        """
+        uncertain = counted = NEVER
+        if self.wants_total:
+            certain = self.certain()
+            if certain is not NEVER and certain is not self.upper:
+                uncertain = negated(certain)
+            if page.filter is not None:
+                counted = self.upper if certain is NEVER else certain
+        either = any_of(unusual, uncertain)
+        self.ask_ahead(self._probe_for(either), page, Lookup(counted, take=0))
+        if unusual is NEVER:
+            return True
+        if self.has_candidate_in(either):
+            return uncertain is not NEVER and not self.has_candidate_in(unusual)
+        self._known.are_all_certain = uncertain is not NEVER
+        return True
 
     def loaded(self, ids: Iterable[str]) -> Iterator[Row[T]]:
         """Load some documents in chunks, and yield those that match, in the order of `ids`."""
@@ -295,13 +402,31 @@ class Matching(Generic[T]):
             own_marks.setdefault(name, []).append(tag)
         return any_of(*(_has_other_value(name, marks) for name, marks in own_marks.items()))
 
+    @property
+    def is_scan(self) -> bool:
+        """Whether the index says nothing about any document."""
+        return self.upper is ALWAYS and not self._has_certain_matches()
+
+    def _has_certain_matches(self) -> bool:
+        is_bounded = self._is_reliable and self._lower is not NEVER
+        return is_bounded and not (self.skips_invalid or self.documents.model.has_tagged_relatives())
+
     def certain(self) -> Clause:
-        """Return a clause for the documents that certainly match, so that their objects need not be read."""
+        """Return a clause for the documents that certainly match, so that their objects need not be read.
+
+        Call it within `at_one_moment`. Until a response shows otherwise, it assumes that nothing expires.
+        """
+        if self._known.certain is None:
+            self._known.certain = self._certain()
+        return self._known.certain
+
+    def _certain(self) -> Clause:
         model = self.documents.model
-        if self.skips_invalid or not self._is_reliable or self._lower is NEVER or model.has_tagged_relatives():
+        if not self._has_certain_matches():
             return NEVER
         doubts = [self.marked_as_others()] if model.is_tagged or model.relatives() else []
-        if self.documents.database.expires():
+        self._known.assumes_no_expiry = not self.documents.database._expires
+        if not self._known.assumes_no_expiry:
             doubts.append(Clause("'@metadata'.'@expires' <= {}", (wire_time(SystemClock().now()),)))
         return all_of(self._lower, *map(negated, doubts))
 
@@ -310,25 +435,38 @@ class Matching(Generic[T]):
         itself.
         """
         certain = self.certain()
-        return certain is self.upper or (
-            certain is not NEVER and not self.count_in(all_of(self.upper, negated(certain)))
-        )
+        if certain is self.upper or self._known.are_all_certain:
+            return True
+        return certain is not NEVER and not self.has_candidate_in(negated(certain))
 
-    def count(self, certain: Clause | None = None) -> int:
-        """Return the number of matches. The index counts the certain ones, and only the other candidates are read."""
-        return self.at_one_moment(partial(self._count, self.certain() if certain is None else certain))
+    def count(self) -> int:
+        """Return the number of matches.
 
-    def _count(self, certain: Clause) -> int:
-        doubtful = 0 if certain is self.upper else sum(1 for _ in self.stream(negated(certain)))
-        return self.count_in(certain) + doubtful
+        The index counts the certain ones, and a filter the others. Only those that it leaves undecided are read.
+        """
+        return self.at_one_moment(self._count)
 
+    def _count(self) -> int:
+        certain = self.certain()
+        if certain is self.upper:
+            return self.count_in(certain)
+        if certain is not NEVER and not self._known.responses:
+            self.ask_ahead(self._probe_for(negated(certain)), Lookup(certain, take=0))
+        if not self.is_settled():
+            return self._count_within(negated(certain)) + self.count_in(certain)
+        # A page that needs no index also counts the archived documents, which no query has looked at.
+        is_in_page = self._known.page is not None and self.upper is not ALWAYS
+        return self.count_in(self.upper if is_in_page else certain)
 
-@lru_cache(4 * NAMES_CACHED)
-def _query_text(collection: str, condition: str, value_count: int, rest: str) -> tuple[str, tuple[str, ...]]:
-    """Return the query for a clause's text, with a parameter for each `{}`, and the names of those parameters."""
-    names = tuple(f"p{number}" for number in range(value_count))
-    where = "" if condition == ALWAYS.text else " where " + condition.format(*(f"${name}" for name in names))
-    return f"from {quoted(collection)}{' as ' + ALIAS if ALIAS in rest else ''}{where}{rest}", names
+    def _count_within(self, within: Clause) -> int:
+        if (plan := self.filter_for(self.condition)) is not None:
+            undecided = self.first_page(within)._replace(filter=msgspec.structs.replace(plan, passes_matches=False))
+            matches = Lookup(undecided.clause, take=0, filter=msgspec.structs.replace(plan, passes_undecided=False))
+            self.ask_ahead(matches, undecided)
+            count = self._total_of(matches) + sum(1 for _ in self.stream_from(undecided, is_short=False))
+            if not self._has_lost_filter:
+                return count
+        return sum(1 for _ in self.stream(within))
 
 
 def _include_clause(paths: Sequence[str]) -> str:

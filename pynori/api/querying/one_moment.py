@@ -15,14 +15,14 @@ moment of its own.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
 from pynori import limits
 from pynori.api.backend import Backend, Query, pause_ms
 from pynori.api.query_guards import QueryGuards, guard_of
-from pynori.documents.guards import QueryGuard
+from pynori.documents.guards import NOTHING_EXPIRES, QueryGuard
 from pynori.errors import OperationFailed, PreconditionFailed, PynoriError, RequestTimeout
 from pynori.runtime.scheduling.threads import sleep
 from pynori.runtime.time.clock import SystemClock
@@ -39,12 +39,27 @@ class _OtherMoment(Exception):
 class OneMoment:
     """Sends the queries of one call. With `is_latest`, they go where `Backend.ask_latest` sends them.
 
-    `guards` is that of the call's transaction, and gets the queries of the last attempt.
+    `guards` is that of the call's transaction, and gets the queries of the last attempt. A call that `allows_stale`
+    results is not kept to one moment.
     """
 
-    __slots__ = ("_backend", "_guards", "_held_id", "_is_latest", "_new_guards", "_queries", "_stamp")
+    __slots__ = (
+        "_allows_stale",
+        "_backend",
+        "_guards",
+        "_held_id",
+        "_is_latest",
+        "_new_guards",
+        "_queries",
+        "_stamp",
+        "may_expire",
+    )
 
-    def __init__(self, backend: Backend, is_latest: bool, guards: QueryGuards | None = None) -> None:
+    def __init__(
+        self, backend: Backend, is_latest: bool, guards: QueryGuards | None = None, allows_stale: bool = False
+    ) -> None:
+        self.may_expire = True  # unless a stamp has said that expiration is disabled
+        self._allows_stale = allows_stale
         self._guards = guards
         self._new_guards: list[QueryGuard] = []
         self._backend = backend
@@ -56,7 +71,7 @@ class OneMoment:
     @property
     def is_kept(self) -> bool:
         """Whether the database keeps the queries to one moment. This is known after the first response."""
-        return bool(self._held_id or self._stamp)
+        return bool(self._held_id or self._stamp) and not self._allows_stale
 
     def run(self, read: Callable[[], T]) -> T:
         """Return the result of a function that reads through `ask`. It may run again, so it must have no effects."""
@@ -126,13 +141,26 @@ class OneMoment:
             if self._guards is not None and self._guards.is_supported():
                 self._new_guards.append(guard_of(query, response, ""))
             return response
-        response, stamp = self._backend.ask_stamped(query, self._is_latest)
+        return self._accept(text, query, *self._backend.ask_stamped(query, self._is_latest))
+
+    def ask_together(self, queries: Sequence[tuple[str, Query]]) -> dict[bytes, bytes]:
+        """Return the responses to some queries by their bodies, from one request. On a held moment, ask nothing."""
+        if self._held_id:
+            return {}
+        stamped = self._backend.ask_all_stamped([query for _, query in queries])
+        self._queries.update(queries)
+        pairs = zip(queries, stamped, strict=True)
+        return {query.body: self._accept(text, query, response, stamp) for (text, query), (response, stamp) in pairs}
+
+    def _accept(self, text: str, query: Query, response: bytes, stamp: str) -> bytes:
+        """Return a response, unless it is of other documents than the earlier ones."""
+        self.may_expire = not stamp.endswith(NOTHING_EXPIRES)
         if self._guards is not None and self._guards.note_stamp(stamp):
             self._new_guards.append(guard_of(query, response, stamp))
         self._queries[text] = query
         if self._stamp is None:
             self._stamp = stamp
-        elif self._stamp and not _is_part_of(stamp, self._stamp):
+        elif self._stamp and not self._allows_stale and not _is_part_of(stamp, self._stamp):
             raise _OtherMoment("the documents have changed")
         return response
 

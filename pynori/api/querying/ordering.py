@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import islice
 from typing import Any, NamedTuple, TypeVar
 
@@ -23,8 +23,9 @@ from pynori import limits
 from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.querying import bounds
 from pynori.api.querying.bounds import EXACT_NUMBER_MAX, EXACT_TEXT_LENGTH
-from pynori.api.querying.conditions import comparable
-from pynori.api.querying.matching import EVERYTHING, Matching, Row
+from pynori.api.querying.conditions import AllOf, OpenRange, Range, comparable
+from pynori.api.querying.lookups import EVERYTHING, Lookup
+from pynori.api.querying.matching import Matching, Row
 from pynori.api.querying.paths import LISTS, FieldPath, Form, Reading, has_own_order
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, negated
 from pynori.api.values import moment_of
@@ -100,7 +101,8 @@ def page(matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: int
         return []
     end = None if limit is None else min(offset + limit, EVERYTHING)
     try:
-        if offset >= limits.BY_QUERY_BATCH and (order := settled_order(matching, keys)) is not None:
+        is_far = offset >= limits.BY_QUERY_BATCH
+        if is_far and (order := matching.at_one_moment(partial(settled_order, matching, keys))) is not None:
             return matching.matches_among(matching.rows_in(matching.upper, order, limit or EVERYTHING, offset))
         if keys and end is not None:
             return _sort_and_take(_contenders(matching, keys, end), keys, end)[offset:]
@@ -108,13 +110,16 @@ def page(matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: int
         pass
     if keys:
         return _sort_and_take(_every_match(matching) if end is None else matching.stream(), keys, end)[offset:]
-    return list(islice(_every_match(matching) if end is None else matching.stream(wanted=end), offset, end))
+    if end is None:
+        return list(islice(_every_match(matching), offset, None))
+    first_page = matching.first_page(wanted=end)
+    matching.begin_page(first_page)
+    return list(islice(matching.stream_from(first_page, is_short=True), offset, end))
 
 
 def _every_match(matching: Matching[T]) -> Iterator[Row[T]]:
     """Iterate over all matches. They come from one query, and so one snapshot, unless the index rules out nothing."""
-    is_scan = matching.upper is ALWAYS and matching.certain() is NEVER
-    return matching.stream(wanted=None if is_scan else EVERYTHING)
+    return matching.stream(wanted=None if matching.is_scan else EVERYTHING)
 
 
 def _sort_and_take(rows: Iterable[Row[T]], keys: Sequence[SortKey], count: int | None) -> list[Row[T]]:
@@ -134,7 +139,7 @@ def _sort_and_take(rows: Iterable[Row[T]], keys: Sequence[SortKey], count: int |
 def settled_order(matching: Matching[Any], keys: Sequence[SortKey]) -> str | None:
     """Return the `order by` clause with which the database returns exactly the matches in Python's order, or None."""
     order = index_order(tuple(keys))
-    if order is None or not matching.is_settled() or matching.count_in(all_of(matching.upper, order.doubts)):
+    if order is None or not matching.is_settled() or matching.has_candidate_in(order.doubts):
         return None
     return order.text
 
@@ -196,24 +201,34 @@ def _contenders(matching: Matching[T], keys: Sequence[SortKey], count: int) -> I
     """Yield a set of matches that is certain to contain the first `count` in the order of the keys."""
     first_key = keys[0]
     if first_key.path.is_id and first_key.path.root is not Any:
-        ids = sorted(matching.ids_in(matching.upper), key=folded if first_key.ignores_case else None)
+        ids = sorted(matching.candidate_ids(), key=folded if first_key.ignores_case else None)
         yield from islice(matching.loaded(reversed(ids) if first_key.is_descending else ids), count)
         return
-    irregular = any_of(*map(_irregular, keys), *(bounds.timestamps(key.path) for key in keys[1:] if _has_strings(key)))
+    order, irregular, timestamps = _exceptions_to(tuple(keys))
     if irregular is ALWAYS:
         yield from matching.stream()
         return
-    timestamps = bounds.timestamps(first_key.path) if _has_strings(first_key) else NEVER
     unusual = any_of(irregular, timestamps)
-    order = _order_by(keys)
-    if not matching.count_in(all_of(matching.upper, unusual)):
-        yield from _run(matching.stream(ALWAYS, order, count + 1), keys, count)
+    first_page = matching.first_page(ALWAYS, order, count + 1)
+    if matching.begin_page(first_page, unusual):
+        yield from _run(matching.stream_from(first_page, is_short=True), keys, count)
         return
-    yield from _run(matching.stream(negated(unusual), order, count + 1), keys, count)
-    yield from _run_of_timestamps(
-        matching.stream(all_of(timestamps, negated(irregular)), order, count + 1), first_key, count
-    )
-    yield from matching.stream(irregular)
+    usual_page = matching.first_page(negated(unusual), order, count + 1)
+    timestamps_page = matching.first_page(all_of(timestamps, negated(irregular)), order, count + 1)
+    irregular_page = matching.first_page(irregular)
+    matching.ask_ahead(usual_page, timestamps_page, irregular_page)
+    yield from _run(matching.stream_from(usual_page, is_short=True), keys, count)
+    yield from _run_of_timestamps(matching, timestamps_page, keys, count)
+    yield from matching.stream_from(irregular_page, is_short=False)
+
+
+@lru_cache(NAMES_CACHED)
+def _exceptions_to(keys: tuple[SortKey, ...]) -> tuple[str, Clause, Clause]:
+    """Return the `order by` for some keys, a clause for the irregular documents, and one for those whose first key is
+    a string that the index sorts as a time.
+    """
+    irregular = any_of(*map(_irregular, keys), *(bounds.timestamps(key.path) for key in keys[1:] if _has_strings(key)))
+    return _order_by(keys), irregular, bounds.timestamps(keys[0].path) if _has_strings(keys[0]) else NEVER
 
 
 def _run(rows: Iterator[Row[T]], keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
@@ -252,16 +267,28 @@ def _as_indexed(key: SortKey, row: Row[Any]) -> tuple[Any, bool]:
     return rank, True
 
 
-def _run_of_timestamps(rows: Iterator[Row[T]], key: SortKey, count: int) -> Iterator[Row[T]]:
+def _run_of_timestamps(matching: Matching[T], page: Lookup, keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
     """Yield a run of strings that the index sorts as times, whereas Python sorts them by their spelling.
 
-    After `count` rows, it goes on for as long as a later time could still be spelt as an earlier string.
+    After `count` rows, it looks among the nearby times for those that are spelt as an earlier string.
     """
-    last: datetime | None = None
-    for number, row in enumerate(rows, 1):
-        moment = moment_of(key.path.value_of(row.record))
-        if last is not None and moment is not None and abs(moment - last) > _SPELLING_MARGIN:
-            return
-        if number >= count and last is None:
-            last = moment
-        yield row
+    key = keys[0]
+    head = list(islice(matching.stream_from(page, is_short=True), count))
+    yield from head
+    if len(head) < count:
+        return
+    values = [key.path.value_of(row.record) for row in head]
+    rivals = page._replace(clause=all_of(page.clause, _not_far_after(key, values[-1])), take=limits.BY_QUERY_BATCH)
+    if not key.ignores_case and all(type(value) is str for value in values):
+        ends = [min(values), None] if key.is_descending else [None, max(values)]
+        precedes = (Range if len(keys) > 1 else OpenRange)(key.path, ends)  # A further key may decide a tie.
+        rivals = rivals._replace(filter=matching.filter_for(AllOf.of(precedes, matching.condition)))
+    yield from matching.stream_from(rivals, is_short=False)
+
+
+def _not_far_after(key: SortKey, value: Any) -> Clause:
+    """Match the timestamps that may precede a value in the order of their spellings."""
+    end = bounds.shifted(moment_of(value), -_SPELLING_MARGIN if key.is_descending else _SPELLING_MARGIN)
+    if end is None:
+        return ALWAYS
+    return bounds.timestamps(key.path, first=end) if key.is_descending else bounds.timestamps(key.path, last=end)

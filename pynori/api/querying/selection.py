@@ -40,7 +40,8 @@ from pynori.api.querying.fields import Field, as_field, path_of
 from pynori.api.querying.includes import Include, included_for, without_expired
 from pynori.api.querying.late_count import LateCount
 from pynori.api.querying.list_guard import unambiguous
-from pynori.api.querying.matching import ALIAS, EVERYTHING, Matching, Row
+from pynori.api.querying.lookups import ALIAS, EVERYTHING, Lookup
+from pynori.api.querying.matching import Matching, Row
 from pynori.api.querying.nearest import nearest_rows, vector_path
 from pynori.api.querying.order_guard import refuse_doubtful_order
 from pynori.api.querying.ordering import SortKey
@@ -290,6 +291,7 @@ class Selection(Generic[T]):
     def all(self) -> Results[T]:
         """Return the matching objects."""
         matching, model = self._matching(), self._documents.model
+        matching.wants_total = True
 
         def read() -> tuple[list[Row[T]], Answer, dict[str, msgspec.Raw], _Total]:
             rows = self._page(matching)
@@ -320,10 +322,7 @@ class Selection(Generic[T]):
         candidates_to_read = matching.count_in(matching.upper) if certain is NEVER else 0
         if candidates_to_read > limits.BY_QUERY_BATCH:
             return _Total(candidates_to_read, is_upper_bound=True)
-        is_in_response = certain is matching.upper and not query.order and query.limit and not matching.has_rejected
-        if is_in_response and matching.guards is None:  # A transaction guards only a total that it has asked for.
-            return _Total(matching.answer.total_results)
-        return _Total(matching.count(certain))
+        return _Total(matching.count())
 
     def __iter__(self) -> Iterator[T]:
         return iter(self._objects(self._page))
@@ -385,7 +384,7 @@ class Selection(Generic[T]):
         take = EVERYTHING if query.limit is None else query.limit
         try:
             order = ordering.settled_order(matching, query.order)
-            return None if order is None else matching.ask(matching.upper, order + select, take, query.offset)
+            return None if order is None else matching.ask(Lookup(matching.upper, order, select, take, query.offset))
         except InvalidQuery:  # The server cannot sort case-sensitively; see `ordering.page`.
             return None
 
@@ -482,7 +481,9 @@ class Selection(Generic[T]):
             return len(records)
         database.refuse_in_transaction()
         may_be_shared = bool(model.shapes) and self._documents.name != model.collection
-        is_everything = not self._query.is_paged and not may_be_shared and matching.certain() is ALWAYS
+        is_everything = (
+            not self._query.is_paged and not may_be_shared and matching.at_one_moment(matching.certain) is ALWAYS
+        )
         if is_everything and not database.options.has_strong_writes:
             request = queries.request(f"from {quoted(self._documents.name)}", {}, database.options)
             return database.backend.operations.change_matching(request.body, False)
@@ -650,7 +651,7 @@ def _projected(matching: Matching[Any], rows: list[Row[Any]], select: str) -> An
             results = [text for text in texts.values() if text is not None]
             return msgspec.structs.replace(answer, results=results)
         tested = {folded(row.stored.id): row.stored.change_vector for row in rows}
-        answer = matching.ask(Clause("id() in ({})", (list(tested),)), select)
+        answer = matching.ask(Lookup(Clause("id() in ({})", (list(tested),)), results=select))
         changed = []
         for text in answer.results:
             version = metadata_of(text)
@@ -683,12 +684,14 @@ def _indexed_totals(matching: Matching[Any], path: FieldPath) -> tuple[Any, int]
     irregular = any_of(
         bounds.other_forms(path), bounds.under_other_names(path), bounds.missing(path) if has_default else NEVER
     )
-    if matching.count_in(all_of(matching.upper, irregular)):
+    if matching.has_candidate_in(irregular):
         return None
     count = matching.count_in(all_of(matching.upper, Clause(f"(exists({name}) and {name} != null)")))
     if not count:
         return None
-    facets = matching.ask(matching.upper, f" select facet(sum({name}), min({name}), max({name}))").results
+    facets = matching.ask(
+        Lookup(matching.upper, results=f" select facet(sum({name}), min({name}), max({name}))")
+    ).results
     values = msgspec.json.decode(facets[0])["Values"]
     if not values or values[0].get("Min") is None:
         return None

@@ -98,7 +98,7 @@ def write_matches(
         yield from write_ids(matching, new_body, ids, len(ids))
         return
     if limit is None:
-        ids = matching.ids_in(matching.upper)
+        ids = matching.candidate_ids()
         yield from write_ids(matching, new_body, ids, len(ids))
         return
     written: set[str] = set()

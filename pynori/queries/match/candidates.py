@@ -15,12 +15,20 @@ from pynori.queries.match.rows import Row
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
+    from pynori_core.plans import DocumentFilter
 
     from pynori.queries.match.entries import Ids
-    from pynori.queries.match.filter import Condition
     from pynori.queries.match.view import IndexView
 
 Outcome = Row | int  # a match that has passed, or the number of consecutive matches that have not
+
+
+class Condition(Protocol):
+    """What a filter tests: either stored documents, through `native`, or rows."""
+
+    native: DocumentFilter
+
+    def holds(self, row: Row) -> bool: ...
 
 
 class Candidates(Protocol):

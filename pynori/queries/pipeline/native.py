@@ -14,6 +14,7 @@ from pynori_core.plans import NativeStages, NotNative
 
 from pynori.limits import QUERY_NATIVE_SIZE_BYTES_MAX
 from pynori.queries.json_text import encode
+from pynori.queries.match.field_filter import FieldFilter
 from pynori.queries.match.native import require, slot_of
 from pynori.queries.pipeline.projection import LENIENT
 from pynori.queries.plan.planner import prefix_of_ids
@@ -22,7 +23,7 @@ from pynori.queries.results.includes import EXTENSION_INCLUDES
 from pynori.queries.results.projection import result_script
 from pynori.queries.results.selection import json_keys, loaded_documents, selected_fields
 from pynori.queries.values import FUNCTIONS, Values
-from pynori.rql.ast import Call, Comparison, In, Path, declared_functions, included, walk
+from pynori.rql.ast import Call, Comparison, In, Path, declared_functions, field_filter_of, included, walk
 
 if TYPE_CHECKING:
     from pynori_core.plans import Selected
@@ -115,19 +116,22 @@ class NativePlanner:
 
     def _configure_filter(self, stages: NativeStages) -> None:
         """Tell the stages how to get the filter for a request."""
-        from pynori.queries.match.filter import CompiledFilter
-
         query = self._query
         require(not (self._shape.selects_by_terms or self._shape.is_distinct))
         require(all(name not in FUNCTIONS for name in _calls_in_filter(query)))
         limit = slot_of(query.filter_limit)
+        now = self._values.now
+        if (argument := field_filter_of(query)) is not None:
+            stages.filter_by(lambda parameters: FieldFilter(argument, Values(parameters, now)).native, limit)
+            return
         if self._has_scripted_filter:
             from pynori.queries.pipeline.filters import ScriptedFilter
 
             scripted = ScriptedFilter(query, self._options, self._database, self._values)
             stages.filter_by(scripted, limit, scripted.runs_in_batches)
             return
-        now = self._values.now
+        from pynori.queries.match.filter import CompiledFilter
+
         compiled = CompiledFilter(query, self._values)
         stages.filter_by(lambda parameters: compiled.bind(Values(parameters, now)).native, limit)
 

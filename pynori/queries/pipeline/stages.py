@@ -33,7 +33,7 @@ from pynori.queries.results.filtering import Filter, SplitFilter
 from pynori.queries.results.includes import IncludeClause
 from pynori.queries.timings import span
 from pynori.queries.values import FUNCTIONS
-from pynori.rql.ast import included
+from pynori.rql.ast import field_filter_of, included
 from pynori.runtime.threadsafe.locking import Locked
 
 if TYPE_CHECKING:
@@ -270,7 +270,7 @@ class Pipeline(Locked):
     def _filter(self, context: QueryContext) -> Filter:
         query = context.plan.query
         split = self._split_filter
-        if split is None:
+        if split is None and field_filter_of(query) is None:
             split = SplitFilter(query, context.values)
             if query.called_names.isdisjoint(FUNCTIONS):  # otherwise its programs hold the values of this request
                 with self._lock:

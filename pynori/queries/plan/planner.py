@@ -20,7 +20,7 @@ from pynori.queries.plan.grouping import with_group_fields
 from pynori.queries.plan.requirements import reasons_of, requirements_of
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest
 from pynori.queries.values import Values
-from pynori.rql.ast import Call, Comparison, Expression, In, Literal, Query, SourceKind, is_call, is_id
+from pynori.rql.ast import Call, Comparison, Expression, In, Literal, Query, SourceKind, field_filter_of, is_call, is_id
 from pynori.rql.calls import check_calls
 from pynori.rql.functions import Role, is_a
 from pynori.rql.optional import Outcomes, choose_clauses, evaluate_tests
@@ -72,6 +72,12 @@ class Plan(msgspec.Struct, frozen=True):
     index_name: str = ""
     requirements: AutoIndexDefinition | None = None
     reasons: tuple[str, ...] = ()
+
+    @property
+    def counts_passed(self) -> bool:
+        """Whether the total counts only the matches that have passed the filter."""
+        has_index = self.access in (Access.INDEX, Access.AUTO_INDEX)
+        return self.query.filter is not None and (not has_index or field_filter_of(self.query) is not None)
 
     @property
     def matched_page(self) -> Page:

@@ -162,9 +162,8 @@ class Execution:
         self._filter_limit = None if query.filter_limit is None else values.count(query.filter_limit, "filter_limit")
         if filter is not None:
             facts.scanned = 0
-        # Without an index, the total counts only the matches that pass the filter.
         has_index = context.view is not None
-        self._counts_passed = filter is not None and not has_index
+        self._counts_passed = filter is not None and plan.counts_passed
         # As in RavenDB, an array of results then takes one place on the page, whatever its length.
         self._pages_by_match = has_index and 0 < page.take < PAGE_SIZE_MAX
         facts.total = 0 if self._counts_passed else found.total

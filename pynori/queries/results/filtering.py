@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Final
 from pynori.errors import InvalidQuery, JavaScriptError
 from pynori.limits import QUERY_ROWS_BATCH
 from pynori.queries.json_text import encode
-from pynori.queries.match.candidates import Candidates, Outcome, RowCandidates, passed_rows
+from pynori.queries.match.candidates import Candidates, Condition, Outcome, RowCandidates, passed_rows
+from pynori.queries.match.field_filter import FieldFilter
 from pynori.queries.match.loads import load_documents
 from pynori.queries.match.rows import Row
 from pynori.queries.results.projection import script_text
@@ -35,6 +36,7 @@ from pynori.rql.ast import (
     Or,
     Query,
     declared_functions,
+    field_filter_of,
     is_call,
     walk,
 )
@@ -126,11 +128,16 @@ class Filter:
         """`split` is the compiled clause, if the caller has kept it."""
         self._query = query
         self._values = values
+        self._failure: JavaScriptError | None = None  # The error that cut the last `test` short.
+        self._runner = None
+        if (argument := field_filter_of(query)) is not None:
+            self._first: Condition = FieldFilter(argument, values)
+            return
         split = split or SplitFilter(query, values, accepts_truthy=accepts_truthy)
         self._first = split.first.bind(values)
         self._given = [condition.bind(values) for condition in split.given]
-        self._runner = None if split.script is None else scripts.runner(split.script, GIVEN)
-        self._failure: JavaScriptError | None = None  # The error that cut the last `test` short.
+        if split.script is not None:
+            self._runner = scripts.runner(split.script, GIVEN)
 
     @property
     def batch_size_max(self) -> int:

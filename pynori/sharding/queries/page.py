@@ -79,8 +79,7 @@ class ShardedQuery:
         self._distinct = Distinct() if is_distinct else None
         self._is_paged_late = is_paged_late(query)
         self._filter_limit = None if query.filter_limit is None else values.count(query.filter_limit, "filter_limit")
-        # Whether the response's total counts the matches that pass the filter, instead of all matches.
-        self._counts_passed = query.filter is not None and not has_index
+        self._counts_passed = plan.counts_passed
         # Whether a match with several results counts only once towards the size of the page.
         self._pages_by_match = has_index and 0 < plan.page.take < PAGE_SIZE_MAX
         self._result_count = 0  # How much of the page is filled.

@@ -1,12 +1,12 @@
-"""Evaluates the conditions and the computed values of an edit, with the meaning that they have in Python.
+"""Evaluates conditions and computed values.
 
-`pynori/documents/edits.py` describes the trees. An evaluation gives Python's result or none: it is *undecided* if the
-result might depend on the application's class, on a rule for lists, or on more than 64 bits. So is a malformed tree.
+An evaluation is undecided if its result might depend on the application's class, on a rule for lists, or on more than
+64 bits. So is that of a malformed tree.
 """
 
 from libc.math cimport fabs, floor, isfinite
 from libc.stdint cimport int64_t, uint8_t, uint32_t
-from libc.string cimport memchr, memcmp, memset, strlen
+from libc.string cimport memchr, memcmp, memset
 
 from pynori_core.base cimport OK
 from pynori_core.encoding cimport (
@@ -22,51 +22,11 @@ cdef extern from *:
 
 cdef double EXACT_INTEGER_MAX = 9007199254740992.0  # A double holds every integer below it.
 
-cdef enum:
-    TEXT_BYTES_PER_STEP = 64
-
-cdef enum ScalarKind:
-    SCALAR_UNDECIDED
-    SCALAR_NONE
-    SCALAR_BOOLEAN
-    SCALAR_INTEGER
-    SCALAR_FLOAT
-    SCALAR_STRING
-
-cdef struct Scalar:
-    ScalarKind kind
-    int64_t integer                    # of a boolean or an integer
-    double number                      # of any number, perhaps rounded
-    const uint8_t* text
-    size_t size
-
 cdef enum Comparison:
     IS_LESS
     IS_EQUAL
     IS_GREATER
     IS_UNRELATED                       # Python finds the values unequal, and does not order them
-
-cdef struct Evaluation:
-    BlittableValue document
-    bint has_class                     # A missing field then has a default, which only the class knows.
-    bint is_undecided                  # Once it is set, all results are meaningless.
-    int64_t steps_left                 # for all documents of the edit, since other writes wait meanwhile
-
-
-cdef inline bint give_up(Evaluation* evaluation) noexcept nogil:
-    evaluation.is_undecided = True
-    return False
-
-
-cdef inline bint may_go_on(Evaluation* evaluation, size_t step_count) noexcept nogil:
-    evaluation.steps_left -= <int64_t>step_count
-    return not evaluation.is_undecided if evaluation.steps_left >= 0 else give_up(evaluation)
-
-
-cdef inline bint is_word(BlittableValue value, const char* word) noexcept nogil:
-    cdef const uint8_t* text = NULL
-    cdef size_t size = 0
-    return blittable_string(&value, &text, &size) == OK and size == strlen(word) and not memcmp(text, word, size)
 
 
 cdef BlittableValue member_named(Evaluation* evaluation, const BlittableValue* holder,
@@ -120,23 +80,6 @@ cdef bint is_spelt_as_float(const BlittableValue* value, const Scalar* scalar) n
         return isfinite(scalar.number) and (memchr(scalar.text, c'.', scalar.size) != NULL
                                             or memchr(scalar.text, c'e', scalar.size) != NULL)
     return value.type != BLITTABLE_DOUBLE or scalar.number != floor(scalar.number)
-
-
-cdef int64_t exact_ticks(const BlittableValue* value) noexcept nogil:
-    """As `iso_ticks`, but refuse the fractions of a second on which Python's libraries disagree."""
-    cdef const uint8_t* text = NULL
-    cdef size_t size = 0
-    cdef size_t end = 20
-    cdef bint has_zone
-    cdef int64_t ticks = iso_ticks(value, &has_zone)
-    blittable_string(value, &text, &size)
-    if ticks < 0 or size < end or text[end - 1] != c'.':
-        return ticks
-    while end < size and is_digit(text[end]):
-        if end >= 29 or (end >= 26 and text[end] != c'0'):
-            return -1
-        end += 1
-    return ticks if end > 20 else -1
 
 
 cdef Comparison scalars_compare(Evaluation* evaluation, Scalar first, Scalar second) noexcept nogil:
@@ -201,12 +144,61 @@ cdef bint condition_holds(Evaluation* evaluation, BlittableValue condition) noex
         return False
     if is_word(name, b"not"):
         return not condition_holds(evaluation, element_of(&condition, 1))
+    if is_word(name, b"any"):
+        return holds_for_an_item(evaluation, &condition)
+    if is_word(name, b"id"):
+        return id_is_among(evaluation, element_of(&condition, 1))
     if not (is_any or is_word(name, b"and")):
         return field_test_holds(evaluation, &condition)
     for index in range(1, blittable_count(&condition)):
         if condition_holds(evaluation, element_of(&condition, index)) == is_any or evaluation.is_undecided:
             return is_any
     return not is_any
+
+
+cdef bint holds_for_an_item(Evaluation* evaluation, const BlittableValue* test) noexcept nogil:
+    cdef BlittableValue field = element_of(test, 1)
+    cdef BlittableValue items = field_find(evaluation, &field)
+    cdef BlittableValue document = evaluation.document
+    cdef bint holds = False
+    cdef uint32_t index
+    if items.type > BLITTABLE_NULL and items.type != BLITTABLE_ARRAY:
+        return give_up(evaluation)
+    for index in range(blittable_count(&items)):
+        evaluation.document = element_of(&items, index)
+        holds = condition_holds(evaluation, element_of(test, 2))
+        if holds or evaluation.is_undecided:
+            break
+    evaluation.document = document
+    return holds
+
+
+cdef bint id_is_among(Evaluation* evaluation, BlittableValue ids) noexcept nogil:
+    cdef Scalar id = Scalar(SCALAR_STRING, 0, 0, evaluation.id.data, evaluation.id.size)
+    cdef uint32_t index
+    if not evaluation.has_class and member_of(&evaluation.document, b"id").type != 0:
+        return give_up(evaluation)         # A dict's own key takes precedence.
+    for index in range(blittable_count(&ids)):
+        if folds_to(evaluation, id, scalar_of(evaluation, element_of(&ids, index))):
+            return True
+        if evaluation.is_undecided:
+            break
+    return False
+
+
+cdef bint folds_to(Evaluation* evaluation, Scalar value, Scalar lower) noexcept nogil:
+    """Return whether a string in lower case is another one. That is undecided if they first differ beyond ASCII."""
+    cdef uint8_t character
+    cdef size_t index
+    if value.kind != SCALAR_STRING or lower.kind != SCALAR_STRING:
+        return False
+    for index in range(min(value.size, lower.size)):
+        character = value.text[index]
+        if c'A' <= character <= c'Z':
+            character += c'a' - c'A'
+        if character != lower.text[index]:
+            return give_up(evaluation) if character >= 0x80 else False
+    return value.size == lower.size
 
 
 cdef bint field_test_holds(Evaluation* evaluation, const BlittableValue* test) noexcept nogil:
@@ -220,6 +212,8 @@ cdef bint field_test_holds(Evaluation* evaluation, const BlittableValue* test) n
     if is_word(name, b"in"):
         return is_among(evaluation, value, &operand)
     cdef Scalar given = scalar_of(evaluation, operand)
+    if is_word(name, b"folds"):
+        return folds_to(evaluation, value, given)
     if is_word(name, b"starts") or is_word(name, b"ends"):
         if value.kind != SCALAR_STRING or given.kind != SCALAR_STRING or given.size > value.size:
             return False

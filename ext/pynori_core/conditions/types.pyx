@@ -1,4 +1,4 @@
-"""Tests whether a document certainly fits the class through which it is edited.
+"""Tests whether a document certainly fits the class through which it is read or edited.
 
 `pynori/documents/edits.py` describes the types. They accept only the forms that a class itself writes. Whether it can
 read any other is for the class to say.

@@ -1,0 +1,55 @@
+"""`Lookup`, one query for the candidates of a condition, and its request."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+import msgspec
+
+from pynori.api import queries
+from pynori.api.backend import Query
+from pynori.api.names import NAMES_CACHED, quoted
+from pynori.api.options import Options
+from pynori.api.querying.rql import ALWAYS, Clause
+from pynori.api.results import Answer
+from pynori.documents.edits import FilterPlan
+
+EVERYTHING: Final = 2**31 - 1  # The page size that means no limit.
+ALIAS: Final = "pynori_document"  # In `select`, a quoted name needs this alias before it, or it would be a string.
+SELECT_IDS: Final = " select id()"
+FILTER_FUNCTION: Final = "pynori.holds"  # queries/match/field_filter.py
+
+
+class Lookup(NamedTuple):
+    clause: Clause
+    order: str = ""  # the `order by` clause
+    results: str = ""  # `select` and `include`
+    take: int = EVERYTHING
+    skip: int = 0
+    filter: FilterPlan | None = None
+
+    def request(self, collection: str, options: Options, checks_values: bool) -> tuple[str, Query]:
+        """Return the text of the query, and its request."""
+        filter_clause = "" if self.filter is None else f" filter {FILTER_FUNCTION}($plan)"
+        values = self.clause.values
+        text, names = _query_text(collection, self.clause.text, len(values), self.order + filter_clause + self.results)
+        parameters = dict(zip(names, values, strict=False))
+        if self.filter is not None:
+            parameters["plan"] = msgspec.json.encode(self.filter).decode()
+        build = queries.request if checks_values else queries.unchecked_request
+        return text, build(text, parameters, options, None if self.take == EVERYTHING else self.take, self.skip)
+
+    def has_all_in(self, answer: Answer) -> bool:
+        """Return whether a response has all results. A filter stops counting them when its page is full."""
+        if answer.scanned_results is None:
+            return answer.total_results <= self.take
+        return answer.total_results < self.take
+
+
+@lru_cache(4 * NAMES_CACHED)
+def _query_text(collection: str, condition: str, value_count: int, rest: str) -> tuple[str, tuple[str, ...]]:
+    """Return the query for a clause's text, with a parameter for each `{}`, and the names of those parameters."""
+    names = tuple(f"p{number}" for number in range(value_count))
+    where = "" if condition == ALWAYS.text else " where " + condition.format(*(f"${name}" for name in names))
+    return f"from {quoted(collection)}{' as ' + ALIAS if ALIAS in rest else ''}{where}{rest}", names
