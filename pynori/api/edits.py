@@ -6,9 +6,11 @@ returns None if the writer cannot promise that, and the caller then does just th
 
 from __future__ import annotations
 
+import decimal
 import math
 from collections.abc import Mapping, Sequence
 from datetime import UTC, date, datetime
+from decimal import Decimal
 from enum import Enum
 from typing import Any, Literal
 from uuid import UUID
@@ -28,6 +30,7 @@ from pynori.documents.edits import PLAN_SIZE_BYTES_MAX, Edit, Plan, Tree
 from pynori.errors import PynoriError
 
 _EXACT_INTEGER_MAX = 2**53
+_DECIMAL_DIGITS_MAX = 19  # of a result in the engine
 
 
 def are_possible(database: Connected) -> bool:
@@ -75,6 +78,20 @@ def increment(
 
 def is_json_number(value: object) -> bool:
     return type(value) is int or (type(value) is float and math.isfinite(value))
+
+
+def decimal_constant(value: Any) -> Tree:
+    """Return the tree of a Decimal or an integer. Raises NeedsClient."""
+    if type(value) not in (int, Decimal) or not Decimal(value).is_finite():
+        raise NeedsClient
+    return "decimal", msgspec.Raw(to_json(Decimal(value)))
+
+
+def require_exact_decimals() -> None:
+    """Raise NeedsClient if the caller's decimal context could round a result of the engine, or give zero a sign."""
+    context = decimal.getcontext()
+    if min(context.prec, context.Emax, -context.Emin) < _DECIMAL_DIGITS_MAX or context.rounding == decimal.ROUND_FLOOR:
+        raise NeedsClient
 
 
 def update_plan(model: Model[Any], fields: Mapping[str, Any]) -> Plan:
@@ -127,6 +144,6 @@ def _is_stored_as_given(kind: Any, value: Any) -> bool:
         return False
     if given is datetime:
         return value.tzinfo is UTC or (value.tzinfo is None and not value.fold)
-    if given is float:
+    if given is float or given is Decimal:
         return math.isfinite(value)
     return given is date or given is UUID or issubclass(given, Enum)

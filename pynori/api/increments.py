@@ -38,5 +38,6 @@ def add_amounts(value: Any, amounts: Mapping[str, Any]) -> dict[str, Any]:
         held = held or 0
         if type(held) not in (int, float, Decimal):
             raise InvalidArgument(f"increment() needs a number in '{name}', got {held!r:.60}")
-        sums[name] = held + (Decimal(str(amount)) if isinstance(held, Decimal) else amount)
+        is_decimal = isinstance(held, Decimal) or isinstance(amount, Decimal)
+        sums[name] = Decimal(str(held)) + Decimal(str(amount)) if is_decimal else held + amount
     return sums

@@ -47,6 +47,7 @@ from pynori_core.writer import Dispatcher, DocumentWriter
 
 from pynori import limits
 from pynori.documents.admission import WriteAdmission
+from pynori.documents.claim_windows import WINDOWS_SIZE_BYTES, Window
 from pynori.documents.cold_reads import ColdReads
 from pynori.documents.contents import Contents
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind, note_command
@@ -66,6 +67,7 @@ from pynori.runtime.files.replacement import finish_replacement
 from pynori.runtime.scheduling.query_memory import QueryMemory
 from pynori.runtime.system.rand import Rand, SystemRand
 from pynori.runtime.system.resources import processors
+from pynori.runtime.threadsafe.cache import LruCache
 from pynori.runtime.threadsafe.locking import OwningThread
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
 from pynori.runtime.time.clock import Clock, SystemClock
@@ -138,6 +140,7 @@ class Database:
         self._writer = writer or DocumentWriter(store)
         self.report_child = SchemaChild()  # reports have their own, so that writes do not wait for them
         self.query_memory = QueryMemory()
+        self.claim_windows: LruCache[bytes, Window] = LruCache(WINDOWS_SIZE_BYTES)
         self.may_expire = True  # until the host says that expiration is disabled
         self._loop = asyncio.get_running_loop()
         self.owner = OwningThread(f"database {name}")  # other threads may only read, through snapshots

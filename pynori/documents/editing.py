@@ -1,13 +1,14 @@
 """Finds the candidates of an edit (`edits.py`), and hands them to the writer. A server and a folder share these steps.
 
 Concurrent claims get the same first candidates. They do not race for them: the writer runs one claim after the other,
-and each takes the first that still matches.
+and each takes the first that still matches. Most claims get their candidates without a query (`claim_windows.py`).
 """
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -15,6 +16,7 @@ from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult
 from pynori_core.writer import edit_batch
 
+from pynori.documents.claim_windows import ClaimQueue, WindowHost
 from pynori.documents.edits import (
     CANDIDATES_MAX,
     PLAN_SIZE_BYTES_MAX,
@@ -26,7 +28,9 @@ from pynori.documents.edits import (
 )
 from pynori.errors import InvalidArgument, InvalidQuery
 
-_CLAIM_PAGE_SIZES: Final = (12, 48, 192, CANDIDATES_MAX)  # Each is tried if rivals have taken all of the one before.
+# How many candidates a claim tries, of a window and then of queries. Each follows if rivals have taken all before.
+_WINDOW_COUNTS: Final = (12, 64)
+_CLAIM_PAGE_SIZES: Final = (64, 256, 512, CANDIDATES_MAX)
 _REFUSALS: Final = {15: EditDeclined, 16: NothingMatched}  # by their numbers in the writer
 
 
@@ -51,6 +55,9 @@ class Editor(ABC):
     """Runs edits for one database. Its host says how to query and how to write."""
 
     @abstractmethod
+    def _database(self) -> WindowHost: ...
+
+    @abstractmethod
     async def _run_query(self, body: bytes) -> bytes: ...
 
     @abstractmethod
@@ -63,11 +70,15 @@ class Editor(ABC):
         return await self._edit(edit, await self._find(edit.query, CANDIDATES_MAX + 1) if edit.query else edit.ids)
 
     async def _claim(self, edit: Edit) -> Outcome:
+        queue = ClaimQueue(self._database(), edit)
+        for count in _WINDOW_COUNTS:
+            if not (known_ids := queue.current_ids()):
+                break
+            with suppress(NothingMatched):
+                return await self._edit(edit, list(known_ids[:count]))
         rejected: list[str] = []
         for page_size in _CLAIM_PAGE_SIZES:
-            ids = await self._find(edit.query, page_size)
-            if ids and edit.doubts and await self._find(edit.doubts, 1):
-                break
+            ids = await self._first_candidates(edit, queue, page_size)
             try:
                 return await self._edit(edit, ids)
             except NothingMatched:
@@ -76,7 +87,34 @@ class Editor(ABC):
                 rejected = ids
         raise EditDeclined("the first match is not known")
 
-    async def _find(self, query: Mapping[str, msgspec.Raw], count: int) -> list[str]:
+    async def _first_candidates(self, edit: Edit, queue: ClaimQueue, count: int) -> list[str]:
+        """Return up to `count` candidates in Python's order, and open a window with them."""
+        etag = queue.last_etag()
+        ids = await self._find(edit.query, count)
+        if len(ids) < 2:
+            return ids
+        if edit.doubts and await self._find(edit.doubts, 1):
+            ids = await self._confirm_order(edit, queue, ids)
+        if ids:
+            queue.open_window(ids, etag)
+        return ids
+
+    async def _confirm_order(self, edit: Edit, queue: ClaimQueue, ids: list[str]) -> list[str]:
+        """Return the matches of a page that the index may have sorted wrongly, if it has not. Raises EditDeclined."""
+        if not edit.keys or len(ids) > _CLAIM_PAGE_SIZES[0]:
+            raise EditDeclined("the order of the candidates is not known")
+        matches, preceding = queue.confirm_order(ids)
+        try:
+            parameters = msgspec.json.decode(edit.query["QueryParameters"], type=dict[str, msgspec.Raw])
+        except (KeyError, msgspec.ValidationError):
+            raise EditDeclined("the query has no parameters") from None
+        plan = msgspec.json.encode(preceding).decode()
+        query = {**edit.query, "Query": edit.filtered, "QueryParameters": {**parameters, "plan": plan}}
+        if not set(matches).issuperset(await self._find(query, len(matches) + 1)):
+            raise EditDeclined("the index sorts a match too late")
+        return matches
+
+    async def _find(self, query: Mapping[str, object], count: int) -> list[str]:
         try:
             page = _decode_page(await self._run_query(msgspec.json.encode({**query, "PageSize": count})))
         except (InvalidQuery, msgspec.ValidationError) as error:

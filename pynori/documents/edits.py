@@ -3,22 +3,24 @@
 This module has its form on the wire, and that of a query's `FilterPlan`. It does not import the engine. The parts of a
 plan are trees of JSON arrays, for `pynori_core.conditions`:
 
-- A *field* is `["field", names, reading]`. The reading is "json", "float" or "time". A fourth item is the value to
-  use if the field is missing or null.
+- A *field* is `["field", names, reading]`. The reading is "json", "float", "decimal" or "time". A fourth item is the
+  value to use if the field is missing or null.
 - A *condition* is `["and", ...]`, `["or", ...]`, `["not", condition]`, or `[test, field, operand]`. The tests "in" and
   "contains" have a list of operands. The others are "<", "<=", ">", ">=", "starts", "ends", and "folds", whose operand
   is the string in lower case. A time is in ticks. `["id", ids]` has ids in lower case. In `["any", field, condition]`,
   the fields of the condition are those of one item of a list.
-- A *number* is a constant, a field, or `[sign, number, number]` with "+", "-", "*" or "/".
+- A *number* is a constant, a field, or `[sign, number, number]` with "+", "-", "*" or "/". A constant or an operand
+  may be `["decimal", digits]`. The operand `["stored", json]` of a comparison is read as its field is.
 - An *assignment* is `["value", json]`, `["number", number]`, or `["fields", assignments]` for a nested object.
-  `["absent"]` assigns nothing, and declines a document that has the field.
+  `["absent"]` assigns nothing, and declines a document that has the field. `["items", condition, values]` removes the
+  items of a list for which the condition holds, and appends the values.
 - A *type* is "any", "str", "bool", "int", "number", "date", "datetime", "uuid", `["optional", type]`, `["list", type]`,
   `["dict", type]`, `["choice", values]`, or `["class", fields]` with `[name, type, may be missing]` for each field.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
 
 import msgspec
 
@@ -29,6 +31,7 @@ if TYPE_CHECKING:
 
 Tree = Any
 CANDIDATES_MAX: Final = 1_024  # of one edit, which is one transaction
+CLAIM_KEYS_MAX: Final = 8  # also of the names in one
 PLAN_SIZE_BYTES_MAX: Final = 64 * 1_024  # An event loop parses it.
 
 
@@ -71,6 +74,14 @@ class FilterPlan(msgspec.Struct, rename="pascal"):
     passes_undecided: bool = True  # A match with `@expires` is undecided too.
 
 
+class ClaimKey(msgspec.Struct, frozen=True, array_like=True):
+    """A field by which a claim sorts."""
+
+    names: Annotated[list[str], msgspec.Meta(max_length=CLAIM_KEYS_MAX)]
+    reading: str
+    is_descending: bool
+
+
 class Edit(msgspec.Struct, rename="pascal", omit_defaults=True):
     """The body of `POST /bulk_docs/edit`. Its candidates are `ids`, or else the results of `query`."""
 
@@ -80,6 +91,8 @@ class Edit(msgspec.Struct, rename="pascal", omit_defaults=True):
     query: dict[str, msgspec.Raw] = {}  # the body of `POST /queries`, without a page size
     is_claim: bool = False  # Only the first match is wanted, so a page of the query may be enough.
     doubts: dict[str, msgspec.Raw] = {}  # a query for the documents that the index may have sorted wrongly
+    keys: Annotated[list[ClaimKey], msgspec.Meta(max_length=CLAIM_KEYS_MAX)] = []  # all of the query's order, or none
+    filtered: str = ""  # the text of the query without its order, and with a filter whose parameter is `plan`
 
 
 class Outcome(NamedTuple):

@@ -29,6 +29,9 @@ class EmbeddedEditor(Editor):
             return None
         return Edited(match_count, last, b"" if last is None else last.payload)
 
+    def _database(self):
+        return self._answer.__self__.parts().database  # WIRE
+
     async def _run_query(self, body: bytes) -> bytes:
         return self._answer(body)
 

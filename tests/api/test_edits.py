@@ -12,6 +12,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta, timezone
+from decimal import Decimal
 from enum import Enum
 from functools import partial
 from typing import Any, Literal
@@ -42,6 +43,7 @@ class Row:
     n: int
     x: float = 1.5
     y: float | None = None
+    money: Decimal | None = Decimal(1)
     s: str = ""
     flag: bool = False
     state: State = State.NEW
@@ -63,6 +65,7 @@ class RowModel(pydantic.BaseModel):
     n: int
     x: float = 1.5
     y: float | None = None
+    money: Decimal | None = Decimal(1)
     s: str = ""
     flag: bool = False
     state: State = State.NEW
@@ -81,6 +84,7 @@ STORED = {
     "n": "0 1 2 -3 7 9007199254740993 9223372036854775807",
     "x": "0.0 1.5 1.50 2 -0.1 0.30000000000000004 1e3",
     "y": "null 0.5 3",
+    "money": "null 0 0.00 1.5 1.50 -2.25 0.000001 99999999999999999.9 3",
     "s": '"" "a" "ab" "B" "ä" "Ä" "\\u212a" "\\uffff" "😀" "{"',
     "flag": "true false",
     "state": '"new" "done"',
@@ -97,6 +101,7 @@ ODD = """null true "7" 1.0 -0 -0.0 1E2 1e-9 [1] ["a"] [[1]] {} {"size":"x"} [{"s
 VALUES = {
     "n": [0, 1, 2, 1.5, 9007199254740992.0, 2**63, True],
     "x": [0.0, 1.5, 2, 0.1, 1e22, 1e-7, float("inf")],
+    "money": [None, 3, 1.5, *map(Decimal, ["1.5", "1.500", "0.00", "-2.25", "1E+2", "1E-7", "-0"])],
     "y": [None, 0.5, 3],
     "s": ["", "a", "b", "\uffff", "2026-03-01"],
     "flag": [True, False, 1],
@@ -113,7 +118,7 @@ VALUES = {
     "box.size": [0, 1, 2, None],
     "free": [None, 1, 1.0, True, "a", {"k": [1]}, 2**70],
 }
-NUMBERS = ["n", "x", "y", "free", "box.size"]
+NUMBERS = ["n", "x", "y", "money", "free", "box.size"]
 
 
 def random_document(rand, serial):
@@ -169,8 +174,13 @@ def random_values(rand, fields):
         values[name] = rand.choice(VALUES[name])
         if name in NUMBERS and rand.random() < 0.6:
             other = rand.choice([0, 1, -2, 0.1, 3.0, operator.attrgetter(rand.choice(NUMBERS))(fields)])
+            other = rand.choice(VALUES["money"]) if name == "money" and rand.random() < 0.6 else other
             operands = rand.sample([operator.attrgetter(name)(fields), other], 2)
             values[name] = rand.choice([operator.add, operator.sub, operator.mul, operator.truediv])(*operands)
+    if rand.random() < 0.15:
+        name = rand.choice(["tags", "tags", "boxes"])
+        items = rand.sample(["a", "b", "c", "a", 1, None, {"size": 1}], rand.randrange(3))
+        values[name] = rand.choice([fields[name].appending, fields[name].removing])(*items)
     return values
 
 
@@ -180,7 +190,9 @@ def random_call(rand, rows):
         case 0 | 1:
             return rows.update(rand.randrange(4), random_values(rand, fields))
         case 2:
-            return rows.increment(rand.randrange(4), **{rand.choice(NUMBERS[:-1]): rand.choice([1, -1, 0.5, 0])})
+            return rows.increment(
+                rand.randrange(4), **{rand.choice(NUMBERS[:-1]): rand.choice([1, -1, 0.5, 0, Decimal("0.10")])}
+            )
         case 3:
             return rows.delete(str(rand.randrange(4)))
         case 4:
@@ -317,7 +329,7 @@ def test_no_match_is_reported_only_from_durable_documents(tmp_path):
 def random_tree(rand, depth=0):
     words = (
         "and or not in contains < starts ends field time float value number fields absent + / class list choice n box"
-        " any id folds"
+        " any id folds decimal items"
     )
     choice = rand.random()
     if depth > 3 or choice < 0.3:

@@ -15,15 +15,16 @@ cdef enum ScalarKind:
     SCALAR_NONE
     SCALAR_BOOLEAN
     SCALAR_INTEGER
+    SCALAR_DECIMAL
     SCALAR_FLOAT
     SCALAR_STRING
 
 cdef struct Scalar:
     ScalarKind kind
-    int64_t integer                    # of a boolean or an integer
-    double number                      # of any number, perhaps rounded
+    int64_t integer                    # of a boolean or an integer; the digits of a decimal
+    double number                      # of any other number, perhaps rounded
     const uint8_t* text
-    size_t size
+    size_t size                        # of a string; the digits after the point of a decimal
 
 cdef struct Evaluation:
     BlittableValue document            # within "any", the current item

@@ -10,9 +10,9 @@ from libc.string cimport memchr, memcmp, memset
 
 from pynori_core.base cimport OK
 from pynori_core.encoding cimport (
-    BLITTABLE_ARRAY, BLITTABLE_DOUBLE, BLITTABLE_FALSE, BLITTABLE_INTEGER, BLITTABLE_NULL, BLITTABLE_NUMBER_TEXT,
-    BLITTABLE_OBJECT, BLITTABLE_STRING, BLITTABLE_TRUE, BlittableValue, blittable_count, blittable_double,
-    blittable_get, blittable_string,
+    BLITTABLE_ARRAY, BLITTABLE_DECIMAL, BLITTABLE_DOUBLE, BLITTABLE_FALSE, BLITTABLE_INTEGER, BLITTABLE_NULL,
+    BLITTABLE_NUMBER_TEXT, BLITTABLE_OBJECT, BLITTABLE_STRING, BLITTABLE_TRUE, BlittableValue, blittable_count,
+    blittable_decimal, blittable_double, blittable_get, blittable_string,
 )
 
 cdef extern from *:
@@ -82,6 +82,31 @@ cdef bint is_spelt_as_float(const BlittableValue* value, const Scalar* scalar) n
     return value.type != BLITTABLE_DOUBLE or scalar.number != floor(scalar.number)
 
 
+cdef Scalar decimal_of(Evaluation* evaluation, BlittableValue value) noexcept nogil:
+    """Return the Decimal with the digits of a stored number."""
+    cdef Scalar decimal = Scalar(SCALAR_DECIMAL, value.integer, 0, NULL, 0)
+    cdef int scale = 0
+    if value.type == BLITTABLE_DECIMAL and blittable_decimal(&value, &decimal.integer, &scale) == OK:
+        decimal.size = scale
+    elif value.type != BLITTABLE_INTEGER:
+        give_up(evaluation)
+    return decimal
+
+
+cdef Scalar constant_of(Evaluation* evaluation, BlittableValue constant) noexcept nogil:
+    if constant.type == BLITTABLE_ARRAY and is_word(element_of(&constant, 0), b"decimal") and may_go_on(evaluation, 1):
+        return decimal_of(evaluation, element_of(&constant, 1))
+    return scalar_of(evaluation, constant)
+
+
+cdef void scales_align(Evaluation* evaluation, Scalar* first, Scalar* second) noexcept nogil:
+    """Give two integers or decimals the same number of digits after the point."""
+    cdef Scalar* shorter = first if first.size < second.size else second
+    while first.size != second.size and may_go_on(evaluation, 1):
+        evaluation.is_undecided |= multiply_overflows(shorter.integer, 10, &shorter.integer)
+        shorter.size += 1
+
+
 cdef Comparison scalars_compare(Evaluation* evaluation, Scalar first, Scalar second) noexcept nogil:
     cdef int order
     if first.kind == second.kind == SCALAR_NONE:
@@ -92,7 +117,11 @@ cdef Comparison scalars_compare(Evaluation* evaluation, Scalar first, Scalar sec
     elif not (is_numeric(&first) and is_numeric(&second)):
         return IS_UNRELATED
     elif first.kind != SCALAR_FLOAT and second.kind != SCALAR_FLOAT:
+        scales_align(evaluation, &first, &second)
         order = (first.integer > second.integer) - (first.integer < second.integer)
+    elif first.kind == SCALAR_DECIMAL or second.kind == SCALAR_DECIMAL:
+        give_up(evaluation)
+        return IS_UNRELATED
     else:
         order = (first.number > second.number) - (first.number < second.number)
         if order == 0 and first.kind != second.kind and fabs(first.number) >= EXACT_INTEGER_MAX:
@@ -127,6 +156,8 @@ cdef Scalar field_convert(Evaluation* evaluation, const BlittableValue* field, B
     cdef BlittableValue reading = element_of(field, 2)
     if scalar.kind == SCALAR_INTEGER and is_word(reading, b"float"):
         scalar.kind = SCALAR_FLOAT
+    elif scalar.kind != SCALAR_NONE and is_word(reading, b"decimal"):
+        scalar = decimal_of(evaluation, value)
     elif scalar.kind != SCALAR_NONE and is_word(reading, b"time"):
         scalar = integer_scalar(exact_ticks(&value))
         if scalar.integer < 0:
@@ -211,7 +242,11 @@ cdef bint field_test_holds(Evaluation* evaluation, const BlittableValue* test) n
     cdef Scalar value = field_convert(evaluation, &field, stored)
     if is_word(name, b"in"):
         return is_among(evaluation, value, &operand)
-    cdef Scalar given = scalar_of(evaluation, operand)
+    cdef Scalar given
+    if is_word(element_of(&operand, 0), b"stored"):
+        given = field_convert(evaluation, &field, element_of(&operand, 1))
+    else:
+        given = constant_of(evaluation, operand)
     if is_word(name, b"folds"):
         return folds_to(evaluation, value, given)
     if is_word(name, b"starts") or is_word(name, b"ends"):
@@ -231,7 +266,7 @@ cdef bint is_among(Evaluation* evaluation, Scalar value, const BlittableValue* o
     if operands.type != BLITTABLE_ARRAY:
         return give_up(evaluation)
     for index in range(blittable_count(operands)):
-        if scalars_compare(evaluation, value, scalar_of(evaluation, element_of(operands, index))) == IS_EQUAL:
+        if scalars_compare(evaluation, value, constant_of(evaluation, element_of(operands, index))) == IS_EQUAL:
             return True
         if evaluation.is_undecided:
             break
@@ -254,11 +289,11 @@ cdef bint list_contains(Evaluation* evaluation, const BlittableValue* field, con
 # ---- arithmetic
 
 cdef Scalar number_compute(Evaluation* evaluation, BlittableValue node) noexcept nogil:
-    """Return an integer, a float or None."""
+    """Return an integer, a decimal, a float or None."""
     cdef BlittableValue name = element_of(&node, 0)
     cdef Scalar result
-    if node.type != BLITTABLE_ARRAY or evaluation.is_undecided:
-        result = scalar_of(evaluation, node)
+    if node.type != BLITTABLE_ARRAY or evaluation.is_undecided or is_word(name, b"decimal"):
+        result = constant_of(evaluation, node)
     elif is_word(name, b"field"):
         result = field_convert(evaluation, &node, field_find(evaluation, &node))
         if result.kind == SCALAR_NONE and is_word(element_of(&node, 2), b"float"):
@@ -267,7 +302,7 @@ cdef Scalar number_compute(Evaluation* evaluation, BlittableValue node) noexcept
         result = operator_apply(evaluation, scalar_of(evaluation, name),
                                 number_compute(evaluation, element_of(&node, 1)),
                                 number_compute(evaluation, element_of(&node, 2)))
-    if result.kind not in (SCALAR_NONE, SCALAR_INTEGER, SCALAR_FLOAT) or not isfinite(result.number):
+    if result.kind not in (SCALAR_NONE, SCALAR_INTEGER, SCALAR_DECIMAL, SCALAR_FLOAT) or not isfinite(result.number):
         give_up(evaluation)
     return result
 
@@ -281,6 +316,8 @@ cdef Scalar operator_apply(Evaluation* evaluation, Scalar name, Scalar first, Sc
         return second if first.kind == SCALAR_NONE else first
     if sign not in b"+-*/" or (has_none and sign != c'-'):
         give_up(evaluation)
+    elif first.kind == SCALAR_DECIMAL or second.kind == SCALAR_DECIMAL:
+        result = decimals_apply(evaluation, sign, first, second)
     elif sign != c'/' and first.kind != SCALAR_FLOAT and second.kind != SCALAR_FLOAT:
         result = integers_apply(evaluation, sign, first.integer, second.integer)
     elif sign == c'+':
@@ -294,6 +331,18 @@ cdef Scalar operator_apply(Evaluation* evaluation, Scalar name, Scalar first, Sc
     else:
         result.number = first.number / second.number
     return result
+
+
+cdef Scalar decimals_apply(Evaluation* evaluation, uint8_t sign, Scalar first, Scalar second) noexcept nogil:
+    """One operand may be an integer. The result is exact, so it is Python's in any context with enough digits."""
+    if sign == c'/' or first.kind == SCALAR_FLOAT or second.kind == SCALAR_FLOAT:
+        give_up(evaluation)
+    elif sign != c'*':
+        scales_align(evaluation, &first, &second)
+    cdef int64_t digits = integers_apply(evaluation, sign, first.integer, second.integer).integer
+    if sign == c'*' and digits == 0 and min(first.integer, second.integer) < 0:
+        give_up(evaluation)                # a negative zero
+    return Scalar(SCALAR_DECIMAL, digits, 0, NULL, first.size + second.size if sign == c'*' else first.size)
 
 
 cdef Scalar integers_apply(Evaluation* evaluation, uint8_t sign, int64_t first, int64_t second) noexcept nogil:

@@ -17,8 +17,8 @@ from pynori_core.base cimport (
     output_decimal, output_init, output_release,
 )
 from pynori_core.conditions cimport (
-    SCALAR_FLOAT, SCALAR_INTEGER, TEXT_BYTES_PER_STEP, Evaluation, Scalar, condition_holds, element_of, give_up,
-    is_word, may_go_on, member_of, number_compute, root_of, type_fits,
+    SCALAR_DECIMAL, SCALAR_FLOAT, SCALAR_INTEGER, TEXT_BYTES_PER_STEP, Evaluation, Scalar, condition_holds, element_of,
+    give_up, is_word, may_go_on, member_of, number_compute, root_of, type_fits,
 )
 from pynori_core.documents cimport (
     COMMAND_CHECK, COMMAND_DELETE, COMMAND_PUT, FORM_FULL, ITEM_FROM_INDEX, Batch, Command, CommandFailure,
@@ -39,6 +39,7 @@ cdef enum:
     REFUSAL_DECLINED = 15              # ErrorDetail.offset of an E_INVALID; see pynori/documents/editing.py
     REFUSAL_NO_MATCH = 16
     EDIT_STEPS_MAX = 2000000           # of all evaluations, which is some tens of milliseconds
+    PLAIN_SCALE_MAX = 6                # With more digits after the point, a Decimal may be written with an exponent.
     EDITED_BYTES_MAX = 1048576         # of a document that is updated
     EDIT_TXN_BYTES_MAX = 33554432      # of the pages that the transaction has changed before an update
 
@@ -280,6 +281,8 @@ cdef void assignment_write(Edit* edit, const BlittableValue* assignment, Blittab
         json_write(json, &argument)
     elif is_word(name, b"number"):
         computed_write(&edit.evaluation, number_compute(&edit.evaluation, argument), json)
+    elif is_word(name, b"items"):
+        items_write(&edit.evaluation, assignment, &stored, json)
     else:
         give_up(&edit.evaluation)
     size = json.size - start
@@ -291,20 +294,59 @@ cdef void assignment_write(Edit* edit, const BlittableValue* assignment, Blittab
 
 
 cdef void computed_write(Evaluation* evaluation, Scalar result, Output* json) noexcept nogil:
-    """Write a number as Python would. A float that it would give an exponent is left to it."""
+    """Write a number as Python would. One that it might give an exponent is left to it."""
     cdef size_t start = json.size
     cdef bint is_zero = result.number == 0 and not signbit(result.number)
-    if result.kind == SCALAR_INTEGER and result.integer < 0:
-        output_byte(json, c'-')
-        output_decimal(json, 0 - <uint64_t>result.integer)
-    elif result.kind == SCALAR_INTEGER:
-        output_decimal(json, <uint64_t>result.integer)
+    if result.kind in (SCALAR_INTEGER, SCALAR_DECIMAL) and result.size <= PLAIN_SCALE_MAX:
+        digits_write(result.integer, result.size, json)
     elif result.kind == SCALAR_FLOAT and (is_zero or 1e-4 <= fabs(result.number) < 1e15):
         json_write_double(json, result.number)
         if json.failure == OK and memchr(json.data + start, c'.', json.size - start) == NULL:
             output_append(json, <const char*>b".0", 2)
     else:
         give_up(evaluation)
+
+
+cdef void digits_write(int64_t digits, size_t scale, Output* json) noexcept nogil:
+    """Write a number that has `scale` of its digits after the point."""
+    cdef uint64_t magnitude = 0 - <uint64_t>digits if digits < 0 else <uint64_t>digits
+    cdef uint64_t unit = 1
+    for _ in range(scale):
+        unit *= 10
+    if digits < 0:
+        output_byte(json, c'-')
+    output_decimal(json, magnitude // unit)
+    if scale:
+        output_byte(json, c'.')
+    while unit > 1:
+        unit //= 10
+        output_byte(json, c'0' + magnitude // unit % 10)
+
+
+cdef void items_write(Evaluation* evaluation, const BlittableValue* assignment, const BlittableValue* stored,
+                      Output* json) noexcept nogil:
+    """Write a list without the items for which a condition holds, and with some others at its end."""
+    cdef BlittableValue document = evaluation.document
+    cdef BlittableValue added = element_of(assignment, 2)
+    cdef uint32_t index
+    if stored.type != BLITTABLE_ARRAY or added.type != BLITTABLE_ARRAY:
+        give_up(evaluation)
+        return
+    output_byte(json, c'[')
+    for index in range(blittable_count(stored)):
+        evaluation.document = element_of(stored, index)
+        if not condition_holds(evaluation, element_of(assignment, 1)):
+            list_item_write(evaluation.document, json)
+    evaluation.document = document
+    for index in range(blittable_count(&added)):
+        list_item_write(element_of(&added, index), json)
+    output_byte(json, c']')
+
+
+cdef void list_item_write(BlittableValue item, Output* json) noexcept nogil:
+    if json.size and json.data[json.size - 1] != c'[':
+        output_byte(json, c',')
+    json_write(json, &item)
 
 
 cdef void metadata_write(Edit* edit, Output* json) noexcept nogil:

@@ -9,6 +9,7 @@ import inspect
 import re
 from dataclasses import replace
 from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
 from enum import Enum
 from typing import Any, Final, Literal
 from uuid import UUID
@@ -39,9 +40,9 @@ from pynori.api.querying.conditions import (
     StartsWith,
     comparable,
 )
-from pynori.api.querying.fields import Field
+from pynori.api.querying.fields import Field, Removal
 from pynori.api.querying.paths import FieldPath, Reading
-from pynori.documents.edits import PLAN_SIZE_BYTES_MAX, FilterPlan, Plan, Tree
+from pynori.documents.edits import PLAN_SIZE_BYTES_MAX, ClaimKey, FilterPlan, Plan, Tree
 
 _SPECIAL_NAME: Final = re.compile(r"^$|^@|[.\[(]")  # such as `id()` or a dotted name, which have more than one meaning
 _PLAIN_TYPES: Final = (Any, str, int, float, bool, Literal)  # whose objects are the decoded JSON
@@ -89,7 +90,15 @@ def _field(path: FieldPath, reading: str) -> Tree:
 
 
 def _reading_of(kind: Any) -> str:
-    return "float" if kind is float else "json"
+    return "float" if kind is float else "decimal" if kind is Decimal else "json"
+
+
+def claim_key(path: FieldPath, is_descending: bool) -> ClaimKey:
+    kind = shapes.sole(_single_field(path).kind)
+    is_time = kind in (date, datetime)
+    if not is_time and shapes.origin_of(kind) not in _PLAIN_TYPES:
+        raise NeedsClient
+    return ClaimKey([step.name for step in path.steps], "time" if is_time else _reading_of(kind), is_descending)
 
 
 # ---- conditions
@@ -179,6 +188,8 @@ def _equal_operand(kind: Any, operand: Any) -> Any:
 
 
 def _operand(kind: Any, operand: Any) -> Any:
+    if kind is Decimal:
+        return edits.decimal_constant(operand)
     is_plain = type(operand) in (str, bool) or edits.is_json_number(operand)
     if not is_plain or shapes.origin_of(kind) not in _PLAIN_TYPES:
         raise NeedsClient
@@ -192,7 +203,7 @@ def assignments_plan(model: Model[Any], assignments: Assignments) -> Plan:
     plan = Plan(type=type_of(model))
     for name, path, value in assignments.values:
         field = _single_field(path)
-        _place(plan.set, [step.name for step in path.steps], _assignment(model, field, value))
+        _place(plan.set, [step.name for step in path.steps], _assignment(model, path, field, value))
         if isinstance(name, str) and len(path.steps) > 1:
             plan.set[name] = ("absent",)  # A key with this dotted name would be meant instead.
     return plan
@@ -207,7 +218,17 @@ def _place(assigned: dict[str, Tree], names: list[str], assignment: Tree) -> Non
         raise NeedsClient
 
 
-def _assignment(model: Model[Any], field: FieldShape, value: Any) -> Tree:
+def _assignment(model: Model[Any], path: FieldPath, field: FieldShape, value: Any) -> Tree:
+    if isinstance(value, Removal) and _is_field_at(value._field, path):
+        return "items", condition_tree(Among(path.item(), value._test.operands)), []
+    if isinstance(value, Applied) and value._sign == "appending" and _is_field_at(value._operands[0], path):
+        items = value._operands[1]
+        assert isinstance(items, tuple)
+        _, added = _assignment(model, path, field, list(items))
+        return "items", ("or",), added
+    if isinstance(value, Applied) and shapes.sole(field.kind) is Decimal:
+        edits.require_exact_decimals()
+        return "number", _decimal(value)
     if isinstance(value, Applied) and shapes.sole(field.kind) in (Any, int, float):
         number = _number(value)
         if shapes.sole(field.kind) is float and not _is_float(number):
@@ -218,6 +239,21 @@ def _assignment(model: Model[Any], field: FieldShape, value: Any) -> Tree:
     if model.shapes:
         return edits.typed_constant(field, value)
     return "value", edits.untyped_texts(model, {"value": value})["value"]
+
+
+def _is_field_at(value: object, path: FieldPath) -> bool:
+    return isinstance(value, Field) and not value._is_descending and value._path.steps == path.steps
+
+
+def _decimal(value: Any) -> Tree:
+    """Return a number that is computed exactly, from decimals and integers."""
+    if type(value) is Applied and value._sign in ("+", "-", "*"):
+        return value._sign, *map(_decimal, value._operands)
+    if not isinstance(value, Field):
+        return value if type(value) is int else edits.decimal_constant(value)
+    if value._is_descending or (kind := shapes.sole(_single_field(value._path).kind)) not in (int, Decimal):
+        raise NeedsClient
+    return _field(value._path, _reading_of(kind))
 
 
 def _number(value: Any) -> Tree:

@@ -7,6 +7,7 @@ all or nothing, so one that covers all candidates needs none of the checks that 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import lru_cache
 from itertools import repeat
 from typing import Any
 
@@ -17,14 +18,15 @@ from pynori.api.backend import Edited
 from pynori.api.document import members_of
 from pynori.api.documents import Documents
 from pynori.api.edit_types import NeedsClient
+from pynori.api.names import NAMES_CACHED
 from pynori.api.querying import ordering, writing
 from pynori.api.querying.conditions import Condition
-from pynori.api.querying.edit_plans import condition_tree
-from pynori.api.querying.lookups import SELECT_IDS, Lookup
+from pynori.api.querying.edit_plans import claim_key, condition_tree
+from pynori.api.querying.lookups import SELECT_IDS, Lookup, filtered_ids_text
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.rql import NEVER, Clause, all_of
-from pynori.documents.edits import CANDIDATES_MAX, Plan
+from pynori.documents.edits import CANDIDATES_MAX, CLAIM_KEYS_MAX, ClaimKey, Plan
 
 
 class ConditionalEdit:
@@ -60,7 +62,9 @@ class ConditionalEdit:
         upper = self._matching.upper
         doubts = all_of(upper, order.doubts)
         doubts_query = {} if doubts is NEVER else self._ids_query(doubts)
-        return self._send(1, is_claim=True, query=self._ids_query(upper, order.text), doubts=doubts_query)
+        query = self._ids_query(upper, order.text)
+        filtered = filtered_ids_text(self._matching.documents.name, upper) if doubts_query else ""
+        return self._send(1, is_claim=True, query=query, doubts=doubts_query, keys=_claim_keys(keys), filtered=filtered)
 
     def run_in_parts(self, checked: Matching[Any], new_body: writing.NewBody) -> Iterator[object]:
         """After `run` was declined, yield once for each match that is written.
@@ -84,3 +88,14 @@ class ConditionalEdit:
         documents = self._matching.documents
         self._plan.limit = limit
         return edits.send(documents.database, documents.name, self._plan, **candidates)
+
+
+@lru_cache(NAMES_CACHED)
+def _claim_keys(keys: tuple[SortKey, ...]) -> list[ClaimKey]:
+    """Describe an order to the engine, or return no keys if it cannot compare one of them."""
+    if len(keys) > CLAIM_KEYS_MAX or any(key.ignores_case or len(key.path.steps) > CLAIM_KEYS_MAX for key in keys):
+        return []
+    try:
+        return [claim_key(key.path, key.is_descending) for key in keys]
+    except NeedsClient:
+        return []

@@ -206,7 +206,7 @@ class Field(Fields, Computed):
         """The list or set without any item that equals one of these, for an update."""
         path = self._list("removing")
         kind = shapes.item_of(shapes.sole(path.kind))
-        return _Removal(self, Among(path, [item_for(path, item, kind) for item in items]))
+        return Removal(self, Among(path, [item_for(path, item, kind) for item in items]))
 
     def _under(self, root: FieldPath) -> Field:
         if self._ignores_case:
@@ -292,7 +292,7 @@ class _CallableField(Field):
         return self._method(*arguments, **keywords)
 
 
-class _Removal(Computed):
+class Removal(Computed):
     """The value of `Field.removing`: the list without the items that `contains` would find."""
 
     def __init__(self, field: Field, test: Among) -> None:
@@ -303,7 +303,7 @@ class _Removal(Computed):
         return f"({self._field!r} removing {tuple(self._test.operands)!r})"
 
     def _under(self, root: FieldPath) -> Computed:
-        return _Removal(self._field._under(root), self._test._under(root))
+        return Removal(self._field._under(root), self._test._under(root))
 
     def _compute(self, record: Any) -> Any:
         held = self._field._compute(record)

@@ -19,6 +19,7 @@ EVERYTHING: Final = 2**31 - 1  # The page size that means no limit.
 ALIAS: Final = "pynori_document"  # In `select`, a quoted name needs this alias before it, or it would be a string.
 SELECT_IDS: Final = " select id()"
 FILTER_FUNCTION: Final = "pynori.holds"  # queries/match/field_filter.py
+_FILTER: Final = f" filter {FILTER_FUNCTION}($plan)"
 
 
 class Lookup(NamedTuple):
@@ -31,7 +32,7 @@ class Lookup(NamedTuple):
 
     def request(self, collection: str, options: Options, checks_values: bool) -> tuple[str, Query]:
         """Return the text of the query, and its request."""
-        filter_clause = "" if self.filter is None else f" filter {FILTER_FUNCTION}($plan)"
+        filter_clause = "" if self.filter is None else _FILTER
         values = self.clause.values
         text, names = _query_text(collection, self.clause.text, len(values), self.order + filter_clause + self.results)
         parameters = dict(zip(names, values, strict=False))
@@ -45,6 +46,11 @@ class Lookup(NamedTuple):
         if answer.scanned_results is None:
             return answer.total_results <= self.take
         return answer.total_results < self.take
+
+
+def filtered_ids_text(collection: str, clause: Clause) -> str:
+    """Return the text of a query for ids, whose filter gets its plan later."""
+    return _query_text(collection, clause.text, len(clause.values), _FILTER + SELECT_IDS)[0]
 
 
 @lru_cache(4 * NAMES_CACHED)

@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 from pynori_core.plans import Finished
 
-from pynori.documents.database import Batch, CommandResult
+from pynori.documents.database import Batch, CommandResult, Database
 from pynori.documents.editing import Editor, outcome_of
 from pynori.documents.edits import CandidatesStale, Edit, EditDeclined, EditResponse, NothingMatched, Outcome
 from pynori.documents.receipts import Receipt
@@ -57,6 +57,9 @@ class _ServerEditor(Editor):
         if self._receipt is not None:
             self._receipt.add(batch)
         return await admission.submit_edit(batch)
+
+    def _database(self) -> Database:
+        return self._open().database
 
     def _open(self) -> OpenDatabase:
         opened = self._request.open_database()

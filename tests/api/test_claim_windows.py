@@ -1,0 +1,100 @@
+"""A claim takes the first match also if it needs no query, whatever has changed since the last claim."""
+
+import random
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta, timezone
+
+import pytest
+
+import pynori
+from pynori.documents import claim_windows
+from pynori.documents.editing import Editor
+
+START = datetime(2026, 3, 1, tzinfo=UTC)
+
+
+@dataclass
+class Job:
+    state: str
+    priority: int
+    created: datetime
+    serial: int
+    id: str | None = None
+
+
+def new_job(rand, serial):
+    """Return a job that mostly belongs at the end of the queue."""
+    minutes = serial if rand.random() < 0.9 else rand.randrange(serial + 1)
+    zone = UTC if rand.random() < 0.98 else timezone(timedelta(hours=-1))
+    created = (START + timedelta(minutes=minutes)).astimezone(zone)
+    return {"state": "new", "priority": int(rand.random() < 0.05), "created": created, "serial": serial}
+
+
+def check_history(db, kind, names, seed):
+    """Mix claims with other writes, and compare each claim with the first match of a query."""
+    rand = random.Random(seed)
+    jobs = db.collection(kind, "Jobs")
+    fields = jobs.fields
+    order = [-fields[name[1:]] if name.startswith("-") else fields[name] for name in names]
+    waiting = jobs.where(fields.state == "new").order_by(*order)
+    ids = jobs.put_many(new_job(rand, serial) for serial in range(100))
+    for serial in range(100, 400):
+        choice = rand.random()
+        if choice < 0.45:
+            first = waiting.first()
+            claimed = waiting.claim(state=rand.choice(["running"] * 9 + ["new"]))
+            assert (claimed and claimed.id) == (first and first.id), f"seed {seed}, step {serial}"
+        elif choice < 0.8:
+            ids.append(jobs.put(new_job(rand, serial)))
+        elif choice < 0.87:
+            jobs.delete(rand.choice(ids))
+        elif choice < 0.94:
+            jobs.put(new_job(rand, serial), id=rand.choice(ids).upper())
+        else:
+            jobs.where(fields.id == rand.choice(ids)).update(state=rand.choice(["new", "done"]))
+
+
+@pytest.mark.parametrize("kind", [dict, Job])
+@pytest.mark.parametrize("order", ["", "serial", "-serial", "priority", "created serial", "-priority created serial"])
+def test_a_claim_takes_the_first_match_of_a_query(memory, kind, order):
+    check_history(memory, kind, order.split(), seed=1)
+
+
+def test_the_check_fails_if_a_window_ignores_changes(memory, monkeypatch):
+    monkeypatch.setattr(claim_windows, "passes", lambda *_: False)
+    with pytest.raises(AssertionError, match="step"):
+        check_history(memory, Job, ["-priority", "serial"], seed=1)
+
+
+@pytest.mark.parametrize("kind", [dict, Job])
+def test_the_usual_work_on_a_queue_needs_few_queries(url, requests_of, monkeypatch, kind):
+    queries = []
+    find = Editor._find
+    monkeypatch.setattr(Editor, "_find", lambda *arguments: queries.append(arguments) or find(*arguments))
+    with pynori.open(url) as db:
+        jobs = db.collection(kind, "Jobs")
+        new_jobs = ({"state": "new", "priority": 0, "created": START + timedelta(n), "serial": n} for n in range(200))
+        ids = jobs.put_many([next(new_jobs) for _ in range(100)])
+        waiting = jobs.where(jobs.fields.state == "new").order_by(jobs.fields.created)
+        sent = requests_of(db)
+        for id, job in zip(ids, new_jobs, strict=True):
+            sent.clear()
+            assert waiting.claim(state="running").id == id and sent == ["bulk_docs/edit"]
+            jobs.put(job)
+            jobs.delete(id)
+    assert 2 <= len(queries) <= 6
+
+
+def test_workers_claim_by_timestamp_strings_in_order(db):
+    jobs = db.collection("Jobs")
+    jobs.put_many({"state": "new", "created": START + timedelta(seconds=n), "n": n} for n in reversed(range(300)))
+    waiting = jobs.where(jobs.fields.state == "new").order_by(jobs.fields.created)
+
+    def work(_):
+        numbers = [job["n"] for job in iter(lambda: waiting.claim(state="done"), None)]
+        assert not waiting and numbers == sorted(numbers)
+        return numbers
+
+    with ThreadPoolExecutor(16) as pool:
+        assert sorted(number for numbers in pool.map(work, range(16)) for number in numbers) == list(range(300))
