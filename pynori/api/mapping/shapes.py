@@ -217,6 +217,8 @@ def stands_for(kind: Any) -> Any:
 
 def bare(kind: Any) -> Any:
     """Strip `Annotated`, `Required`, `Final`, `NewType` and aliases from an annotation. A type variable becomes Any."""
+    if kind is Any:
+        return kind
     while True:
         if get_origin(kind) in _WRAPPERS:
             kind = get_args(kind)[0]
@@ -230,7 +232,7 @@ def bare(kind: Any) -> Any:
 
 def origin_of(kind: Any) -> Any:
     """Return the class of an annotation without its arguments, such as `list` for `list[int]`."""
-    if type(kind) is type:
+    if type(kind) is type or kind is Any:
         return kind
     kind = bare(kind)
     origin = get_origin(kind)

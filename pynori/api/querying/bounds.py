@@ -29,10 +29,12 @@ from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
+from functools import lru_cache
 from typing import Any, NamedTuple
 from uuid import UUID
 
 from pynori.api.mapping.codec import MISFITS
+from pynori.api.names import NAMES_CACHED
 from pynori.api.querying.conditions import (
     AllOf,
     Among,
@@ -76,6 +78,8 @@ _UpperAndLower = tuple[Clause, Clause]
 
 def bounds_of(condition: Condition) -> Bounds:
     """Return the bounds of a condition. A negation swaps the bounds of its operand, and negates them."""
+    if type(condition) is Among and len(condition.operands) == 1 and _is_short(condition.operands[0]):
+        return _of_short_value(condition.path, condition.operands[0])
     if isinstance(condition, FieldTest):
         return _of_test(condition)
     if isinstance(condition, Rql):
@@ -138,6 +142,16 @@ def _upper_for_one_item(condition: Condition) -> Clause:
 
 
 # ---------------------------------------------------------------- one field
+
+
+def _is_short(value: object) -> bool:
+    return len(value) <= EXACT_TEXT_LENGTH if type(value) is str else type(value) in (int, bool)
+
+
+@lru_cache(NAMES_CACHED, typed=True)
+def _of_short_value(path: FieldPath, value: str | int) -> Bounds:
+    """Return the bounds of an equality. Programs repeat those of states and flags all the time."""
+    return _of_test(Among(path, [value]))
 
 
 def _of_test(test: FieldTest) -> Bounds:
