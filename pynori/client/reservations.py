@@ -37,7 +37,7 @@ from pynori.client.http import database_path
 from pynori.client.node import Call, Node
 from pynori.client.router import Router
 from pynori.client.unique_checks import Claim
-from pynori.documents.unique_rules import UniqueRule
+from pynori.documents.unique_rules import PossibleOwners, UniqueRule
 from pynori.documents.wire import counts_of, covers, merged
 from pynori.errors import (
     ClusterTransactionConcurrency,
@@ -63,12 +63,6 @@ class Reservation(msgspec.Struct, rename="pascal"):
     change_vector: str = ""  # of that write
     until: float = 0  # The end of the lease of the client that is writing the value, in seconds since 1970.
     pending_id: str = ""  # of the document that is being written. "": unknown, or there were several attempts.
-
-
-class _Found(msgspec.Struct, rename="pascal"):
-    results: list[msgspec.Raw]
-    is_stale: bool = False
-    silent_nodes: list[str] = []
 
 
 def write_reserved(
@@ -259,7 +253,7 @@ class _AllInstances:
         reply, _ = self._router.send(Call("POST", self._path, body, self._router.options.timeout_ms))
         if reply.status != 200:
             raise reply.error()
-        found = msgspec.json.decode(reply.body, type=_Found)
+        found = msgspec.json.decode(reply.body, type=PossibleOwners)
         self.silent_nodes.update(found.silent_nodes)
         return found.results
 
@@ -283,7 +277,7 @@ class _Checker:
     def find(self, rule: UniqueRule, values: list[list[msgspec.Raw]]) -> list[msgspec.Raw]:
         """Raises RequestTimeout if the index does not catch up in time, and IndexDoesNotExist if it was deleted."""
         query = {**rule.owners_query(values), **waiting(self._router.options.timeout_ms)}
-        found = msgspec.json.decode(self.ask(msgspec.json.encode(query)), type=_Found)
+        found = msgspec.json.decode(self.ask(msgspec.json.encode(query)), type=PossibleOwners)
         if found.is_stale:
             raise RequestTimeout(f"the index '{rule.name}' is still stale. Retry the write.")
         return found.results

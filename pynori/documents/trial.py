@@ -6,11 +6,11 @@ conditions of a write thus need no second implementation outside the writer.
 
 from __future__ import annotations
 
+from pynori_core.writer import refusal_name
+
 from pynori.documents.database import Batch, Database
 from pynori.documents.kinds import Kind
 from pynori.errors import InvalidArgument
-
-_REFUSAL_AFTER_TAKING = 17  # as in ext/pynori_core/writer/unique_checks.pyx
 
 
 async def try_batch(database: Database, batch: Batch) -> bool:
@@ -25,5 +25,5 @@ async def try_batch(database: Database, batch: Batch) -> bool:
     except InvalidArgument as error:
         if getattr(error.__cause__, "command_index", None) != last_position:
             raise
-        return getattr(error.__cause__, "refusal", 0) == _REFUSAL_AFTER_TAKING
+        return refusal_name(error.__cause__) == "after_taking"
     raise AssertionError("the writer refuses every trial")

@@ -94,6 +94,14 @@ class UniqueState(msgspec.Struct, frozen=True, rename="pascal"):
     has_one_writer: bool  # No other instance or shard takes writes, so a client need not reserve values.
 
 
+class PossibleOwners(msgspec.Struct, rename="pascal"):
+    """The response to an `owners_query` of one instance, or to `POST /unique/owners`, which asks all instances."""
+
+    results: list[msgspec.Raw]
+    is_stale: bool = False
+    silent_nodes: list[str] = []
+
+
 def _access(path: Path) -> str:
     """Return the C# that follows a path. Unlike a subscript, `.@name` is no error after a string or a number."""
     return "".join(

@@ -95,6 +95,25 @@ cdef UserTxn* sink_take(Sink* sink) noexcept nogil:
     return oldest
 
 
+# Python knows refusals only by these names. Each number is defined beside the command that gives it.
+cdef dict REFUSAL_NAMES = {
+    REFUSAL_NO_DOCUMENT: "no_document",
+    REFUSAL_COUNTER_OVERFLOW: "counter_overflow",
+    REFUSAL_NO_ATTACHMENT: "no_attachment",
+    REFUSAL_COUNTER_MOVED: "counter_moved",
+    REFUSAL_NO_REVISION: "no_revision",
+    REFUSAL_UNIQUE: "unique",
+    REFUSAL_DECLINED: "declined",
+    REFUSAL_NO_MATCH: "no_match",
+    REFUSAL_AFTER_TAKING: "after_taking",
+}
+
+
+def refusal_name(error):
+    """Return the name of the reason for which the writer has raised an exception, or "" if it has given none."""
+    return REFUSAL_NAMES.get(getattr(error, "refusal", 0), "")
+
+
 cdef object user_exception(const UserTxn* user):
     """Return the exception for a user transaction that has failed."""
     exception = command_exception(&user.failure, user.commands, user.commands_size)

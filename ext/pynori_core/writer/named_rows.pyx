@@ -13,7 +13,7 @@ from pynori_core.documents cimport (
 
 cdef enum:
     SHOWN_SIZE_MAX = 64                # bytes of a name or an id in a refusal, which has to hold both
-    REFUSAL_COUNTER_OVERFLOW = 10      # keys of REFUSALS in pynori/errors.py
+    REFUSAL_COUNTER_OVERFLOW = 10      # `refusal_name` lists all refusals
     REFUSAL_NO_ATTACHMENT = 11
     REFUSAL_COUNTER_MOVED = 12
 

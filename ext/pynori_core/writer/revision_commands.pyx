@@ -16,7 +16,7 @@ from pynori_core.documents cimport (
 )
 
 cdef enum:
-    REFUSAL_NO_REVISION = 13           # a key of pynori.errors.REFUSALS
+    REFUSAL_NO_REVISION = 13           # `refusal_name` lists all refusals
 
 cdef enum RevisionCommand:
     REVISIONS_CONFIGURE = 1            # the rules

@@ -24,7 +24,7 @@ from pynori_core.trees cimport Cursor, IndexEntry, Value, cursor_next, table_fin
 from pynori_core.encoding import blittable_bytes
 
 cdef enum:
-    REFUSAL_UNIQUE = 14                # ErrorDetail.offset of an E_INVALID, beside those of pynori.errors.REFUSALS
+    REFUSAL_UNIQUE = 14                # ErrorDetail.offset of an E_INVALID; `refusal_name` lists all refusals
     REFUSAL_AFTER_TAKING = 17          # of the note that ends a trial, if its batch would take a unique value
     REPORT_READS_MAX = 1000            # documents that a report reads for one rule, since it may run on an event loop
 

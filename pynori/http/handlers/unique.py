@@ -13,6 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from pynori import limits
+from pynori.documents.unique_rules import PossibleOwners
 from pynori.documents.wire import RESERVED_MARK, UNIQUE_KEY, WRITER_MARK
 from pynori.errors import (
     DatabaseNotRelevant,
@@ -39,11 +40,6 @@ OWNERS_CALL: Final = "unique owners"
 class _OwnersRequest(msgspec.Struct, rename="pascal"):
     rule: str
     values: list[list[msgspec.Raw]]  # each with one item for every field of the rule
-
-
-class _Found(msgspec.Struct, rename="pascal"):
-    results: list[msgspec.Raw]
-    is_stale: bool = False
 
 
 def get(request: Request) -> Response:
@@ -110,7 +106,7 @@ async def _ask(server: Server, instance: Instance, query: bytes) -> list[msgspec
     except PynoriError:
         return None
     is_long = len(response) > limits.LOOP_BODY_SIZE_BYTES_MAX
-    found = await gil.run(is_long, partial(msgspec.json.decode, response, type=_Found))
+    found = await gil.run(is_long, partial(msgspec.json.decode, response, type=PossibleOwners))
     return None if found.is_stale else found.results
 
 

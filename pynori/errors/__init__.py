@@ -1,7 +1,7 @@
 """Every error that a user can meet: a class with a name on the wire, a stable code and an HTTP status.
 
 Clients read the wire name: its last segment is the exception that they raise. Programs that know Pynori read `code`.
-Whoever raises an error states only the message. `from_engine` turns errors of the engine (`pynori_core.base`) into
+Whoever raises an error states only the message. `translation.py` turns errors of the engine (`pynori_core.base`) into
 these, where they leave a database.
 
 PynoriError
@@ -16,18 +16,9 @@ PynoriError
 
 from __future__ import annotations
 
-import errno
-import functools
-import os
-import sys
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, ClassVar, ParamSpec, TypeVar
+from collections.abc import Sequence
+from typing import Any, ClassVar
 
-if TYPE_CHECKING:
-    from pynori_core import base as engine
-
-Parameters = ParamSpec("Parameters")
-Result = TypeVar("Result")
 RAVEN = "Raven.Client.Exceptions."
 CODE_FIELD = "Pynori-Error"  # the header field with the code of an error
 
@@ -864,110 +855,6 @@ class CannotStart(PynoriError):
     code = "cannot_start"
 
 
-# By the name of the class, since a client of servers does not load the engine.
-_FROM_ENGINE: dict[str, type[PynoriError]] = {
-    "CollectionMismatch": CollectionMismatch,
-    "InvalidArgument": InvalidArgument,
-    "WrongKey": WrongKey,
-    "DueDateError": OperationFailed,
-    "JsonError": InvalidJson,
-    "TooLarge": LimitExceeded,
-    "Busy": Overloaded,
-    "Closed": DatabaseClosed,
-    "ExpressionError": ExpressionFailed,
-    "DiskError": StorageFailed,
-    "DiskFull": DiskFull,
-    "UnknownOutcome": UnknownOutcome,
-    "Poisoned": WritesStopped,
-    "OutOfMemory": StorageFailed,
-    "CorruptError": Corrupt,
-    "VersionError": UnsafeFilesystem,
-    "UnsafeFilesystem": UnsafeFilesystem,
-    "InvariantError": InternalError,
-    "NotFound": OperationFailed,
-    "ForeignId": WrongShard,
-}
-
-
-# By the number with which the command of an extension says why it is refused.
-REFUSALS: dict[int, type[PynoriError]] = {
-    1: DocumentDoesNotExist,
-    10: CounterOverflow,
-    11: AttachmentDoesNotExist,
-    12: CounterMoved,
-    13: OperationFailed,
-}
-
-
-# Each hears the message of every damaged page that a read meets in this process, in the reader's thread.
-DAMAGE_LISTENERS: list[Callable[[str], object]] = []
-
-
-def lacks_space(error: BaseException) -> bool:
-    """Whether a full disk or quota is the cause, also of a failed sync and of the refusals that follow it."""
-    from pynori_core import base as engine
-
-    causes = (os.strerror(errno.ENOSPC), os.strerror(errno.EDQUOT))
-    return isinstance(error, DiskFull | engine.DiskFull) or any(each in str(error) for each in causes)
-
-
-def unique_container_error(fields: Sequence[str], texts: Sequence[bytes]) -> InvalidArgument | None:
-    """Return the error for a unique field whose JSON is a list or an object, unless an earlier field is null."""
-    for field, text in zip(fields, texts, strict=True):
-        if text == b"null":
-            break
-        if text.startswith((b"[", b"{")):
-            return InvalidArgument(
-                f"the unique field '{field}' must hold a string or a number, got {text.decode():.60}"
-            )
-    return None
-
-
-def _from_unique_refusal(description: bytes) -> PynoriError:
-    """Return the error that `ext/pynori_core/writer/unique_checks.pyx` describes."""
-    import msgspec
-
-    form = tuple[dict[str, Any], list[msgspec.Raw], str, bool]
-    rule, values, owner, has_more_owners = msgspec.json.decode(description, type=form)
-    fields = [".".join(path) for path in rule["Paths"]]
-    texts = list(map(bytes, values))
-    duplicate = DuplicateValue.of(rule["Name"], fields, texts, owner)
-    duplicate.has_more_owners = has_more_owners
-    return unique_container_error(fields, texts) or duplicate
-
-
-def from_engine(error: engine.EngineError) -> PynoriError:
-    """The error that stands for one of the engine. It has the same message, and the engine's error as its cause."""
-    from pynori_core import base as engine
-
-    if isinstance(error, engine.ConflictError):
-        advice = "In Python, see db.conflict() and db.resolve_conflict()."
-        ours: PynoriError = DocumentConflict(f"{str(error).rstrip('.')}. {advice}", error.document_id, error.offset)
-    elif description := getattr(error, "unique_refusal", b""):
-        ours = _from_unique_refusal(description)
-    elif (refusal := getattr(error, "refusal", 0)) in REFUSALS:
-        ours = REFUSALS[refusal](str(error))
-    elif isinstance(error, engine.ConcurrencyError):
-        ours = ConcurrencyError(
-            str(error),
-            document_id=getattr(error, "document_id", ""),
-            expected=getattr(error, "expected_change_vector", ""),
-            actual=getattr(error, "actual_change_vector", ""),
-        )
-    else:
-        ours = _FROM_ENGINE.get(type(error).__name__, InternalError)(str(error))
-    ours.__cause__ = error
-    for listener in DAMAGE_LISTENERS.copy() if isinstance(ours, Corrupt) else ():
-        listener(ours.message)
-    return ours
-
-
-def engine_errors() -> tuple[type[engine.EngineError], ...]:
-    """For an `except` clause of code that may run without the engine."""
-    error_class = getattr(sys.modules.get("pynori_core.base"), "EngineError", None)
-    return () if error_class is None else (error_class,)
-
-
 def _classes() -> list[type[PynoriError]]:
     return [each for each in globals().values() if isinstance(each, type) and issubclass(each, PynoriError)]
 
@@ -987,14 +874,11 @@ def code_of_wire_name(wire_name: str, status: int) -> str:
     return min(named, key=lambda each: each.status != status, default=PynoriError).code
 
 
-def with_our_errors(method: Callable[Parameters, Result]) -> Callable[Parameters, Result]:
-    """A method that raises errors of this module where `method` raises those of the engine."""
-
-    @functools.wraps(method)
-    def wrapped(*args: Parameters.args, **keywords: Parameters.kwargs) -> Result:
-        try:
-            return method(*args, **keywords)
-        except engine_errors() as error:
-            raise from_engine(error) from error
-
-    return wrapped
+# The translation needs the classes above, and its callers import it from here.
+from pynori.errors.translation import DAMAGE_LISTENERS as DAMAGE_LISTENERS  # noqa: E402
+from pynori.errors.translation import REFUSALS as REFUSALS  # noqa: E402
+from pynori.errors.translation import engine_errors as engine_errors  # noqa: E402
+from pynori.errors.translation import from_engine as from_engine  # noqa: E402
+from pynori.errors.translation import lacks_space as lacks_space  # noqa: E402
+from pynori.errors.translation import unique_container_error as unique_container_error  # noqa: E402
+from pynori.errors.translation import with_our_errors as with_our_errors  # noqa: E402
