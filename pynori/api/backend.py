@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from pynori.documents.edits import Edit
     from pynori.documents.guards import Guards, PrecedenceRequest
     from pynori.documents.statistics import DatabaseStatistics
-    from pynori.documents.unique_rules import UniqueRule
+    from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
 
 T = TypeVar("T")
 HANDED_OVER = "the batch is already committed. Start a new batch."
@@ -394,6 +394,15 @@ class Backend(ABC):
 
     def edit(self, edit: Edit) -> Edited | None:
         """Have the writer carry out an edit exactly once. Return None if it is declined, and nothing is written."""
+        return None
+
+    @property
+    def takes_upserts(self) -> bool:
+        """Whether it is worth calling `upsert`."""
+        return self.takes_edits
+
+    def upsert(self, request: UpsertRequest) -> Upserted | None:
+        """Have the database carry out an upsert exactly once. Return None if it is declined, and nothing is written."""
         return None
 
     def new_write_id(self) -> str | None:

@@ -332,15 +332,18 @@ class Collection(Generic[T]):
             on: A field, or a combination of fields, that was declared in `unique`.
             ttl: As for `put`.
         """
-        from pynori.api.upsert import Upsert
+        from pynori.api.upsert import Upsert, upsert_in_database
 
-        rules = rules_on(rule_of(self.documents, on), self._database.unique_rules(self.name))
+        wanted = rule_of(self.documents, on)
+        members = self._members(value, ttl)
+        key = self.documents.given_key(value, None)
+        if (id := upsert_in_database(self.documents, wanted, value, members, key)) is not None:
+            return id
+        rules = rules_on(wanted, self._database.unique_rules(self.name))
         if not rules:
             raise InvalidArgument(
                 f"upsert() needs a unique field, got {on!r}. Pass unique=[{on!r}] to db.collection()."
             )
-        members = self._members(value, ttl)
-        key = self.documents.given_key(value, None)
         upsert = Upsert(self.documents, rules[0], value, members)
         return upsert.run(lambda: self._put_by_key(value, members, key, None))
 

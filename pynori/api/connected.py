@@ -46,7 +46,6 @@ TOO_MANY_OUTSIDE_READS = (
     "further ones. Read through the session."
 )
 
-WriteCheck = Callable[["Connected", Sequence[Command]], None]
 # The calls of `Database.transaction` whose functions this thread or task is inside, innermost last.
 running_transactions: ContextVar[tuple[Running, ...]] = ContextVar("running_transactions", default=())
 
@@ -105,6 +104,11 @@ class Running:
         for id in ids:
             if folded(id) in self.reads:
                 self.overwritten_id = id
+
+
+class WriteCheck(Protocol):
+    def __call__(self, database: Connected, commands: Sequence[Command]) -> None: ...
+    def concerns(self, command: Command) -> bool: ...
 
 
 class Closable(Protocol):
@@ -313,6 +317,10 @@ class Connected(Locked):
                 if any(stored.paths == rule.paths for stored in self.unique_rules(rule.collection)):
                     self.backend.require_versions(transaction)
                     raise
+
+    def needs_check(self, command: Command) -> bool:
+        """Return whether a check that `note_check` has added could refuse a put."""
+        return any(check.concerns(command) for check in self._checks.values())
 
     def checks_field(self, collection: str, names: set[str]) -> bool:
         """Return whether a check that `note_check` has added concerns one of these fields."""

@@ -209,6 +209,10 @@ class Model(Generic[T]):
     def note_id(self, value: Any, members: Members, id: str) -> None:
         """Write the id into the field that the value has for it."""
 
+    def id_fields(self) -> tuple[str, str]:
+        """Return the stored names of the fields that `note_id` and `note_fixed_id` write, each "" if there is none."""
+        return "", ""
+
     def note_fixed_id(self, value: Any, members: Members, stored: Members) -> None:
         """Give a value the number or UUID that the document which it replaces has in its field `id`."""
 
@@ -654,6 +658,10 @@ class ClassModel(Model[T]):
             members[self._id.name] = text = stored[self._id.name]
             with contextlib.suppress(AttributeError, *codec.MISFITS):  # a frozen object stays as it is
                 setattr(value, self._id.attribute, field_loader(self._id)(bytes(text)))
+
+    def id_fields(self) -> tuple[str, str]:
+        name = "" if self._id is None else self._id.name
+        return (name, "") if self._id_is_text else ("", name)
 
     def forget_id(self, value: Any) -> None:
         if self._id is not None and self._id_is_text:

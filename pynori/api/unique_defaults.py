@@ -79,6 +79,9 @@ class DefaultsCheck:
             if owner != version.id:
                 raise DuplicateValue.of(self._rule.name, self._fields, list(map(to_json, values)), owner)
 
+    def concerns(self, command: Command) -> bool:
+        return next(self._with_defaults([command]), None) is not None
+
     def _with_defaults(self, commands: Sequence[Command]) -> Iterator[Stored]:
         """Yield the documents of those puts in which one of the fields is missing, or has its default."""
         for command in commands:

@@ -1,5 +1,6 @@
 """Implements `Collection.upsert`, which replaces the document that has a unique value, or else creates one.
 
+A database with one writer does that by itself (`upsert_in_database`). Elsewhere, or if it declines, `Upsert` does it.
 The object is first written as a document of its own. If that is refused as a duplicate, the error names the *owner*,
 which is the document that has the value. The owner is then read, and replaced only if it is still in that version,
 since another writer may change it meanwhile. After such a conflict, the upsert starts again.
@@ -11,12 +12,47 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+import msgspec
+
 from pynori.api.backend import Command, Transaction
+from pynori.api.connected import running_transactions
 from pynori.api.document import Members, body_of, members_of
 from pynori.api.documents import Documents
+from pynori.api.models import Key
 from pynori.api.unique_values import are_alike
-from pynori.documents.unique_rules import UniqueRule
+from pynori.documents.unique_rules import UniqueRule, UpsertRequest
 from pynori.errors import ConcurrencyError, DuplicateValue
+
+
+def upsert_in_database(
+    documents: Documents[Any], rule: UniqueRule, value: Any, members: Members, key: Key | None
+) -> str | None:
+    """Leave an upsert to the database, and return the id. None means that nothing was written."""
+    database = documents.database
+    model = documents.model
+    if running_transactions.get() or not database.backend.takes_upserts:
+        return None
+    database.declare()
+    ids = [database.backend.new_id(documents.prefix)] if key is None else documents.ids_for(key)
+    if not all(map(str.isprintable, ids)):  # A put has the error for an id that cannot be encoded.
+        return None
+    free_id = ids[-1] if key is None or len(ids) > 1 else ""
+    body = documents.body_for(value, dict(members), ids[0])
+    id_field, kept_field = model.id_fields()
+    request = UpsertRequest(documents.name, rule.paths, msgspec.Raw(body), ids[0], free_id, id_field, kept_field)
+    upserted = None
+    try:
+        if not database.needs_check(Command(ids[0], body)):
+            upserted = database.backend.upsert(request)
+    finally:
+        if upserted is None and key is None:  # The value must not keep an id under which it may not be stored.
+            model.forget_id(value)
+    if upserted is None:
+        return None
+    model.note_id(value, {}, upserted.id)
+    if upserted.kept_json:
+        model.note_fixed_id(value, {}, {kept_field: upserted.kept_json.encode()})
+    return upserted.id
 
 
 class Upsert:

@@ -41,7 +41,7 @@ from pynori.client.router import Router
 from pynori.client.unique_writes import Duties, UniqueWrites
 from pynori.documents.edits import Edit
 from pynori.documents.guards import Guards, PrecedenceRequest
-from pynori.documents.unique_rules import UniqueRule
+from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
 from pynori.documents.wire import KNOWN_INDEX_FIELD, LATEST_INDEX, STAMP_FIELD, ChangePage
 from pynori.errors import (
     ConcurrencyError,
@@ -344,6 +344,17 @@ class ServerBackend(Backend):
         self.router.check_open()
         try:
             return self._edits.send(edit)
+        finally:
+            self._cache.note_change()
+
+    @property
+    def takes_upserts(self) -> bool:
+        return self._edits.are_upserts_possible
+
+    def upsert(self, request: UpsertRequest) -> Upserted | None:
+        self.router.check_open()
+        try:
+            return self._edits.send_upsert(request)
         finally:
             self._cache.note_change()
 

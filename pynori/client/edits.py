@@ -1,4 +1,4 @@
-"""Sends edits (`documents/edits.py`) to a database that has one writer.
+"""Sends edits (`documents/edits.py`) and upserts (`documents/upserting.py`) to a database that has one writer.
 
 Only its request id can tell what became of an edit whose response is lost. With several instances, the client keeps
 reading and writing whole documents, because those writes can go on at another node while the first is down.
@@ -14,6 +14,7 @@ from pynori.client import writes
 from pynori.client.node import Node, Reply
 from pynori.client.router import Router
 from pynori.documents.edits import Edit, EditResponse
+from pynori.documents.unique_rules import UPSERT_SIZE_BYTES_MAX, Upserted, UpsertRequest
 from pynori.errors import NotSupportedInSharding, RouteNotFound
 
 _decode = msgspec.json.Decoder(EditResponse).decode
@@ -26,6 +27,7 @@ class ServerEdits:
         self._router = router
         self._database = database
         self._are_refused = router.options.has_strong_writes  # also by shards, and by a server of version 0.3.0
+        self._are_upserts_refused = False
 
     @property
     def are_possible(self) -> bool:
@@ -51,6 +53,30 @@ class ServerEdits:
         new = ReceivedDocument.of(response.document)
         written = ReceivedResult("PUT", new.id, new.change_vector, new.collection, new.last_modified, new.flags)
         return Edited(response.match_count, written, new.json)
+
+    @property
+    def are_upserts_possible(self) -> bool:
+        return self.are_possible and not self._are_upserts_refused
+
+    def send_upsert(self, request: UpsertRequest) -> Upserted | None:
+        """Implement `Backend.upsert`."""
+        body = msgspec.json.encode(request)
+        if len(body) > UPSERT_SIZE_BYTES_MAX:
+            return None
+        try:
+            upserted = writes.post(self._router, self._database, "/bulk_docs/upsert", body, 0, _read_upserted)
+        except (RouteNotFound, NotSupportedInSharding):
+            self._are_upserts_refused = True
+            return None
+        return upserted if upserted.id else None
+
+
+def _read_upserted(router: Router, node: Node, reply: Reply) -> Upserted:
+    if reply.status != 200:
+        raise RouteNotFound("a proxy does not pass upserts") if reply.status == 404 else reply.error()
+    upserted = msgspec.json.decode(reply.body, type=Upserted)
+    router.note_written(node, [upserted.change_vector])
+    return upserted
 
 
 def _read(router: Router, node: Node, reply: Reply) -> EditResponse:

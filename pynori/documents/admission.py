@@ -293,6 +293,19 @@ class WriteAdmission:
             raise EditDeclined("a document is locked, or the database has shards")
         return self.submit_here(batch, is_accepted=False, timestamp=0)
 
+    async def submit_upsert(self, batch: Batch) -> list[CommandResult]:
+        """As `submit_edit`, for a batch with a put, which must fit its schema."""
+        entry = self._precedence.enter_if_blocked(batch) if self._precedence.entries else None
+        try:
+            if entry is not None:
+                await self._precedence.wait(entry)
+            await self._validate_with_latest(batch)
+            submitted = self._submit_edit_now(batch)
+        finally:
+            if entry is not None:
+                self._precedence.leave(entry)
+        return await submitted
+
     # ---- batches of a single command, whose futures get one result instead of a list
 
     def submit_single(self, batch: Batch) -> asyncio.Future[CommandResult]:

@@ -18,6 +18,7 @@ from pynori import limits
 from pynori.documents.wire import UNIQUE_PREFIX, unique_mark
 
 Path = tuple[str, ...]  # the names that lead to a field in a document
+UPSERT_SIZE_BYTES_MAX: Final = 256 * limits.KIB  # of a request to a server, whose event loop parses it
 _NAME_LENGTH_MAX: Final = 100  # of the part of an index name that spells the collection and the fields
 _IGNORE_CASE: Final = ".ignore-case"  # ends the name of such an index
 _IDENTIFIER: Final = r"[A-Za-z_][A-Za-z0-9_]*"
@@ -100,6 +101,26 @@ class PossibleOwners(msgspec.Struct, rename="pascal"):
     results: list[msgspec.Raw]
     is_stale: bool = False
     silent_nodes: list[str] = []
+
+
+class UpsertRequest(msgspec.Struct, rename="pascal", omit_defaults=True):
+    """The body of `POST /bulk_docs/upsert`. The *owner* is the document that has the same value in the `paths`."""
+
+    collection: str
+    paths: tuple[Path, ...]  # those of a rule
+    document: msgspec.Raw
+    id: str  # under which the document is stored if there is no owner
+    free_id: str = ""  # No document may have this id then: a generated `id`, or the other form of a short key.
+    id_field: str = ""  # receives the id of the owner
+    kept_field: str = ""  # keeps the value that it has in the owner
+
+
+class Upserted(msgspec.Struct, rename="pascal"):
+    """The result of an `UpsertRequest`."""
+
+    id: str = ""  # "": it is declined, and nothing was written
+    change_vector: str = ""
+    kept_json: str = ""  # of the `kept_field`, if an owner was replaced
 
 
 def _access(path: Path) -> str:

@@ -40,15 +40,16 @@ from pynori.api.backend import Backend, Command, Edited, Load, Query, Question, 
 from pynori.api.options import Options
 from pynori.api.snapshot import sizes
 from pynori.api.unique import declare
-from pynori.documents.edits import Edit
+from pynori.documents.edits import Edit, EditDeclined
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
-from pynori.documents.unique_rules import UniqueRule, encode_rules
+from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest, encode_rules
 from pynori.documents.watching import changes_after
 from pynori.documents.wire import UNIQUE_PREFIX, ChangePage
 from pynori.embed.edits import EmbeddedEditor
 from pynori.embed.ids import NewIds
 from pynori.embed.operations import HeldOperations
 from pynori.embed.startup import many_imports
+from pynori.embed.steps import result_of
 from pynori.embed.store import CONFIGURATION, DEFINITIONS, MEMORY
 from pynori.errors import (
     ConcurrencyError,
@@ -335,6 +336,20 @@ class Held(Backend):
 
     def edit(self, edit: Edit) -> Edited | None:
         return EmbeddedEditor(self._answer, self._execute_in_turn).run_now(edit)
+
+    def upsert(self, request: UpsertRequest, mark: Callable[[Batch, str], None] | None = None) -> Upserted | None:
+        """Implement `Backend.upsert`. `mark` may add commands to the batch of each attempt, given the id of its put."""
+        from pynori.documents.upserting import run_upsert
+
+        async def write(batch: Batch, id: str) -> list[CommandResult]:
+            if mark is not None:
+                mark(batch, id)
+            return self._execute_in_turn(batch)
+
+        try:
+            return result_of(run_upsert(request, self.unique_rules(), self.read, write))
+        except EditDeclined:
+            return None
 
     def _answer(self, body: bytes) -> bytes:
         return self.ask([Query(body)])[0]

@@ -23,17 +23,19 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
+from pynori_core.base import xxh3_64_of
 from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore, SnapshotScan
 
 from pynori import limits
 from pynori.api.backend import Amounts, Command, Query, Question, Transaction
 from pynori.api.cancellation import Cancellation
+from pynori.api.document import members_of
 from pynori.api.names import folded
 from pynori.api.options import Options
 from pynori.api.records import Stored, Written
 from pynori.api.unanswered import result_of, shows
 from pynori.documents.guards import Guards, PrecedenceRequest
-from pynori.documents.unique_rules import UniqueRule
+from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
 from pynori.embed.channel import SOCKET, VERSION, Channel
 from pynori.embed.held import Held
 from pynori.errors import DatabaseClosed, InternalError, InvalidArgument, OutcomeNotKnown, PynoriError, with_our_errors
@@ -309,11 +311,39 @@ def _add_to_counter(held: Held, id: str, name: str, delta: int, slot: int, numbe
     return held.operations.add_to_counter(id, name, delta, _record_number(held, Batch(), slot, number))
 
 
+def _upsert(held: Held, request_json: bytes, slot: int, number: int) -> bytes:
+    """Return the JSON of the result of `Backend.upsert`."""
+    request = msgspec.json.decode(request_json, type=UpsertRequest)
+
+    def mark(batch: Batch, id: str) -> None:
+        _record_number(held, batch, slot, number).set_position(f"joined/{slot}/id", _hash_of(id))
+
+    is_done = _is_done(held, slot, number)
+    return msgspec.json.encode(_rebuild_upserted(held, request, slot) if is_done else held.upsert(request, mark))
+
+
+def _hash_of(id: str) -> int:
+    return xxh3_64_of(folded(id).encode()) >> 1
+
+
+def _rebuild_upserted(held: Held, request: UpsertRequest, slot: int) -> Upserted:
+    """Find the id that an earlier holder has written among the changes since then, which include deletions."""
+    id_hash = held.store.position(f"joined/{slot}/id")
+    with contextlib.closing(held.snapshot()) as snapshot:
+        changes = snapshot.items_since(held.store.position(f"joined/{slot}/etag"))
+        id = next((row.id for row in changes if _hash_of(row.id) == id_hash), None)
+        if id is None:
+            raise OutcomeNotKnown("the upsert is stored, but the id of its document is not known")
+        stored = snapshot.get(id) if request.kept_field else None
+    members = {} if stored is None else members_of(stored.json)
+    return Upserted(id, kept_json=bytes(members.get(request.kept_field, b"")).decode())
+
+
 # The calls that must be applied exactly once, even if they are sent again. Their last arguments are a slot and a
 # number.
 COUNTED: dict[str, Callable[..., Any]] = {
     "write": write_once, "write_guarded": _write_guarded, "increment": _increment, "add_to_counter": _add_to_counter,
-    "commit": _commit,
+    "commit": _commit, "upsert": _upsert,
 }  # fmt: skip
 
 

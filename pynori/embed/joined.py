@@ -35,7 +35,7 @@ from pynori.api.unique import declare
 from pynori.documents.edits import Edit
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.statistics import DatabaseStatistics
-from pynori.documents.unique_rules import UniqueRule, rules_of
+from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest, rules_of
 from pynori.documents.wire import ChangePage
 from pynori.embed.channel import SOCKET, VERSION, Channel
 from pynori.embed.held import CLOSED, Held
@@ -282,6 +282,21 @@ class Joined(Backend):
 
     def edit(self, edit: Edit) -> Edited | None:
         return None if self._held is None else self._held.edit(edit)
+
+    @property
+    def takes_upserts(self) -> bool:
+        return True
+
+    def upsert(self, request: UpsertRequest) -> Upserted | None:
+        if self._held is not None:
+            return self._held.upsert(request)
+        try:
+            response = self._once("upsert", msgspec.json.encode(request))
+        except InvalidArgument as error:
+            if "does not support 'upsert'" not in error.message:
+                raise
+            return None
+        return None if response == b"null" else msgspec.json.decode(response, type=Upserted)
 
     def _commit(self, commands: list[Command], transaction: Transaction) -> Any:
         try:

@@ -117,7 +117,8 @@ the `Rule`, its `UniqueFields`, and the `Id` of the document that has the value.
 `ConcurrencyException`.
 
 `POST /bulk_docs/edit` serves the [updates](python.md#writes-in-one-request) of `pynori.open`, and takes a request id.
-`pynori/documents/edits.py` defines its body.
+`pynori/documents/edits.py` defines its body. `POST /bulk_docs/upsert` does the same for `Collection.upsert`, with the
+`UpsertRequest` of `pynori/documents/unique_rules.py`.
 
 ## Errors
 

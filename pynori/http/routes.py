@@ -78,6 +78,7 @@ from pynori.http.handlers import (
     topology,
     transactions,
     unique,
+    upserts,
     workers,
 )
 from pynori.http.sharding import administration as sharding
@@ -279,6 +280,7 @@ _ROWS: tuple[Route, ...] = (
     raw("POST", "/databases/{db}/attachments/bulk", attachments.get_many, READ, "attachment"),
     replace(raw("POST", "/databases/{db}/bulk_docs", batches.post, WRITE, "batch"), multipart=batches.post_parts),
     raw("POST", "/databases/{db}/bulk_docs/edit", edits.post, WRITE, "batch"),
+    raw("POST", "/databases/{db}/bulk_docs/upsert", upserts.post, WRITE, "batch"),
     Route("POST", "/databases/{db}/bulk_docs/outcome", request_ids.outcome, WRITE),
     Route("DELETE", "/databases/{db}/bulk_docs/precedence", transactions.end_precedence, WRITE),
     Route("POST", "/databases/{db}/bulk_docs/precedence", transactions.give_precedence, WRITE),

@@ -1,5 +1,7 @@
 """A write of our client whose response is lost is applied once, whichever node is left to ask."""
 
+from dataclasses import dataclass
+
 import pytest
 
 import pynori
@@ -103,9 +105,29 @@ def test_an_upsert_whose_response_is_lost_is_recognised_by_its_document(relays: 
             a.lose = "answer"
             return send(router, *arguments)
 
+        monkeypatch.setattr(db.backend, "upsert", lambda request: None)  # as a database with replicas declines it
         monkeypatch.setattr(writes, "_send", send_without_request_id)
         assert users.upsert({"email": "ada@example.com", "visits": 1}, on="email") == id
         assert [user["visits"] for user in users] == [1]
+
+
+@pytest.mark.parametrize("lost", ["request", "answer"])
+def test_an_upsert_whose_response_is_lost_counts_once(relays: list[Relay], lost: str) -> None:
+    @dataclass
+    class User:
+        id: int
+        email: str
+
+    a = relays[0]
+    with pynori.open(made_on(a, "A")) as db:
+        users = db.collection(User, unique=["email"])
+        users.put(User(9, "bob"))
+        for number in (1, 2):
+            user = User(number, "ada")
+            a.lose = lost
+            assert users.upsert(user, on="email") == "users/1" and user.id == 1
+            assert db.get("users/1").change_vector.startswith(f"A:{number + 1}-")
+        assert a.count(b"/bulk_docs/upsert") >= 2
 
 
 def test_a_cluster_wide_insert_takes_a_key_that_asks_for_an_identity(relays: list[Relay]) -> None:

@@ -110,6 +110,10 @@ def unique_values_and_edits(caller):
     plan = {"Where": ["in", ["field", ["Count"], "json"], [1]], "Set": {"Count": ["value", 2]}, "Limit": 1}
     edit = {"Collection": "Logins", "Ids": [id], "Plan": plan}
     eventually(lambda: not caller.call("POST", "bulk_docs/edit", edit)["IsDeclined"])  # as it is beside a lock
+    login = note("Logins", Name=id, Count=2)
+    upsert = {"Collection": "Logins", "Paths": [["Name"]], "Id": own_name(), "Document": login}
+    assert caller.get("docs", id=id)["Results"][0]["Count"] == 2
+    assert eventually(lambda: caller.call("POST", "bulk_docs/upsert", upsert)["Id"]) == id
     wanted = {"Rule": UNIQUE_RULE.name, "Values": [[id]]}
     (owner,) = eventually(lambda: caller.call("POST", "unique/owners", wanted)["Results"])
     assert owner["Count"] == 2

@@ -57,6 +57,8 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             code = patch(writer, &command, results, failure)
         elif command.header.kind == COMMAND_EDIT:
             code = edit_execute(writer, &edit, &command, results, failure)
+        elif command.header.kind == COMMAND_OWNER:
+            code = owner_check(writer, &command, size - position, results, failure)
         elif command.header.kind == COMMAND_POSITION:
             code = note_position(writer, &command, results)
         elif command.header.kind == COMMAND_VERSION:

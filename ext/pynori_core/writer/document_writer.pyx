@@ -106,6 +106,8 @@ cdef dict REFUSAL_NAMES = {
     REFUSAL_DECLINED: "declined",
     REFUSAL_NO_MATCH: "no_match",
     REFUSAL_AFTER_TAKING: "after_taking",
+    REFUSAL_OUTDATED: "outdated",
+    REFUSAL_UNBUILT: "unbuilt",
 }
 
 
@@ -119,7 +121,7 @@ cdef object user_exception(const UserTxn* user):
     exception = command_exception(&user.failure, user.commands, user.commands_size)
     if is_unique_refusal(&user.failure):
         exception.unique_refusal = user.results.data[:user.results.size]
-    elif is_edit_refusal(&user.failure):
+    elif is_edit_refusal(&user.failure) or is_rule_refusal(&user.failure):
         exception.refusal = user.failure.detail.offset
     return exception
 

@@ -6,18 +6,19 @@ results, as JSON.
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
-from libc.string cimport memcpy
+from libc.string cimport memcpy, memset
 
 from pynori_core.base cimport (
     E_BUSY, E_INVALID, E_NOT_FOUND, OK, Output, error_set, hash64, output_append, output_byte, output_clear,
     output_init, output_release,
 )
 from pynori_core.documents cimport (
-    ID_KEY_SIZE_MAX, INDEX_ID, ITEM_ARCHIVED, ITEM_DOCUMENT, CommandFailure, DocumentSnapshot, DocumentTables, Item,
-    Snapshot, identifier_key, item_decode, snapshot_exception, snapshot_view,
+    COMMAND_CHECK, COMMAND_PUT, ID_KEY_SIZE_MAX, INDEX_ID, ITEM_ARCHIVED, ITEM_DOCUMENT, Batch, Command, CommandFailure,
+    CommandHeader, DocumentSnapshot, DocumentTables, Item, ResultHeader, Snapshot, command_decode, identifier_key,
+    item_decode, snapshot_exception, snapshot_view,
 )
 from pynori_core.encoding cimport (
-    BLITTABLE_NULL, BlittableValue, blittable_count, blittable_string, json_write, json_write_string,
+    BLITTABLE_NULL, BLITTABLE_TRUE, BlittableValue, blittable_count, blittable_string, json_write, json_write_string,
 )
 from pynori_core.trees cimport Cursor, IndexEntry, Value, cursor_next, table_find, tree_get64
 
@@ -26,6 +27,9 @@ from pynori_core.encoding import blittable_bytes
 cdef enum:
     REFUSAL_UNIQUE = 14                # ErrorDetail.offset of an E_INVALID; `refusal_name` lists all refusals
     REFUSAL_AFTER_TAKING = 17          # of the note that ends a trial, if its batch would take a unique value
+    REFUSAL_OUTDATED = 18              # The rule or the owner that a batch expects is gone.
+    REFUSAL_UNBUILT = 19               # of an E_BUSY
+    COMMAND_OWNER = 66                 # beside the CommandKinds of documents/command.pxd; no result has this kind
     REPORT_READS_MAX = 1000            # documents that a report reads for one rule, since it may run on an event loop
 
 cdef struct Owners:                    # the other documents that have a value
@@ -51,8 +55,9 @@ cdef inline int entry_document(DocumentTables* tables, const Cursor* entry, Item
     return document_find(tables, entry.key + VALUE_KEY_SIZE, entry.key_size - VALUE_KEY_SIZE, item)
 
 
-cdef int owners_find(Writer* writer, const BlittableValue* rule, const Item* taker, Owners* owners) noexcept nogil:
-    """Find the owners of `writer.unique.value`, other than `taker`. Stop at an expired one."""
+cdef int owners_find(Writer* writer, const BlittableValue* rule, uint32_t collection, uint64_t taker_etag,
+                     Owners* owners) noexcept nogil:
+    """Find the owners of `writer.unique.value`, other than the document that takes it. Stop at an expired one."""
     cdef EntryKey key
     cdef Cursor cursor
     cdef Item item
@@ -62,7 +67,7 @@ cdef int owners_find(Writer* writer, const BlittableValue* rule, const Item* tak
     cdef int code = seek_within(&cursor, &writer.tables.database, &key, VALUE_KEY_SIZE)
     while code == OK and owners.live_count < 2 and owners.expired_key_size == 0:
         code = entry_document(&writer.tables, &cursor, &item)
-        if code == OK and item.etag != taker.etag and item.header.collection == taker.header.collection:
+        if code == OK and item.etag != taker_etag and item.header.collection == collection:
             code = owner_count(writer, rule, &item, owners)
         if code == OK or code == E_NOT_FOUND:
             code = stay_within(cursor_next(&cursor), &cursor, &key, VALUE_KEY_SIZE)
@@ -129,14 +134,14 @@ cdef int suspect_check(Writer* writer, const Suspect* suspect, Output* results, 
         if holding == HOLDS_NOTHING:
             return OK
         if holding == HOLDS_CONTAINER:
-            return unique_refuse(&rule, &item, NULL, results, failure)
+            return unique_refuse(&rule, &document, NULL, results, failure)
         if is_set_aside(writer, rule_id_of(&rule)):
             return refuse_unbuilt(writer, &rule, failure)
-        code = writer.unique.value.failure or owners_find(writer, &rule, &item, &owners)
+        code = writer.unique.value.failure or owners_find(writer, &rule, suspect.collection, item.etag, &owners)
         if code != OK:
             return code
         if owners.expired_key_size == 0:
-            return unique_refuse(&rule, &item, &owners, results, failure) if owners.live_count else OK
+            return unique_refuse(&rule, &document, &owners, results, failure) if owners.live_count else OK
         code = expired_delete(writer, owners.expired_key, owners.expired_key_size)
     return code
 
@@ -148,11 +153,12 @@ cdef int refuse_unbuilt(Writer* writer, const BlittableValue* rule, CommandFailu
     blittable_string(&name, &text, &size)
     error_set(&failure.detail, E_BUSY, b"the rule '%.*s' takes no new values until it can be built or is deleted: %s",
               shown_size(text, size), text, writer.unique.aside_cause.text)
+    failure.detail.offset = REFUSAL_UNBUILT
     unique_retry_if_due(writer)
     return E_BUSY
 
 
-cdef int unique_refuse(const BlittableValue* rule, const Item* taker, const Owners* owners, Output* results,
+cdef int unique_refuse(const BlittableValue* rule, const BlittableValue* taker, const Owners* owners, Output* results,
                        CommandFailure* failure) noexcept nogil:
     """Without `owners`, a field holds a list or an object."""
     cdef BlittableValue name = member_of(rule, b"Name")
@@ -172,10 +178,9 @@ cdef int unique_refuse(const BlittableValue* rule, const Item* taker, const Owne
     return E_INVALID
 
 
-cdef void refusal_describe(const BlittableValue* rule, const Item* taker, const Owners* owners,
+cdef void refusal_describe(const BlittableValue* rule, const BlittableValue* taker, const Owners* owners,
                            Output* output) noexcept nogil:
     """Write an array: the rule, the values, the owner's id, and whether there are more owners."""
-    cdef BlittableValue document = root_of(taker.body, taker.body_size)
     cdef BlittableValue paths = member_of(rule, b"Paths")
     cdef BlittableValue path, value
     cdef uint32_t index
@@ -185,7 +190,7 @@ cdef void refusal_describe(const BlittableValue* rule, const Item* taker, const 
     output_byte(output, c',')
     for index in range(blittable_count(&paths)):
         path = element_of(&paths, index)
-        value = value_at(&document, &path)
+        value = value_at(taker, &path)
         value.type = value.type or BLITTABLE_NULL
         output_byte(output, c',' if index else c'[')
         json_write(output, &value)
@@ -202,6 +207,113 @@ cdef void refusal_describe(const BlittableValue* rule, const Item* taker, const 
 
 cdef inline bint is_unique_refusal(const CommandFailure* failure) noexcept nogil:
     return failure.code == E_INVALID and failure.detail.offset == REFUSAL_UNIQUE
+
+
+cdef inline bint is_rule_refusal(const CommandFailure* failure) noexcept nogil:
+    if failure.code == E_BUSY:
+        return failure.detail.offset == REFUSAL_UNBUILT
+    return failure.code == E_INVALID and failure.detail.offset == REFUSAL_OUTDATED
+
+
+# ---- the condition of an upsert
+
+def add_owner_check(Batch batch not None, bytes condition_json not None):
+    """Add a command that checks who owns the value of the put after it. `pynori/documents/upserting.py` has the JSON.
+
+    As the last command it is always refused, with a reason that tells whether its rule is set aside.
+    """
+    cdef bytes condition = blittable_bytes(condition_json)
+    cdef CommandHeader header
+    memset(&header, 0, sizeof(CommandHeader))
+    header.kind = COMMAND_OWNER
+    batch.check_handed_over()
+    batch.add_plain(&header, NULL, condition, len(condition))
+
+
+cdef int owner_check(Writer* writer, const Command* command, size_t size_left, Output* results,
+                     CommandFailure* failure) noexcept nogil:
+    """The payload of the result is the JSON of the kept field, so that a receipt has it."""
+    cdef BlittableValue condition = root_of(command.body, command.header.body_size)
+    cdef BlittableValue rule = member_of(&condition, b"Rule")
+    cdef bint is_unbuilt = is_set_aside(writer, rule_id_of(&rule))
+    cdef size_t start = results.size
+    cdef ResultHeader header
+    cdef Command following
+    if command.header.size == size_left:
+        return refuse_unbuilt(writer, &rule, failure) if is_unbuilt else refuse_outdated(failure)
+    command_decode(<const uint8_t*>command.header + command.header.size, &following)
+    if following.header.kind != COMMAND_PUT or is_unbuilt or not has_rule(writer, rule_id_of(&rule)):
+        return refuse_outdated(failure)
+    cdef int code = put_owner_check(writer, &condition, &following, results, failure)
+    if code != OK:
+        return code
+    memset(&header, 0, sizeof(ResultHeader))
+    header.kind = COMMAND_CHECK
+    output_append(results, &header, sizeof(ResultHeader))
+    kept_field_write(&condition, root_of(following.body, following.header.body_size), results)
+    if results.failure == OK:
+        (<ResultHeader*>(results.data + start)).size = <uint32_t>(results.size - start)
+    return results.failure
+
+
+cdef int put_owner_check(Writer* writer, const BlittableValue* condition, const Command* command, Output* results,
+                         CommandFailure* failure) noexcept nogil:
+    """Refuse a put unless its document owns the value, or else nobody does and the put need not replace an owner."""
+    cdef BlittableValue rule = member_of(condition, b"Rule")
+    cdef BlittableValue document = root_of(command.body, command.header.body_size)
+    cdef bint replaces = member_of(condition, b"Replaces").type == BLITTABLE_TRUE
+    cdef uint32_t collection = 0
+    cdef Subject subject
+    cdef Owners owners
+    cdef Item stored
+    cdef int code = subject_start(writer, command, &subject) or collection_resolve(writer, command, &collection)
+    if code == OK and not replaces:
+        code = check_collection(writer, command, &subject, collection, failure)
+    if code != OK or unique_value_read(&rule, &document, &writer.unique.value) != HOLDS_VALUE:
+        return code
+    owners.live_count = 0
+    stored.etag = 0
+    code = writer.unique.value.failure
+    if code == OK and subject.exists and subject.cover.collection == collection:
+        code = subject_row(writer, &subject, &stored) or owner_count(writer, &rule, &stored, &owners)
+    if code == OK and owners.live_count:
+        return kept_field_check(writer, condition, root_of(stored.body, stored.body_size), document, failure)
+    if code == OK and replaces:
+        return refuse_outdated(failure)
+    while code == OK:                      # once more after each expired owner
+        unique_value_read(&rule, &document, &writer.unique.value)
+        code = writer.unique.value.failure or owners_find(writer, &rule, collection, stored.etag, &owners)
+        if code == OK and owners.expired_key_size == 0:
+            return unique_refuse(&rule, &document, &owners, results, failure) if owners.live_count else OK
+        code = code or expired_delete(writer, owners.expired_key, owners.expired_key_size)
+    return code
+
+
+cdef void kept_field_write(const BlittableValue* condition, BlittableValue document, Output* json) noexcept nogil:
+    cdef BlittableValue path = member_of(condition, b"KeptPath")
+    cdef BlittableValue value = value_at(&document, &path)
+    if blittable_count(&path) and value.type != 0:
+        json_write(json, &value)
+
+
+cdef int kept_field_check(Writer* writer, const BlittableValue* condition, BlittableValue stored,
+                          BlittableValue document, CommandFailure* failure) noexcept nogil:
+    """Refuse a document that would change the kept field of the stored one."""
+    cdef Output* before = &writer.unique.other_value
+    cdef Output* after = &writer.unique.value
+    output_clear(before)
+    output_clear(after)
+    kept_field_write(condition, stored, before)
+    kept_field_write(condition, document, after)
+    if before.failure or after.failure or before.size == 0 or are_same_bytes(before, after):
+        return before.failure or after.failure
+    return refuse_outdated(failure)
+
+
+cdef int refuse_outdated(CommandFailure* failure) noexcept nogil:
+    error_set(&failure.detail, E_INVALID, b"the unique rule or the owner of its value has changed")
+    failure.detail.offset = REFUSAL_OUTDATED
+    return E_INVALID
 
 
 # ---- reports

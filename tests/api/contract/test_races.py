@@ -12,7 +12,7 @@ from pynori import errors
 
 pytestmark = pytest.mark.usefixtures("late_first_sweep")
 
-STEPS = ("read", "read_latest", "ask", "put", "write")
+STEPS = ("read", "read_latest", "ask", "put", "write", "upsert")
 
 
 def run_with_rival(db, call, rival, step_number):

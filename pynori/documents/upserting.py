@@ -1,0 +1,102 @@
+"""Runs an upsert in a database with one writer. A server and a folder share these steps.
+
+Each attempt is an ordinary put, so schemas, locks and transactions know its document. Before the put, the writer checks
+who owns the value (`ext/pynori_core/writer/unique_checks.pyx`). The first attempt is under the document's own id. If
+another document is the owner, the refusal names it, and the second attempt replaces it. A refusal needs no sync.
+
+No attempt expects a version, so other changes of the owner do not disturb it. Unusual cases are declined, and left to
+the client (`api/upsert.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Any, Final
+
+import msgspec
+from pynori_core.documents import Batch, CommandResult, StoredDocument, key_of
+from pynori_core.writer import add_owner_check, refusal_name
+
+from pynori.documents.edits import EditDeclined
+from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
+from pynori.errors import ConcurrencyError, DocumentConflict, DuplicateValue, InvalidArgument, with_our_errors
+
+Read = Callable[[str], StoredDocument | None]
+Write = Callable[[Batch, str], Awaitable[Sequence[CommandResult]]]  # It also gets the id that the batch puts.
+_TRIES_MAX: Final = 4  # One fails only if the value changes its owner, or the rule is being changed.
+_members_of = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+class _Condition(msgspec.Struct, rename="pascal"):
+    """The argument of `add_owner_check`."""
+
+    rule: dict[str, Any]
+    replaces: bool = False  # The put's id must be the owner's. Otherwise the value may also have no owner.
+    kept_path: Sequence[str] = ()  # The put must not change this field of the owner.
+
+
+async def run_upsert(request: UpsertRequest, rules: Iterable[UniqueRule], read: Read, write: Write) -> Upserted:
+    """Replace the owner of a value, or else store a document. Raises EditDeclined, and the errors of a put."""
+    rule = _rule_for(request, rules)
+    for _ in range(_TRIES_MAX):
+        try:
+            return upserted_by(await _attempt(request, rule, read, write))
+        except (ConcurrencyError, DocumentConflict) as error:
+            raise EditDeclined("an id of the upsert is in use") from error
+        except InvalidArgument as error:
+            if refusal_name(error.__cause__) != "outdated":
+                raise
+    raise EditDeclined("the rule or the owner keeps changing")
+
+
+def upserted_by(results: Sequence[CommandResult]) -> Upserted:
+    """Return the result of an upsert, from those of its batch."""
+    position = next(position for position, result in enumerate(results) if result.kind == "PUT")
+    return Upserted(results[position].id, results[position].change_vector, results[position - 1].payload.decode())
+
+
+def probe_of(rule: UniqueRule) -> Batch:
+    """Return a batch that is always refused. The reason is "unbuilt" if the writer cannot build the rule."""
+    batch = Batch()
+    add_owner_check(batch, msgspec.json.encode(_Condition(rule.for_writer())))
+    return batch
+
+
+@with_our_errors
+def _rule_for(request: UpsertRequest, rules: Iterable[UniqueRule]) -> UniqueRule:
+    collection = key_of(request.collection)
+    fitting = [rule for rule in rules if rule.paths == request.paths and key_of(rule.collection) == collection]
+    if len(fitting) != 1 or not request.id or request.id.endswith(("/", "|")):
+        raise EditDeclined("an upsert needs a whole id, and exactly one rule on its fields")
+    return fitting[0]
+
+
+async def _attempt(request: UpsertRequest, rule: UniqueRule, read: Read, write: Write) -> Sequence[CommandResult]:
+    condition = _Condition(rule.for_writer())
+    try:
+        return await write(_batch_of(condition, request.id, bytes(request.document), request.free_id), request.id)
+    except DuplicateValue as error:
+        if error.rule != rule.name or error.has_more_owners:
+            raise
+        owner_id = error.document_id
+    condition.replaces = True
+    condition.kept_path = [request.kept_field] if request.kept_field else []
+    return await write(_batch_of(condition, owner_id, _replacement(request, owner_id, read), ""), owner_id)
+
+
+def _replacement(request: UpsertRequest, owner_id: str, read: Read) -> bytes:
+    """Return the JSON with which to replace the owner."""
+    changes: dict[str, Any] = {request.id_field: owner_id} if request.id_field else {}
+    if request.kept_field and (owner := read(owner_id)) is not None:
+        changes |= {name: text for name, text in _members_of(owner.json).items() if name == request.kept_field}
+    return msgspec.json.encode(_members_of(request.document) | changes) if changes else bytes(request.document)
+
+
+@with_our_errors
+def _batch_of(condition: _Condition, id: str, json: bytes, free_id: str) -> Batch:
+    batch = Batch()
+    if free_id:
+        batch.check(free_id, "")
+    add_owner_check(batch, msgspec.json.encode(condition))
+    batch.put(id, json)
+    return batch
