@@ -30,8 +30,9 @@ class ServerNotReachable(Exception):
 class RequestFailed(Exception):
     """The server has answered with an error. `wire_name` is the error's .NET type name, or ""."""
 
-    def __init__(self, status: int, wire_name: str, message: str) -> None:
+    def __init__(self, status: int, wire_name: str, message: str, body: dict[str, Any] | None = None) -> None:
         super().__init__(message)
+        self.body = body or {}
         self.status = status
         self.wire_name = wire_name
 
@@ -179,4 +180,4 @@ def _failure(status: int, content: bytes) -> RequestFailed:
             status, "", f"the server responded with {status}: {content[:200].decode('utf-8', 'replace')}"
         )
     message = body.get("Message") or body.get("Error") or f"the server responded with {status}"
-    return RequestFailed(status, str(body.get("Type") or ""), str(message))
+    return RequestFailed(status, str(body.get("Type") or ""), str(message), body)

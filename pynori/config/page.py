@@ -267,6 +267,8 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("IMPORT_WORKBOOK_SIZE_BYTES_MAX", "strings and styles of a workbook", "Save the sheet as CSV."),
         Limit("DUMP_ELEMENT_SIZE_BYTES_MAX", "the JSON of one item in a dump", "Export without that document."),
         Limit("DUMP_OPTIONS_SIZE_BYTES_MAX", "the options of a dump's import", "Shorten the transform script."),
+        Limit("HANDOVER_ITEMS_MAX", "items of an import or a revert that wait for unique values", "Delete the rule."),
+        Limit("HANDOVER_SIZE_BYTES_MAX", "items of an import that wait for unique values", "Delete the rule."),
         Limit("DUMP_WAITING_SIZE_BYTES_MAX", "record and index definitions of a dump", "Import them separately."),
         Limit("DUMP_LEFT_OUT_LISTED_MAX", "items of one kind that a dump's result names", "The counts are complete."),
         Limit("IMPORTS_RUNNING_MAX", "imports over HTTP at a time", "Retry the request when one has ended."),

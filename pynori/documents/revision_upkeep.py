@@ -21,6 +21,7 @@ from pynori.documents.attachments import delete_attachment, listed_attachments, 
 from pynori.documents.counters import Counter, CounterAction, counter_command
 from pynori.documents.database import Database
 from pynori.documents.flagged_revisions import is_in_bin
+from pynori.documents.handovers import Handovers
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind
 from pynori.documents.revisions import (
     NO_LIMIT,
@@ -41,6 +42,8 @@ from pynori.documents.uploads import Upload
 from pynori.errors import (
     ConcurrencyError,
     Conflict,
+    DuplicateValue,
+    LimitExceeded,
     OperationFailed,
     PreconditionFailed,
     SchemaViolation,
@@ -212,35 +215,77 @@ async def revert_all(
     """
     if database.neighbours is not None:  # other shards may have their parts of a batch already
         await database.neighbours.wait_for_parts(database.next_timestamp())
-    last_etag = database.last_etag
-
-    def plan(waiting: list[StreamItem], snapshot: DocumentSnapshot) -> dict[str, Batch]:
-        batches, size_bytes = {}, 0
-        while waiting and size_bytes < limits.REVERT_STEP_SIZE_BYTES:
-            newest, batch = waiting.pop(), Batch()
-            earlier = history(snapshot, newest.id, before=moment)
-            target = next((revision for revision in earlier if not revision.item_flags & Flag.CONFLICTED), None)
-            if reason := _reason_not_to_revert(snapshot, rules, newest, target, last_etag):
-                tally.warn(newest.id, f"The document was left unchanged: {reason}.")
-                continue
-            _add_revert(batch, snapshot, newest.id, target, moment)
-            batches[newest.id] = batch
-            size_bytes += batch.size_bytes
-        return batches
-
-    async def write(id: str, batch: Batch) -> None:
-        try:
-            if await database.submit(batch):
-                tally.changed += 1
-        except (Conflict, SchemaViolation) as error:
-            tally.warn(id, f"The document was left unchanged: {error.message}")
-
+    revert = _Revert(database, rules, moment, tally)
     async for heads in _newest_heads(database, collections, tally):
-        waiting = [head for head in heads if ticks_of(head) > moment]
-        while waiting:
-            batches = await _read(database, partial(plan, waiting))
-            await asyncio.gather(*map(write, batches, batches.values()))
+        await revert.write_each([head for head in heads if ticks_of(head) > moment])
         yield
+    handovers = Handovers(revert.postponed)
+    for heads in handovers:
+        await revert.write_together(heads, handovers)
+        yield
+
+
+class _Revert:
+    """The steps of one `revert_all`. A document is given by the head of its newest revision."""
+
+    def __init__(self, database: Database, rules: RevisionRules, moment: int, tally: Tally) -> None:
+        self._database = database
+        self._rules = rules
+        self._moment = moment
+        self._tally = tally
+        self._last_etag = database.last_etag
+        self.postponed: dict[bytes, StreamItem] = {}  # The documents whose earlier unique values are still taken.
+
+    async def write_each(self, waiting: list[StreamItem]) -> None:
+        while waiting:
+            planned = await _read(self._database, partial(self._plan_each, waiting))
+            await asyncio.gather(*(self._write(newest, batch) for newest, batch in planned))
+
+    async def write_together(self, heads: list[StreamItem], handovers: Handovers[StreamItem]) -> None:
+        batch = Batch()
+        try:
+            count = await _read(
+                self._database, lambda snapshot: sum(self._add(batch, snapshot, head) for head in heads)
+            )
+            await self._database.submit(batch)
+            self._tally.changed += count
+        except (Conflict, SchemaViolation, LimitExceeded) as error:
+            if not handovers.will_retry(error.document_id if isinstance(error, DuplicateValue) else ""):
+                self._warn(heads[0], error.message)
+
+    def _plan_each(self, waiting: list[StreamItem], snapshot: DocumentSnapshot) -> list[tuple[StreamItem, Batch]]:
+        planned = []
+        size_bytes = 0
+        while waiting and size_bytes < limits.REVERT_STEP_SIZE_BYTES:
+            newest = waiting.pop()
+            batch = Batch()
+            if self._add(batch, snapshot, newest):
+                planned.append((newest, batch))
+                size_bytes += batch.size_bytes
+        return planned
+
+    def _add(self, batch: Batch, snapshot: DocumentSnapshot, newest: StreamItem) -> bool:
+        """Add the commands that revert a document, or warn and return False."""
+        earlier = history(snapshot, newest.id, before=self._moment)
+        target = next((revision for revision in earlier if not revision.item_flags & Flag.CONFLICTED), None)
+        if reason := _reason_not_to_revert(snapshot, self._rules, newest, target, self._last_etag):
+            self._warn(newest, f"{reason}.")
+            return False
+        _add_revert(batch, snapshot, newest.id, target, self._moment)
+        return True
+
+    async def _write(self, newest: StreamItem, batch: Batch) -> None:
+        try:
+            if await self._database.submit(batch):
+                self._tally.changed += 1
+        except (Conflict, SchemaViolation) as error:
+            if isinstance(error, DuplicateValue) and len(self.postponed) < limits.HANDOVER_ITEMS_MAX:
+                self.postponed[key_of(newest.id)] = newest
+            else:
+                self._warn(newest, error.message)
+
+    def _warn(self, newest: StreamItem, reason: str) -> None:
+        self._tally.warn(newest.id, f"The document was left unchanged: {reason}")
 
 
 def _reason_not_to_revert(

@@ -55,6 +55,7 @@ class DocumentImport:
 
     def _take_plain(self, text: bytes, start: int) -> int:
         """Add the run of plain documents at `start` to the current batch, and return the offset after it."""
+        self._writes.limit_postponed()
         batch = self._writes.batch
         before = len(batch)
         end = self._add_plain(text, start, batch)
@@ -148,7 +149,8 @@ class DocumentImport:
 
         # A document whose id has moved to another collection comes before the tombstone that it has left in the old
         # one. So if tombstones are imported and the put is refused, delete the stored document and try again.
-        write = Write(KIND, f"document '{id}'", put, on_left_out=partial(self._note_refusal, metadata))
+        note_refusal = partial(self._note_refusal, metadata)
+        write = Write(KIND, f"document '{id}'", put, on_left_out=note_refusal, document_id=id, size_bytes=len(json))
         if "Tombstones" not in self._options.types:
             return write
         return write._replace(instead=lambda: [write._replace(add=replace)])

@@ -74,6 +74,8 @@ class VersionImport:
 
     def add_revision(self, json: bytes) -> None:
         metadata = metadata_of(json)
+        if self._writes.postpone_with("RevisionDocuments", metadata.id, self.add_revision, json):
+            return
         if not self._takes("RevisionDocuments", json, metadata.collection_name):
             return
         self._writes.require_accepted(metadata.id)
@@ -144,6 +146,9 @@ class VersionImport:
 
     def add_tombstone(self, text: bytes, id_prefix: str = "") -> None:
         tombstone = decoded(text, Tombstone)
+        id = id_prefix + tombstone.key.partition(_SEPARATOR)[0]
+        if self._writes.postpone_with("Tombstones", id, partial(self._add_late_tombstone, id_prefix), text):
+            return
         if not self._takes("Tombstones", text, tombstone.collection):
             return
         if len(tombstone.key.partition(_SEPARATOR)[0].encode()) > limits.ID_SIZE_BYTES_MAX:
@@ -158,6 +163,12 @@ class VersionImport:
             add = None if command is None else command.add
         if add is not None:
             self._writes.add(Write("Tombstones", f"the deletion of '{tombstone.key}'", add))
+
+    def _add_late_tombstone(self, id_prefix: str, text: bytes) -> None:
+        """Add a tombstone that was postponed, after the revisions that were postponed with it."""
+        self.flush_revisions()
+        self._writes.settle()
+        self.add_tombstone(text, id_prefix)
 
     def _deletion(self, snapshot: DocumentSnapshot, id: str, tombstone: Tombstone) -> Callable[[Batch], None] | None:
         """Return a function that adds the deletion of a tombstone's document to a batch, or None if none is needed.

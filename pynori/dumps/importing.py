@@ -78,14 +78,22 @@ class _Import:
             for section in self._reader.sections():
                 type_name = SECTIONS.get(section)
                 if type_name is None or type_name in types:
+                    # A tombstone may free a unique value, and the revisions come before the tombstones.
+                    if "Tombstones" not in types or type_name not in ("RevisionDocuments", "Tombstones"):
+                        self._store_postponed()
                     self._store(section, kind_of(type_name or "DatabaseRecord"))
                 else:
                     self._pass_over(keeps_contents=type_name == "Documents" and "RevisionDocuments" in types)
         finally:
             # Even after an error: a conflict with only one version stored would look like an ordinary document.
             self._versions.flush_conflicts()
-            self._writes.settle()
+            self._store_postponed()
         self._catalog.finish()
+
+    def _store_postponed(self) -> None:
+        self._writes.store_postponed()
+        self._versions.flush_revisions()
+        self._writes.settle()
 
     def _pass_over(self, keeps_contents: bool) -> None:
         """Skip a section that the options exclude.
@@ -113,6 +121,7 @@ class _Import:
                 result.leave_out(kind, f"{_name_of(text)} in {section}", error)
             if documents.is_full:
                 documents.flush()
+            self._writes.limit_postponed()
         documents.flush()
         self._versions.flush_revisions()
         self._extensions.flush_shares()

@@ -2,6 +2,9 @@
 
 If a transaction is refused, it is halved and tried again, until the writes that cause the refusal stand alone. Those
 are left out and reported in the result, and all others are stored.
+
+A document whose unique value is taken is *postponed* instead, since a later element of the dump may free the value
+(`documents/handovers.py`). Its revisions and tombstones wait with it.
 """
 
 from __future__ import annotations
@@ -12,13 +15,25 @@ from contextlib import contextmanager
 from functools import partial
 from typing import NamedTuple
 
+from pynori_core.documents import key_of
+
 from pynori import limits
 from pynori.documents.contents import Content
 from pynori.documents.database import Batch, Database
+from pynori.documents.export.lookups import snapshot_with
+from pynori.documents.handovers import Handovers
 from pynori.documents.kinds import Flag
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
-from pynori.errors import BadRequest, Conflict, InvalidArgument, OperationCanceled, OperationFailed, with_our_errors
+from pynori.errors import (
+    BadRequest,
+    Conflict,
+    DuplicateValue,
+    InvalidArgument,
+    OperationCanceled,
+    OperationFailed,
+    with_our_errors,
+)
 from pynori.runtime.scheduling.loop_thread import OnLoop
 from pynori.text.filters import lower
 
@@ -35,6 +50,7 @@ class Write(NamedTuple):
     - `items` are the revisions or versions in conflict that `add` adds, and `contents` the attachment contents that
       they name. In a sharded database they are sent by a call of their own, because a batch keeps them on its shard.
     - `is_content` says that it stores the bytes of an attachment.
+    - `document_id` and `size_bytes` describe the document that it puts, if that may be postponed.
     """
 
     kind: str
@@ -45,6 +61,14 @@ class Write(NamedTuple):
     items: Sequence[bytes] = ()
     contents: Sequence[Content] = ()
     is_content: bool = False
+    document_id: str = ""
+    size_bytes: int = 0
+
+
+class _Postponed(NamedTuple):
+    write: Write
+    refusal: str
+    change_vector: str  # that its id had then
 
 
 class Writes:
@@ -63,6 +87,9 @@ class Writes:
         self._writes: list[Write] = []
         self._sender = ThreadPoolExecutor(1, "dump-writes")
         self._sent: tuple[Future[None], list[Write]] | None = None
+        self._postponed: dict[bytes, _Postponed] = {}  # by the keys of their ids
+        self._followers: list[tuple[str, str, Callable[[], None]]] = []  # the kind, the id and the work of each
+        self._postponed_bytes = 0
 
     def close(self) -> None:
         self._sender.shutdown()
@@ -102,6 +129,60 @@ class Writes:
         """Send the current batch, and wait until every write so far is stored or left out."""
         self._send()
         self._wait()
+
+    def postpone_with(self, kind: str, id: str, add: Callable[[bytes], None], text: bytes) -> bool:
+        """Return whether a document is postponed. If so, call `add(text)` once it is stored or left out."""
+        if not self._postponed or len(id.encode()) > limits.ID_SIZE_BYTES_MAX or key_of(id) not in self._postponed:
+            return False
+        self._followers.append((kind, id, partial(with_our_errors(add), text)))
+        self._postponed_bytes += len(text)
+        return True
+
+    def limit_postponed(self) -> None:
+        """Call `store_postponed` early if too much is postponed."""
+        count = len(self._postponed) + len(self._followers)
+        if count > limits.HANDOVER_ITEMS_MAX or self._postponed_bytes > limits.HANDOVER_SIZE_BYTES_MAX:
+            self.store_postponed()
+
+    def store_postponed(self) -> None:
+        """Store or leave out the postponed documents, and add the elements that have waited for them."""
+        self.settle()
+        self._store_handovers()
+        followers, self._followers = self._followers, []
+        self._postponed_bytes = 0
+        for kind, id, add in followers:
+            with self.item(kind, f"an element of '{id}'"):
+                add()
+
+    def _store_handovers(self) -> None:
+        postponed, self._postponed = self._postponed, {}
+        current = {}
+        for key, (write, refusal, change_vector) in postponed.items():
+            if self._change_vector_of(write.document_id) == change_vector:
+                current[key] = write
+            else:  # It must not replace a later version.
+                self.result.leave_out(write.kind, write.what, refusal)
+        handovers = Handovers(current)
+        for writes in handovers:
+            try:
+                self._submit(_batch_of(writes), writes)
+            except OperationCanceled:
+                raise
+            except REFUSALS as error:
+                if not handovers.will_retry(error.document_id if isinstance(error, DuplicateValue) else ""):
+                    self._leave_out(writes[0], error)
+
+    def _postpone(self, write: Write, error: DuplicateValue) -> None:
+        key = key_of(write.document_id)
+        if (earlier := self._postponed.get(key)) is not None:
+            self.result.leave_out(earlier.write.kind, earlier.write.what, earlier.refusal)
+        self._postponed[key] = _Postponed(write, error.message, self._change_vector_of(write.document_id))
+        self._postponed_bytes += write.size_bytes
+
+    def _change_vector_of(self, id: str) -> str:
+        with snapshot_with(self.database, id) as snapshot:
+            version = snapshot.newest(id)
+        return "" if version is None else version.change_vector
 
     def _send(self) -> None:
         self._wait()
@@ -152,12 +233,17 @@ class Writes:
         if len(writes) > 1:
             self._store(writes[: len(writes) // 2])
             self._store(writes[len(writes) // 2 :])
+        elif writes[0].document_id and isinstance(error, DuplicateValue):
+            self._postpone(writes[0], error)
         elif writes[0].instead is not None:
             self._store(writes[0].instead())
         else:
-            self.result.leave_out(writes[0].kind, writes[0].what, error)
-            if writes[0].on_left_out is not None:
-                writes[0].on_left_out()
+            self._leave_out(writes[0], error)
+
+    def _leave_out(self, write: Write, error: Exception) -> None:
+        self.result.leave_out(write.kind, write.what, error)
+        if write.on_left_out is not None:
+            write.on_left_out()
 
 
 def _batch_of(writes: Sequence[Write]) -> Batch:

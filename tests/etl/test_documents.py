@@ -343,3 +343,25 @@ def test_own_writers_keep_ids_that_end_in_the_targets_separator(server, db):
         target.call("POST", "/bulk_docs", {"TransactionMode": "ClusterWide", "Commands": cluster_wide})
         bulk_insert(target.client, target.name, [("users/b-", b'{"n":4}')])
         assert target.documents() == {"users/k-": {"n": 2}, "users/w-": {"n": 3}, "users/b-": {"n": 4}}
+
+
+@pytest.mark.parametrize("script", ["", "loadToCodes({N: this.N})"])
+def test_unique_values_are_swapped_across_requests_and_batches(db, new_db, monkeypatch, script):
+    monkeypatch.setattr(limits, "ETL_REQUEST_DOCUMENTS", 1)
+    target = new_db()
+
+    def numbers():
+        return [document["N"] for _, document in sorted(target.documents().items())]
+
+    with pynori.open(target.url) as opened:
+        opened.collection("Codes" if script else "Orders", unique=["N"])
+    db.put_all({f"orders/{number}": {"N": number} for number in range(4)})
+    feed(db, target, script)
+    wait_until(lambda: numbers() == [0, 1, 2, 3])
+    db.put_all({"orders/0": {"N": 1}, "orders/9": {"N": 3}, "orders/1": {"N": 0}})
+    wait_until(lambda: numbers() == [1, 0, 2, 3])
+    db.put("orders/0", N=2)
+    wait_until(lambda: "orders/0" in db.failures())
+    db.put("orders/2", N=1)
+    wait_until(lambda: numbers() == [2, 0, 1, 3] and list(db.failures()) == ["orders/9"])
+    assert "N must be unique" in db.failures()["orders/9"]

@@ -18,6 +18,7 @@ from pynori_core.documents import DocumentSnapshot, StoredDocument, key_of
 from pynori import limits
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path, with_query
 from pynori.documents.contents import read_chunk
+from pynori.documents.handovers import Handovers
 from pynori.documents.stream.readers import Departure
 from pynori.errors import InvalidArgument, JavaScriptError, ShardUnavailable, Unavailable, with_our_errors
 from pynori.etl.definitions import Definition, Transform
@@ -41,6 +42,14 @@ _FAULTS: Final = (
 LISTED_IDS: Final = 1_024  # in one response
 # If so many documents fail with an unknown error and none is accepted, the target is taken to have an outage.
 DOUBTFUL_DOCUMENTS_MAX: Final = 8
+
+
+class _ValueTaken(Blocked):
+    """The document `owner_id` of the target has a unique value that an entry needs."""
+
+    def __init__(self, reason: str, owner_id: str) -> None:
+        super().__init__(reason)
+        self.owner_id = owner_id
 
 
 class _Committed(msgspec.Struct, rename="pascal"):
@@ -153,7 +162,11 @@ class DocumentTarget(HalvingTarget):
         self._accepted = ()
         failed: list[Failed] = []
         doubtful: list[Failed] = []
+        postponed: dict[bytes, list[Entry]] = {}
         for entry, refusal in self.refusals(entries):
+            if isinstance(refusal, _ValueTaken):
+                postponed.setdefault(key_of(entry[0].id), []).append(entry)
+                continue
             failed.append(failure_of(entry, refusal))
             if isinstance(refusal, Doubtful):
                 doubtful.append(failed[-1])
@@ -162,7 +175,27 @@ class DocumentTarget(HalvingTarget):
         if doubtful and not self._accepts_again():
             change, _, reason, _ = doubtful[0]
             raise Unavailable(f"cannot write '{change.id}' to {self.address(self.setting.string)}: {reason}")
-        return failed
+        if not postponed:
+            return failed
+        failed += self._write_postponed(postponed)
+        return sorted(failed, key=lambda failure: failure.change.etag)[:failures_max]
+
+    def _write_postponed(self, postponed: dict[bytes, list[Entry]]) -> Iterator[Failed]:
+        """Write the entries whose unique values were taken, and yield those that still fail.
+
+        These wait for later batches. All waiting documents are retried together, and so come here again.
+        """
+        handovers = Handovers(postponed)
+        for group in handovers:
+            entries = list(itertools.chain.from_iterable(group))
+            try:
+                self.write(entries)
+            except Refused as refusal:
+                owner_id = refusal.owner_id if isinstance(refusal, _ValueTaken) else ""
+                while owner_id and key_of(owner_id) not in postponed:  # A generated id begins with that of its source.
+                    owner_id = owner_id.rpartition("/")[0]
+                if not handovers.will_retry(owner_id):
+                    yield from (failure_of(entry, refusal) for entry in entries)
 
     def parts(self, entries: Sequence[Entry]) -> Iterable[Sequence[Entry]]:
         """Split the entries into requests. If the script adds extensions, keep one change of them per document."""
@@ -376,6 +409,8 @@ class DocumentTarget(HalvingTarget):
                 raise Doubtful(reason) from None
             if not isinstance(error, RequestFailed) or not _is_fault(error):
                 raise Unavailable(f"cannot write to {self.address(self.setting.string)}: {reason}") from None
+            if "UniqueFields" in error.body and is_possible_id(owner_id := str(error.body.get("Id"))):
+                raise _ValueTaken(reason, owner_id) from None
             if error.wire_name.endswith(_COLLECTION_MISMATCH):  # another script may be about to delete the old copy
                 raise Blocked(reason) from None
             # A counter may change before its document has reached the target. That error is ignored, because the
