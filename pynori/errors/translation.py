@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
-from pynori.errors import (
+from pynori.errors.classes import (
     AttachmentDoesNotExist,
     CollectionMismatch,
     ConcurrencyError,

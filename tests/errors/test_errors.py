@@ -66,3 +66,7 @@ def test_version_is_the_packages_version() -> None:
 
     text = (Path(__file__).resolve().parent.parent / "pyproject.toml").read_text()
     assert f'version = "{__version__}"' in text
+
+
+def test_errors_are_pickled_and_printed_under_their_public_module() -> None:
+    assert errors.DuplicateValue.__module__ == errors.UnknownFieldWarning.__module__ == "pynori.errors"
