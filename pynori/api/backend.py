@@ -26,6 +26,7 @@ from pynori.api.document import METADATA, Document, body_of, stored_members
 from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument, Stored, Written
 from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
+from pynori.api.unpickling import reconnect
 from pynori.documents.wire import ChangePage, SeriesArrays
 from pynori.errors import (
     ConcurrencyError,
@@ -545,6 +546,10 @@ class Backend(ABC):
     def unique_rules(self) -> list[UniqueRule]:
         """Return the unique rules that are declared now. Every write of the backend keeps their values unique."""
 
+    def suspected_duplicates(self, rule_name: str) -> list[str] | None:
+        """Return ids among which are all duplicates under a rule, or None if the database cannot narrow them down."""
+        return None
+
     @abstractmethod
     def declare_rule(self, rule: UniqueRule) -> None: ...
 
@@ -578,3 +583,6 @@ def incremented(stored: Stored, amounts: Amounts) -> bytes:
 
 class LoadResponse(msgspec.Struct, rename="pascal"):
     results: list[msgspec.Raw]
+
+
+_reconnected = reconnect  # the name in the pickles of version 0.3.0

@@ -350,7 +350,7 @@ class Collection(Generic[T]):
     def duplicates(self) -> list[Duplicates]:
         """Return the groups of documents that share a unique value, such as those from before the declaration.
 
-        This reads the whole collection.
+        With shards, or more than 20,000 duplicates, this reads the whole collection.
         """
         return find_duplicates(self.documents)
 
@@ -422,7 +422,7 @@ class Collection(Generic[T]):
         ):  # fmt: skip
             return self._increment_here(id, amounts)
         self._database.refuse_in_transaction(self.documents.ids_for(id))
-        self._database.declare()
+        self._database.declare(self.name)
         numbers: Any = [(name, amount.real, default or 0) for name, amount, default in steps]
         ids = self.documents.ids_for(id)
         if (edited := edits.increment(self._database, self.name, self.model, ids, numbers)) is not None:

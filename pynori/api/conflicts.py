@@ -89,7 +89,7 @@ def _write(database: Connected, command: Command) -> Written:
     if not (database.options.cluster_wide and database.backend.is_remote):
         return database.write(Transaction([command]))[0]
     database.refuse_in_transaction([command.id])
-    database.declare()
+    database.declare_for([command])
     options = msgspec.structs.asdict(msgspec.structs.replace(database.options, cluster_wide=False))
     with pynori.open(database.backend.location, **options) as plain:
         return plain.connected.write(Transaction([command]))[0]

@@ -11,24 +11,25 @@ import os
 import warnings
 import weakref
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
-import pynori
 from pynori import limits
 from pynori.api.backend import Backend, Command, Load, LoadResponse, Transaction
 from pynori.api.document import is_due
 from pynori.api.names import folded, is_possible_id
 from pynori.api.options import Options
-from pynori.api.records import ReceivedDocument, Stored, Written
+from pynori.api.records import ReceivedDocument, Stored, Written, metadata_of
+from pynori.api.unpickling import reconnect
 from pynori.errors import (
     ConcurrencyError,
     DuplicateValue,
     InvalidArgument,
     OperationFailed,
+    PynoriError,
 )
 from pynori.runtime.scheduling.threads import run_aside
 from pynori.runtime.threadsafe.locking import Locked
@@ -132,11 +133,12 @@ class Connected(Locked):
     """
 
     def __init__(self, backend: Backend, options: Options) -> None:
-        super().__init__()  # the lock guards the changes of `unique`, `_has_declared` and `_checks`
+        super().__init__()  # the lock guards the changes of `unique`, `_has_declared`, `_failed_rules` and `_checks`
         self.options = options
         # The unique fields that this program has declared, and whether each declaration is stored yet.
         self.unique: dict[UniqueRule, bool] = {}
         self._has_declared = True
+        self._failed_rules: frozenset[UniqueRule] = frozenset()  # Only their own collections try them again.
         self._checks: dict[UniqueRule, WriteCheck] = {}  # replaced, never changed
         self.reopen: Callable[[], Backend] | None = None  # Returns a new backend for the child of a fork.
         # Objects whose attribute `read` comes from the backend, and is replaced with it after a fork.
@@ -168,6 +170,10 @@ class Connected(Locked):
                 _in_use.discard(self)
                 self.closers.close()
 
+    @property
+    def is_open(self) -> bool:
+        return self in _in_use
+
     def _settle_totals(self) -> None:
         """Count the outstanding totals before the database closes, within a budget, so that they remain readable."""
         candidates_left = CANDIDATES_COUNTED_AT_CLOSE_MAX
@@ -179,7 +185,7 @@ class Connected(Locked):
         if self.backend.location.startswith("mem:"):
             raise TypeError("an in-memory database cannot be passed to another process. Use a folder.")
         pending = [rule for rule, is_stored in self.unique.copy().items() if not is_stored]
-        return _reconnected, (self.backend.location, self.options, pending)
+        return reconnect, (self.backend.location, self.options, pending)
 
     def running_transaction(self) -> Running | None:
         """Return the innermost transaction of this database whose function the caller is inside, or None."""
@@ -246,7 +252,7 @@ class Connected(Locked):
         """
         self.refuse_in_transaction(command.id for command in transaction.commands)
         if not self._has_declared:
-            self.declare()
+            self.declare_for(transaction.commands)
         if self._checks:
             self._check(transaction)
         try:
@@ -274,7 +280,7 @@ class Connected(Locked):
         if running_transactions.get():
             self.refuse_in_transaction([command.id])
         if not self._has_declared:
-            self.declare()
+            self.declare_for([command])
         if self._checks:
             self._check(Transaction([command]))
         try:
@@ -340,17 +346,41 @@ class Connected(Locked):
             self.unique.update(dict.fromkeys(rules, False))
             self._has_declared = all(self.unique.values())
 
-    def declare(self) -> None:
-        """Store the declarations of unique fields that are not stored yet."""
+    @property
+    def has_declared(self) -> bool:
+        """Whether all declarations of unique fields are stored."""
+        return self._has_declared
+
+    def declare(self, *collections: str) -> None:
+        """Store the declarations that are not stored yet. Raise only the error of one for these collections."""
         for rule in [rule for rule, is_stored in self.unique.copy().items() if not is_stored]:
-            self.backend.declare_rule(rule)
+            is_needed = folded(rule.collection) in map(folded, collections)
+            if rule in self._failed_rules and not is_needed:
+                continue
+            try:
+                self.backend.declare_rule(rule)
+            except PynoriError:
+                with self._lock:
+                    self._failed_rules |= {rule}
+                if is_needed:
+                    raise
+                continue
             with self._lock:
                 self.unique[rule] = True
+                self._failed_rules -= {rule}
                 self._has_declared = all(self.unique.values())
+
+    def declare_for(self, commands: Iterable[Command]) -> None:
+        """Call `declare` with the collections into which some commands put documents."""
+        collections = set()
+        for body in filter(None, (command.body for command in commands)):
+            with suppress(msgspec.DecodeError, UnicodeError, RecursionError):  # The write reports invalid JSON.
+                collections.add(metadata_of(body).collection or "@empty")
+        self.declare(*collections)
 
     def unique_rules(self, collection: str) -> list[UniqueRule]:
         """Return the unique rules of a collection, whichever program has declared them."""
-        self.declare()
+        self.declare(collection)
         return [rule for rule in self.backend.unique_rules() if folded(rule.collection) == folded(collection)]
 
     def expires(self) -> bool:
@@ -374,17 +404,6 @@ class Connected(Locked):
 
 
 _in_use: SharedWeakSet[Connected] = SharedWeakSet()
-_unpickled: dict[str, Connected] = {}  # a worker of a pool opens each database once
-
-
-def _reconnected(location: str, options: Options, unique: list[UniqueRule | tuple[object, ...]]) -> Connected:
-    """Open the database for a `Connected` that is being unpickled, or reuse the one that an earlier one has opened."""
-    known = _unpickled.get(location)
-    if known is None or known not in _in_use or known.options.key != options.key:
-        known = _unpickled[location] = pynori.open(location, **msgspec.structs.asdict(options)).connected
-    # A pickle of version 0.3.0 has tuples, for rules that its program has stored.
-    known.note_unique([rule for rule in unique if not isinstance(rule, tuple)])
-    return known
 
 
 def _rejoin_all() -> None:

@@ -124,7 +124,7 @@ class Database(Closing):
             # A program that only reads may lack the right to declare. Its first write would try again, and report the
             # error.
             with suppress(PynoriError):
-                self.connected.declare()
+                self.connected.declare(made.name)
         return made
 
     # ---- reads

@@ -47,7 +47,9 @@ def send(database: Connected, collection: str, plan: Plan, **candidates: Any) ->
     if len(encoded) > PLAN_SIZE_BYTES_MAX:
         return None
     if not plan.deletes:
-        database.declare()
+        database.declare(collection)
+        if not collection and not database.has_declared:  # Only the document tells whether it needs the missing rule.
+            return None
     edited = database.backend.edit(Edit(collection, msgspec.Raw(encoded), **candidates))
     if edited is not None and edited.stale_index:
         raise stale_index_error(edited.stale_index, database.options)

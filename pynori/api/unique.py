@@ -6,22 +6,28 @@ The database enforces the rules (`documents/unique_rules.py`).
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterable, Sequence
+from collections.abc import Generator, Hashable, Iterable, Sequence
+from contextlib import closing
 from datetime import datetime
+from itertools import chain
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from pynori.api.backend import Backend
+from pynori.api.backend import Backend, Load
 from pynori.api.document import members_of
 from pynori.api.mapping import shapes
 from pynori.api.names import folded
-from pynori.api.unique_values import Value, value_of
+from pynori.api.results import read_answer, received
+from pynori.api.unique_values import quick_value_of
 from pynori.documents.unique_rules import Path, UniqueRule, rules_of
 from pynori.errors import Forbidden, InvalidArgument, OperationFailed
 
 if TYPE_CHECKING:
     from pynori.api.documents import Documents
+    from pynori.api.records import Stored
+
+_LOAD_IDS_MAX = 256  # of suspected duplicates in one request
 
 
 class Unique:
@@ -119,15 +125,35 @@ def declare(backend: Backend, rule: UniqueRule) -> str | None:
 
 
 def find_duplicates(documents: Documents[Any]) -> list[Duplicates]:
-    """Read a collection, and return the groups of documents that break its rules."""
+    """Return the groups of documents that break the rules of their collection."""
     database = documents.database
     if not (rules := database.unique_rules(documents.name)):
         return []
-    owners: dict[Value, list[str]] = {}
+    first_ids: list[dict[Hashable, str]] = [{} for _ in rules]  # by value
+    groups: dict[tuple[int, Hashable], list[str]] = {}  # by the position of the rule, and the value
     database.guard_scan(documents.name)
-    with database.backend.scan(None, documents.name, "", 0, None, False) as scan:
-        for stored in scan.of(lambda stored: stored):
-            members = {} if documents.has_expired(stored) else members_of(stored.json)
-            for value in filter(None, (value_of(rule, members) for rule in rules)):
-                owners.setdefault(value, []).append(stored.id)
-    return sorted(Duplicates(value.rule.name, sorted(ids)) for value, ids in owners.items() if len(ids) > 1)
+    with closing(_read_suspects(documents, rules)) as suspects:
+        for stored in suspects:
+            if database.has_expired(stored):
+                continue
+            id = stored.id
+            members = members_of(stored.json)
+            for position, rule in enumerate(rules):
+                value = quick_value_of(rule, members)
+                if value is not None and (first_id := first_ids[position].setdefault(value, id)) != id:
+                    groups.setdefault((position, value), [first_id]).append(id)
+    return sorted(Duplicates(rules[position].name, sorted(ids)) for (position, _), ids in groups.items())
+
+
+def _read_suspects(documents: Documents[Any], rules: list[UniqueRule]) -> Generator[Stored, None, None]:
+    """Yield each document that may be a duplicate once. Unless the writer knows them, that is the whole collection."""
+    backend = documents.database.backend
+    ids_by_rule = [backend.suspected_duplicates(rule.name) for rule in rules]
+    if None in ids_by_rule:
+        with backend.scan(None, documents.name, "", 0, None, False) as scan:
+            yield from scan.of(lambda stored: stored)
+        return
+    ids = list(dict.fromkeys(chain.from_iterable(filter(None, ids_by_rule))))
+    for start in range(0, len(ids), _LOAD_IDS_MAX):
+        (response,) = backend.ask([Load(tuple(ids[start : start + _LOAD_IDS_MAX]))])
+        yield from filter(documents.holds, filter(None, map(received, read_answer(response).results)))

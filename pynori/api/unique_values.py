@@ -6,7 +6,7 @@ a reservation is a hash of a `Value`, so its form must stay that of version 0.3.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any, NamedTuple
@@ -60,6 +60,24 @@ def value_of(rule: UniqueRule, members: Mapping[str, Any]) -> Value | None:
         is_number = type(value) in (int, Decimal) and abs(Decimal(value).adjusted()) < _EXPONENT_MAX
         parts.append(str(value.as_integer_ratio()) if is_number else repr(value))  # As fractions, 1 equals 1.0.
     return Value(rule, tuple(parts), tuple(spellings))
+
+
+def quick_value_of(rule: UniqueRule, members: Mapping[str, Any]) -> Hashable:
+    """As `value_of`, for the undecoded members of many documents. Results can be compared only under one rule.
+
+    Python compares numbers and most strings as a rule does, so they need no canonical form.
+    """
+    parts = []
+    for path in rule.paths:
+        value = _decode(members.get(path[0], b"null") if len(path) == 1 else _text_at(members, path))
+        kind = type(value)
+        if kind is str and (value[4:5] != "-" or moment_of(value) is None):
+            parts.append(folded(value) if rule.ignores_case else value)
+        elif kind is int or kind is Decimal:
+            parts.append(value)
+        else:
+            return None if value is None else value_of(rule, members)
+    return parts[0] if len(parts) == 1 else tuple(parts)
 
 
 def are_alike(rule: UniqueRule, first: Mapping[str, Any], second: Mapping[str, Any]) -> bool:

@@ -32,7 +32,7 @@ def upsert_in_database(
     model = documents.model
     if running_transactions.get() or not database.backend.takes_upserts:
         return None
-    database.declare()
+    database.declare(documents.name)
     ids = [database.backend.new_id(documents.prefix)] if key is None else documents.ids_for(key)
     if not all(map(str.isprintable, ids)):  # A put has the error for an id that cannot be encoded.
         return None

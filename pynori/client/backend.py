@@ -364,6 +364,9 @@ class ServerBackend(Backend):
     def unique_rules(self) -> list[UniqueRule]:
         return self._unique.read_rules()
 
+    def suspected_duplicates(self, rule_name: str) -> list[str] | None:
+        return self._unique.read_suspects(rule_name)
+
     def declare_rule(self, rule: UniqueRule) -> None:
         self._unique.declare(rule)
 

@@ -60,6 +60,16 @@ class UniqueWrites:
         indexes = self._backend.indexes()
         return UniqueState(rules_of(indexes), marks_of(index["Name"] for index in indexes), has_one_writer=False)
 
+    def read_suspects(self, rule_name: str) -> list[str] | None:
+        """Implement `Backend.suspected_duplicates`."""
+        call = Call("GET", database_path(self._database, "/unique/suspects", {"rule": rule_name}))
+        try:
+            reply, _ = self._router.send(call)
+        except RouteNotFound:
+            return None
+        ids: list[str] | None = reply.json()["Ids"] if reply.status == 200 else None
+        return ids
+
     def with_duties(self, attempt: Callable[[Duties], T]) -> T:
         """Call `attempt`, and again with new duties for as long as the node finds them outdated."""
         for wait_ms in _WAITS_MS:

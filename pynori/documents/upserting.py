@@ -55,13 +55,6 @@ def upserted_by(results: Sequence[CommandResult]) -> Upserted:
     return Upserted(results[position].id, results[position].change_vector, results[position - 1].payload.decode())
 
 
-def probe_of(rule: UniqueRule) -> Batch:
-    """Return a batch that is always refused. The reason is "unbuilt" if the writer cannot build the rule."""
-    batch = Batch()
-    add_owner_check(batch, msgspec.json.encode(_Condition(rule.for_writer())))
-    return batch
-
-
 @with_our_errors
 def _rule_for(request: UpsertRequest, rules: Iterable[UniqueRule]) -> UniqueRule:
     collection = key_of(request.collection)

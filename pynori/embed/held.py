@@ -467,6 +467,20 @@ class Held(Backend):
         except OSError:
             return True
 
+    def suspected_duplicates(self, rule_name: str) -> list[str] | None:
+        from pynori.documents.unique_reports import is_built, list_suspects, probe_of
+
+        rule = next((rule for rule in self.unique_rules() if rule.name == rule_name), None)
+        if rule is None:
+            return None
+        try:
+            self.execute(probe_of(rule))
+        except PynoriError as error:
+            if not is_built(error):
+                return None
+        with contextlib.closing(self.snapshot()) as snapshot:
+            return list_suspects(snapshot, rule) if rule in self.unique_rules() else None
+
     def declare_rule(self, rule: UniqueRule) -> None:
         declare(self, rule)
 

@@ -50,7 +50,7 @@ T = TypeVar("T")
 OF_BACKEND = frozenset((
     "checkpoint", "collections", "count", "delete_index", "head", "indexes", "last_etag", "new_ids", "parcel_after",
     "parcel_of_chunks", "put_indexes", "put_parcel", "read", "statistics", "back_up",
-    "release_moment", "end_precedence",
+    "release_moment", "end_precedence", "suspected_duplicates",
 ))  # fmt: skip
 OF_OPERATIONS = frozenset((
     "append_series", "back_up_to", "change_matching", "configuration", "configure", "counters", "delete_attachment",

@@ -516,6 +516,16 @@ class Joined(Backend):
     def unique_rules(self) -> list[UniqueRule]:
         return rules_of(self.indexes())
 
+    def suspected_duplicates(self, rule_name: str) -> list[str] | None:
+        kind: Any = list[str] | None
+        try:
+            ids: list[str] | None = self._call(kind, "suspected_duplicates", rule_name)
+        except InvalidArgument as error:
+            if "does not support 'suspected_duplicates'" not in error.message:
+                raise
+            return None
+        return ids
+
     def declare_rule(self, rule: UniqueRule) -> None:
         try:
             self._call(type(None), "declare_rule", rule)

@@ -1,6 +1,8 @@
 """The writer enforces unique rules for every client, and agrees with a model of them."""
 
+import asyncio
 import json
+import pickle
 import random
 import subprocess
 import sys
@@ -15,9 +17,13 @@ import pynori
 from pynori.api.document import members_of
 from pynori.api.unique_values import value_of
 from pynori.client.http import HttpClient, RequestFailed
+from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.unique_rules import UniqueRule
 from pynori.embed.definitions import save_definitions
+from pynori.embed.store import open_store
 from pynori.errors import DuplicateValue, InvalidArgument
+from pynori.runtime.time.clock import SystemClock
+from pynori.server.parts.unique_rules import DatabaseUniqueRules
 from tests.waiting import wait_until
 
 USERS = {"@metadata": {"@collection": "Users"}}
@@ -127,6 +133,19 @@ def test_the_writer_and_the_client_agree_on_equal_values(memory, options):
     assert 20 < len(owners) < len(SCALARS) - 10
 
 
+@pytest.mark.parametrize("options", [{}, {"ignores_case": True}, {"time_paths": frozenset({("v",)})}])
+@pytest.mark.parametrize("paths", [(("v",),), (("box", "v"), ("v",))])
+def test_duplicates_are_the_documents_with_equal_values(memory, options, paths):
+    rule = UniqueRule("Rows", paths, **options)
+    groups = {}
+    for number, scalar in enumerate([*SCALARS, "[]", "{}"] * 2):
+        body = f'{{"v":{scalar},"box":{{"v":1}},"@metadata":{{"@collection":"Rows"}}}}'.encode()
+        groups.setdefault(value_of(rule, members_of(body)), []).append(memory.put(f"rows/{number:03}", body).id)
+    del groups[None]
+    memory.backend.declare_rule(rule)
+    assert [group.ids for group in memory.collection("Rows").duplicates()] == sorted(groups.values())
+
+
 @pytest.mark.parametrize("seed", range(3))
 def test_random_batches_are_refused_exactly_if_they_leave_a_duplicate(tmp_path, seed):
     rand = random.Random(seed)
@@ -222,3 +241,85 @@ def test_an_import_into_a_folder_obeys_its_schema_and_a_rule_that_no_writer_has_
     assert "3 rows rejected" in ended.stdout + ended.stderr
     with pynori.open(folder) as db:
         assert [user["email"] for user in db.collection("Users")] == ["ada", "bob"]
+
+
+def test_a_failed_declaration_stops_only_the_writes_of_its_collection(db):
+    db.put("items/1", {"sku": 1})
+    db.put_index("Unique/Items/sku", "from d in docs.Items select new { d.sku }")
+    items = db.collection("Items", unique=["sku"])
+    users = db.collection("Users", unique=["email"])
+    id = users.put({"email": "ada"})
+    assert users.upsert({"email": "ada"}, on="email") == id
+    db.update(id, n=1)
+    assert users.increment(id, n=1)["n"] == 2
+    for write in (
+        lambda: items.put({"sku": 1}),
+        lambda: items.put_many([{"sku": 1}]),
+        lambda: items.increment(1, sku=1),
+        lambda: items.upsert({"sku": 1}, on="sku"),
+        lambda: db.update("items/1", sku=2),
+    ):
+        with pytest.raises(InvalidArgument, match="index name"):
+            write()
+    db.delete_index("Unique/Items/sku")
+    with pytest.raises(DuplicateValue):
+        items.put({"sku": 1})
+
+
+def test_a_pickle_of_the_last_release_keeps_its_pending_declaration(tmp_path):
+    options = "cpynori.api.options\nOptions\n(tR"
+    connected = f"cpynori.api.backend\n_reconnected\n(V{tmp_path}\n{options}(l(VUsers\n(Vemail\nttatR"
+    users = pickle.loads(f"cpynori.api.collection\ncollection_of\n({connected}VUsers\ntR.".encode())
+    with closing(users.documents.database), pytest.raises(DuplicateValue):
+        users.put_many([{"email": "ada"}] * 2)
+
+
+def test_health_reports_a_rule_until_it_is_built_or_deleted(tmp_path, monkeypatch):
+    monkeypatch.setattr("pynori.server.parts.unique_rules._PROBE_INTERVAL_MS", 10)
+    with pynori.open(tmp_path) as db:
+        db.collection("Users").put_many({"email": f"user-{number}-", "text": "x" * 500} for number in range(500))
+    data = tmp_path / "data.pynori"
+    offset = data.read_bytes().index(b"user-250-")
+
+    def overwrite(text):
+        with data.open("r+b") as file:
+            file.seek(offset)
+            file.write(text)
+
+    overwrite(b"USER")
+    rules = [UniqueRule("Users", (("email",),)), UniqueRule("Items", (("sku",),))]
+    record = {"Indexes": {rule.name: rule.definition() for rule in rules}}
+
+    async def steps():
+        database = Database(open_store(tmp_path, False, None), tmp_path, "db", DatabaseOptions(), SystemClock())
+        part = DatabaseUniqueRules(database, record, None)
+        try:
+            await asyncio.to_thread(wait_until, lambda: part._unbuilt)
+            (problem,) = part.problems()
+            assert problem.key == "unique-rule/Unique/Users/email" and "page" in problem.text
+            assert await part.suspected_duplicates(rules[0].name) is None
+            part.follow({})
+            assert part.problems() == []
+            part.follow(record)
+            await asyncio.to_thread(wait_until, lambda: part._unbuilt)
+            overwrite(b"user")
+            await asyncio.to_thread(wait_until, lambda: not part._unbuilt)
+        finally:
+            await part.close()
+            await database.close()
+
+    asyncio.run(steps())
+
+
+def test_duplicates_are_listed_without_a_scan_unless_they_are_many(db, monkeypatch):
+    ids = [f"Rows/Äİ{number:03}" for number in range(400)]
+    with db.batch() as batch:
+        for number, id in enumerate(ids):
+            db.collection("Rows").put({"n": max(number, 299)}, id=id, batch=batch)
+    rows = db.collection("Rows", unique=["n"])
+    with monkeypatch.context() as patch:
+        patch.setattr(db.backend, "scan", None)
+        assert rows.duplicates() == [("Unique/Rows/n", ids[:300])]
+    monkeypatch.setattr("pynori.documents.unique_reports._SUSPECTS_MAX", 299)
+    assert db.backend.suspected_duplicates("Unique/Rows/n") is None
+    assert rows.duplicates() == [("Unique/Rows/n", ids[:300])]

@@ -114,6 +114,7 @@ def unique_values_and_edits(caller):
     upsert = {"Collection": "Logins", "Paths": [["Name"]], "Id": own_name(), "Document": login}
     assert caller.get("docs", id=id)["Results"][0]["Count"] == 2
     assert eventually(lambda: caller.call("POST", "bulk_docs/upsert", upsert)["Id"]) == id
+    assert not caller.get("unique/suspects", rule=UNIQUE_RULE.name)["Ids"]
     wanted = {"Rule": UNIQUE_RULE.name, "Values": [[id]]}
     (owner,) = eventually(lambda: caller.call("POST", "unique/owners", wanted)["Results"])
     assert owner["Count"] == 2

@@ -375,3 +375,42 @@ cdef list marked_ids(Snapshot* view, const BlittableValue* rule, const Cursor* m
     if code != OK and code != E_NOT_FOUND:
         raise snapshot_exception(view, code)
     return ids
+
+
+def suspected_ids(DocumentSnapshot snapshot not None, bytes rule_json not None, Py_ssize_t count_max):
+    """Return the ids of the documents whose entries share a hash, or None if there are more such entries."""
+    cdef bytes encoded = blittable_bytes(rule_json)
+    cdef BlittableValue rule = root_of(encoded, len(encoded))
+    cdef list ids = []
+    cdef Snapshot view
+    cdef EntryKey key
+    cdef Cursor marks
+    cdef int code
+    entry_key_start(&key, &rule, NULL)
+    key.kind = ENTRY_MARK
+    snapshot.enter()
+    try:
+        snapshot_view(&snapshot.snapshot, &view)
+        code = seek_within(&marks, &view.tables.database, &key, KIND_KEY_SIZE)
+        while code == OK and len(ids) <= count_max:
+            code = entry_keys_append(&view, &marks, ids, count_max)
+            code = code or stay_within(cursor_next(&marks), &marks, &key, KIND_KEY_SIZE)
+        if code != OK and code != E_NOT_FOUND:
+            raise snapshot_exception(&view, code)
+    finally:
+        snapshot.leave()
+    return ids if len(ids) <= count_max else None
+
+
+cdef int entry_keys_append(Snapshot* view, const Cursor* mark, list ids, Py_ssize_t count_max) except -1:
+    """Append the lower-case ids in the entries of a mark, without reading their documents. Return an error code."""
+    cdef EntryKey key
+    cdef Cursor cursor
+    memset(&key, 0, VALUE_KEY_SIZE)
+    memcpy(&key, mark.key, min(mark.key_size, <size_t>VALUE_KEY_SIZE))
+    key.kind = ENTRY_OF_DOCUMENT
+    cdef int code = seek_within(&cursor, &view.tables.database, &key, VALUE_KEY_SIZE)
+    while code == OK and len(ids) <= count_max:
+        ids.append((<const char*>cursor.key)[VALUE_KEY_SIZE:cursor.key_size].decode())
+        code = stay_within(cursor_next(&cursor), &cursor, &key, VALUE_KEY_SIZE)
+    return OK if code == E_NOT_FOUND else code

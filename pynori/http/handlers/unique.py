@@ -47,6 +47,11 @@ def get(request: Request) -> Response:
     return json_response(request.open_database().unique.state())
 
 
+async def suspects(request: Request) -> Response:
+    """Return `Ids` among which are all duplicates under a unique `rule`, or null if only a scan can tell."""
+    return json_response({"Ids": await request.open_database().unique.suspected_duplicates(request.required("rule"))})
+
+
 def check_marks(request: Request) -> None:
     """Refuse a batch of the Python client if it has not reserved its values under a rule that needs that."""
     if not request.query_text or UNIQUE_KEY not in request.query:

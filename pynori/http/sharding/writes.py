@@ -243,5 +243,6 @@ RULES: Rules = {
     "GET /operations/state": _OPERATION,
     "POST /timeseries": by_id("docid"),
     "GET /unique": ANY_SHARD,
+    "GET /unique/suspects": ANY_SHARD,
     "POST /unique/owners": ANY_SHARD,
 }

@@ -6,6 +6,7 @@ other shards have committed.
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import closing, suppress
 
 import msgspec
@@ -17,6 +18,7 @@ from pynori.cluster.model.records import instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.time_rules import EXPIRATION
+from pynori.documents.unique_reports import is_built, list_suspects, probe_of
 from pynori.documents.unique_rules import UniqueRule, UniqueState, marks_of, rules_of
 from pynori.errors import PynoriError, with_our_errors
 from pynori.parts import expiration
@@ -25,6 +27,8 @@ from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
 
 _ADVICE = "List all of them with Collection.duplicates() in Python, and change or delete the extra documents."
+_UNBUILT_ADVICE = "Remove the cause, or delete the index that has the name of the rule."
+_PROBE_INTERVAL_MS = 5_000  # while a rule is not built. The writer decides whether a probe leads to a new attempt.
 
 
 class DatabaseUniqueRules(Part):
@@ -48,14 +52,40 @@ class DatabaseUniqueRules(Part):
             return
         self._database.enforce_unique(enforced)
         self._enforced = enforced
+        self._unbuilt: dict[UniqueRule, str] = {}  # with the message of the writer
         self._collections = CollectionFilter({key_of(rule.collection) for rule in enforced})
         if enforced:
-            self._tasks.start(f"unique rules of {self._database.name}", self._adopt())
+            self._tasks.start(f"unique rules of {self._database.name}", self._adopt(enforced, self._unbuilt))
 
-    async def _adopt(self) -> None:
-        """Have the writer read the documents of a new rule now, so that duplicates are reported without a write."""
-        with suppress(PynoriError):  # The next write tries again, and gets the error.
-            await self._database.finish_writes()
+    async def _adopt(self, rules: list[UniqueRule], unbuilt: dict[UniqueRule, str]) -> None:
+        """Have the writer build new rules now, so that duplicates and failures are reported without a write."""
+        while rules is self._enforced:
+            for rule in rules:
+                await self._probe(rule, unbuilt)
+            if not unbuilt:
+                return
+            await asyncio.sleep(_PROBE_INTERVAL_MS / 1_000)
+
+    async def _probe(self, rule: UniqueRule, unbuilt: dict[UniqueRule, str]) -> bool:
+        """Return whether a rule is built, and note that in `unbuilt`."""
+        try:
+            await self._database.submit_here(probe_of(rule))
+        except PynoriError as error:
+            if is_built(error):
+                unbuilt.pop(rule, None)
+                return True
+            if is_built(error) is not None:  # A database reports its own failure.
+                unbuilt[rule] = error.message
+        return False
+
+    async def suspected_duplicates(self, rule_name: str) -> list[str] | None:
+        """Return ids among which are all duplicates under a rule, or None if only a scan can tell."""
+        rules = self._enforced or []
+        rule = next((rule for rule in rules if rule.name == rule_name), None)
+        if rule is None or self._database.neighbours is not None or not await self._probe(rule, self._unbuilt):
+            return None
+        with closing(self._database.snapshot()) as snapshot:
+            return await asyncio.to_thread(list_suspects, snapshot, rule) if rules is self._enforced else None
 
     @property
     def has_one_writer(self) -> bool:
@@ -76,9 +106,10 @@ class DatabaseUniqueRules(Part):
         return bool(self._enforced) and self._collections.size_bytes(batch) > 0
 
     def problems(self) -> list[Problem]:
+        problems = [Problem(f"unique-rule/{rule.name}", text, _UNBUILT_ADVICE) for rule, text in self._unbuilt.items()]
         with suppress(PynoriError):  # A database reports its own failure.
-            return [problem for rule in self._enforced or () if (problem := self._problem_of(rule)) is not None]
-        return []
+            problems += filter(None, map(self._problem_of, self._enforced or ()))
+        return problems
 
     @with_our_errors
     def _problem_of(self, rule: UniqueRule) -> Problem | None:
