@@ -64,7 +64,7 @@ def test_version_is_the_packages_version() -> None:
     """The version that the program tells is the one that it is installed under."""
     from pathlib import Path
 
-    text = (Path(__file__).resolve().parent.parent / "pyproject.toml").read_text()
+    text = (Path(__file__).resolve().parents[2] / "pyproject.toml").read_text()
     assert f'version = "{__version__}"' in text
 
 
