@@ -279,16 +279,25 @@ class Collection(Generic[T]):
             members[METADATA] = {**members.get(METADATA, {}), "@expires": wire_time(due)}
         return members
 
-    def _put(self, value: Any, members: Members | bytes, id: str, expected: str | None, batch: Batch | None) -> str:
+    def _put(
+        self,
+        value: Any,
+        members: Members | bytes,
+        id: str,
+        expected: str | None,
+        batch: Batch | None,
+        unused_id: str = "",
+    ) -> str:
         """Write a value under `id`, or add the put to `batch`, and return the final id.
 
         An id that ends with a slash is a prefix, for which a new id is generated. If that one is in use, the next is
-        tried.
+        tried. `unused_id` was generated earlier, and is tried first.
         """
         database, is_new = self._database, id.endswith("/")
         tries_left = limits.UPDATE_TRIES_MAX
         while True:
-            whole_id = database.backend.new_id(id, batch) if is_new else id
+            whole_id = (unused_id or database.backend.new_id(id, batch)) if is_new else id
+            unused_id = ""
             body = self.documents.body_for(value, members, whole_id)
             command = Command(whole_id, body, expected or "" if is_new else expected, False, is_new)
             if batch is not None:
@@ -337,14 +346,20 @@ class Collection(Generic[T]):
         wanted = rule_of(self.documents, on)
         members = self._members(value, ttl)
         key = self.documents.given_key(value, None)
-        if (id := upsert_in_database(self.documents, wanted, value, members, key)) is not None:
-            return id
+        prefix = self.documents.prefix
+        new_id = ""
+        if self._database.backend.takes_upserts and not running_transactions.get():
+            new_id = self._database.backend.new_id(prefix) if key is None else ""
+            if (id := upsert_in_database(self.documents, wanted, value, members, key, new_id)) is not None:
+                return id
         rules = rules_on(wanted, self._database.unique_rules(self.name))
         if not rules:
             raise InvalidArgument(
                 f"upsert() needs a unique field, got {on!r}. Pass unique=[{on!r}] to db.collection()."
             )
         upsert = Upsert(self.documents, rules[0], value, members)
+        if new_id:
+            return upsert.run(lambda: self._put(value, members, prefix, None, None, new_id))
         return upsert.run(lambda: self._put_by_key(value, members, key, None))
 
     def duplicates(self) -> list[Duplicates]:

@@ -15,7 +15,6 @@ from typing import Any
 import msgspec
 
 from pynori.api.backend import Command, Transaction
-from pynori.api.connected import running_transactions
 from pynori.api.document import Members, body_of, members_of
 from pynori.api.documents import Documents
 from pynori.api.models import Key
@@ -25,15 +24,16 @@ from pynori.errors import ConcurrencyError, DuplicateValue
 
 
 def upsert_in_database(
-    documents: Documents[Any], rule: UniqueRule, value: Any, members: Members, key: Key | None
+    documents: Documents[Any], rule: UniqueRule, value: Any, members: Members, key: Key | None, new_id: str
 ) -> str | None:
-    """Leave an upsert to the database, and return the id. None means that nothing was written."""
+    """Leave an upsert to the database, and return the id. None means that nothing was written.
+
+    A new document gets its `key` or, without one, `new_id`.
+    """
     database = documents.database
     model = documents.model
-    if running_transactions.get() or not database.backend.takes_upserts:
-        return None
     database.declare(documents.name)
-    ids = [database.backend.new_id(documents.prefix)] if key is None else documents.ids_for(key)
+    ids = [new_id] if key is None else documents.ids_for(key)
     if not all(map(str.isprintable, ids)):  # A put has the error for an id that cannot be encoded.
         return None
     free_id = ids[-1] if key is None or len(ids) > 1 else ""

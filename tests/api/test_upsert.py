@@ -145,3 +145,13 @@ def test_a_malformed_upsert_is_refused(server, url, fault):
         with pytest.raises(RequestFailed) as refusal:
             client.call("POST", f"/databases/{db.name}/bulk_docs/upsert", body)
     assert refusal.value.status == 400
+
+
+def test_a_declined_upsert_skips_no_id_and_replaces_no_stranger(db, monkeypatch):
+    users = db.collection("Users", unique=["email"])
+    with monkeypatch.context() as patch:
+        patch.setattr(db.backend, "upsert", lambda request: None)
+        assert users.upsert({"email": "ada"}, on="email") == "users/1-A"
+    db.put("users/2-A", {"email": "bob"})
+    users.upsert({"email": "eve"}, on="email")
+    assert [user["email"] for user in users] == ["ada", "bob", "eve"]
