@@ -26,6 +26,7 @@ from pynori.api.document import METADATA, Document, body_of, stored_members
 from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument, Stored, Written
 from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
+from pynori.api.unpickling import reconnect
 from pynori.documents.wire import ChangePage, SeriesArrays
 from pynori.errors import (
     ConcurrencyError,
@@ -47,7 +48,7 @@ if TYPE_CHECKING:
     from pynori.documents.edits import Edit
     from pynori.documents.guards import Guards, PrecedenceRequest
     from pynori.documents.statistics import DatabaseStatistics
-    from pynori.documents.unique_rules import UniqueRule
+    from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
 
 T = TypeVar("T")
 HANDED_OVER = "the batch is already committed. Start a new batch."
@@ -396,6 +397,15 @@ class Backend(ABC):
         """Have the writer carry out an edit exactly once. Return None if it is declined, and nothing is written."""
         return None
 
+    @property
+    def takes_upserts(self) -> bool:
+        """Whether it is worth calling `upsert`."""
+        return self.takes_edits
+
+    def upsert(self, request: UpsertRequest) -> Upserted | None:
+        """Have the database carry out an upsert exactly once. Return None if it is declined, and nothing is written."""
+        return None
+
     def new_write_id(self) -> str | None:
         """Return a `@write-id`, if the writes of this backend have one."""
         return None
@@ -536,6 +546,10 @@ class Backend(ABC):
     def unique_rules(self) -> list[UniqueRule]:
         """Return the unique rules that are declared now. Every write of the backend keeps their values unique."""
 
+    def suspected_duplicates(self, rule_name: str) -> list[str] | None:
+        """Return ids among which are all duplicates under a rule, or None if the database cannot narrow them down."""
+        return None
+
     @abstractmethod
     def declare_rule(self, rule: UniqueRule) -> None: ...
 
@@ -569,3 +583,6 @@ def incremented(stored: Stored, amounts: Amounts) -> bytes:
 
 class LoadResponse(msgspec.Struct, rename="pascal"):
     results: list[msgspec.Raw]
+
+
+_reconnected = reconnect  # the name in the pickles of version 0.3.0

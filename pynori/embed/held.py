@@ -40,15 +40,16 @@ from pynori.api.backend import Backend, Command, Edited, Load, Query, Question, 
 from pynori.api.options import Options
 from pynori.api.snapshot import sizes
 from pynori.api.unique import declare
-from pynori.documents.edits import Edit
+from pynori.documents.edits import Edit, EditDeclined
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
-from pynori.documents.unique_rules import UniqueRule, encode_rules
+from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest, encode_rules
 from pynori.documents.watching import changes_after
 from pynori.documents.wire import UNIQUE_PREFIX, ChangePage
 from pynori.embed.edits import EmbeddedEditor
 from pynori.embed.ids import NewIds
 from pynori.embed.operations import HeldOperations
 from pynori.embed.startup import many_imports
+from pynori.embed.steps import result_of
 from pynori.embed.store import CONFIGURATION, DEFINITIONS, MEMORY
 from pynori.errors import (
     ConcurrencyError,
@@ -336,6 +337,20 @@ class Held(Backend):
     def edit(self, edit: Edit) -> Edited | None:
         return EmbeddedEditor(self._answer, self._execute_in_turn).run_now(edit)
 
+    def upsert(self, request: UpsertRequest, mark: Callable[[Batch, str], None] | None = None) -> Upserted | None:
+        """Implement `Backend.upsert`. `mark` may add commands to the batch of each attempt, given the id of its put."""
+        from pynori.documents.upserting import run_upsert
+
+        async def write(batch: Batch, id: str) -> list[CommandResult]:
+            if mark is not None:
+                mark(batch, id)
+            return self._execute_in_turn(batch)
+
+        try:
+            return result_of(run_upsert(request, self.unique_rules(), self.read, write))
+        except EditDeclined:
+            return None
+
     def _answer(self, body: bytes) -> bytes:
         return self.ask([Query(body)])[0]
 
@@ -451,6 +466,20 @@ class Held(Backend):
             return self._directory.parent.name == "Databases"  # a server keeps the definitions elsewhere
         except OSError:
             return True
+
+    def suspected_duplicates(self, rule_name: str) -> list[str] | None:
+        from pynori.documents.unique_reports import is_built, list_suspects, probe_of
+
+        rule = next((rule for rule in self.unique_rules() if rule.name == rule_name), None)
+        if rule is None:
+            return None
+        try:
+            self.execute(probe_of(rule))
+        except PynoriError as error:
+            if not is_built(error):
+                return None
+        with contextlib.closing(self.snapshot()) as snapshot:
+            return list_suspects(snapshot, rule) if rule in self.unique_rules() else None
 
     def declare_rule(self, rule: UniqueRule) -> None:
         declare(self, rule)

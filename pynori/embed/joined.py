@@ -35,7 +35,7 @@ from pynori.api.unique import declare
 from pynori.documents.edits import Edit
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.statistics import DatabaseStatistics
-from pynori.documents.unique_rules import UniqueRule, rules_of
+from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest, rules_of
 from pynori.documents.wire import ChangePage
 from pynori.embed.channel import SOCKET, VERSION, Channel
 from pynori.embed.held import CLOSED, Held
@@ -283,6 +283,21 @@ class Joined(Backend):
     def edit(self, edit: Edit) -> Edited | None:
         return None if self._held is None else self._held.edit(edit)
 
+    @property
+    def takes_upserts(self) -> bool:
+        return True
+
+    def upsert(self, request: UpsertRequest) -> Upserted | None:
+        if self._held is not None:
+            return self._held.upsert(request)
+        try:
+            response = self._once("upsert", msgspec.json.encode(request))
+        except InvalidArgument as error:
+            if "does not support 'upsert'" not in error.message:
+                raise
+            return None
+        return None if response == b"null" else msgspec.json.decode(response, type=Upserted)
+
     def _commit(self, commands: list[Command], transaction: Transaction) -> Any:
         try:
             return self._once("commit", commands, transaction.checks, transaction.guards, more_ms=self.timeout_ms)
@@ -500,6 +515,16 @@ class Joined(Backend):
 
     def unique_rules(self) -> list[UniqueRule]:
         return rules_of(self.indexes())
+
+    def suspected_duplicates(self, rule_name: str) -> list[str] | None:
+        kind: Any = list[str] | None
+        try:
+            ids: list[str] | None = self._call(kind, "suspected_duplicates", rule_name)
+        except InvalidArgument as error:
+            if "does not support 'suspected_duplicates'" not in error.message:
+                raise
+            return None
+        return ids
 
     def declare_rule(self, rule: UniqueRule) -> None:
         try:

@@ -78,6 +78,7 @@ from pynori.http.handlers import (
     topology,
     transactions,
     unique,
+    upserts,
     workers,
 )
 from pynori.http.sharding import administration as sharding
@@ -282,6 +283,7 @@ _ROWS: tuple[Route, ...] = (
     Route("POST", "/databases/{db}/bulk_docs/outcome", request_ids.outcome, WRITE),
     Route("DELETE", "/databases/{db}/bulk_docs/precedence", transactions.end_precedence, WRITE),
     Route("POST", "/databases/{db}/bulk_docs/precedence", transactions.give_precedence, WRITE),
+    raw("POST", "/databases/{db}/bulk_docs/upsert", upserts.post, WRITE, "batch"),
     Route("POST", "/databases/{db}/bulk_insert", bulk_insert.post, WRITE, Body.STREAM, operation="bulk_insert"),
     Route("GET", "/databases/{db}/changes", changes.connect, READ),
     Route("GET", "/databases/{db}/changes/page", items.changes, READ),
@@ -414,6 +416,7 @@ _ROWS: tuple[Route, ...] = (
     Route("GET", "/databases/{db}/timeseries/stats", series.statistics, READ, operation="timeseries"),
     Route("GET", "/databases/{db}/unique", unique.get, READ),
     Route("POST", "/databases/{db}/unique/owners", unique.owners, WRITE),
+    Route("GET", "/databases/{db}/unique/suspects", unique.suspects, READ),
     Route("GET", "/debug/is-loaded", diagnostics.is_loaded, READ),
     Route("GET", "/debug/routes", monitoring.routes, READ),
     Route("GET", "/debug/sharding/find/bucket", sharding.find_bucket, READ),

@@ -95,12 +95,33 @@ cdef UserTxn* sink_take(Sink* sink) noexcept nogil:
     return oldest
 
 
+# Python knows refusals only by these names. Each number is defined beside the command that gives it.
+cdef dict REFUSAL_NAMES = {
+    REFUSAL_NO_DOCUMENT: "no_document",
+    REFUSAL_COUNTER_OVERFLOW: "counter_overflow",
+    REFUSAL_NO_ATTACHMENT: "no_attachment",
+    REFUSAL_COUNTER_MOVED: "counter_moved",
+    REFUSAL_NO_REVISION: "no_revision",
+    REFUSAL_UNIQUE: "unique",
+    REFUSAL_DECLINED: "declined",
+    REFUSAL_NO_MATCH: "no_match",
+    REFUSAL_AFTER_TAKING: "after_taking",
+    REFUSAL_OUTDATED: "outdated",
+    REFUSAL_UNBUILT: "unbuilt",
+}
+
+
+def refusal_name(error):
+    """Return the name of the reason for which the writer has raised an exception, or "" if it has given none."""
+    return REFUSAL_NAMES.get(getattr(error, "refusal", 0), "")
+
+
 cdef object user_exception(const UserTxn* user):
     """Return the exception for a user transaction that has failed."""
     exception = command_exception(&user.failure, user.commands, user.commands_size)
     if is_unique_refusal(&user.failure):
         exception.unique_refusal = user.results.data[:user.results.size]
-    elif is_edit_refusal(&user.failure):
+    elif is_edit_refusal(&user.failure) or is_rule_refusal(&user.failure):
         exception.refusal = user.failure.detail.offset
     return exception
 
