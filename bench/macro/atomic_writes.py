@@ -1,4 +1,4 @@
-"""Unique puts, updates, increments and claims through `pynori.open`, beside PostgreSQL with JSONB.
+"""Unique puts, upserts, updates, claims and pages through `pynori.open`, beside PostgreSQL with JSONB.
 
     python bench/macro/atomic_writes.py [--calls 1000] [--rounds 5]
 
@@ -36,16 +36,26 @@ class Workload(NamedTuple):
 WORKLOADS = {
     "put": Workload("put"),
     "put with a unique field": Workload("put_unique"),
+    "upsert of an existing document": Workload("upsert"),
     "update of a field": Workload("update"),
     "increment": Workload("increment"),
     "claim": Workload("claim"),
     "claim, eight workers": Workload("claim", caller_count=8),
     "update of 1,000 by condition": Workload("update_group", weight=50),
+    "sorted page of 20, with its total": Workload("read_page", weight=2),
 }
 
 
 def members() -> list[dict[str, Any]]:
     return [new_user() | {"group": number % GROUP_COUNT} for number in range(USER_COUNT)]
+
+
+def items() -> list[dict[str, Any]]:
+    return [{"name": f"Item {number}", "group": number % GROUP_COUNT, "price": number} for number in range(USER_COUNT)]
+
+
+def returning_user(number: int) -> dict[str, Any]:
+    return new_user() | {"email": f"regular{number % 100}@example.com"}
 
 
 def new_jobs(count: int) -> list[dict[str, Any]]:
@@ -58,10 +68,12 @@ class PynoriCalls:
         self._visitors = connection.db.collection("Visitors")
         self._accounts = connection.db.collection("Accounts", unique=["email"])
         self._members = connection.db.collection("Members")
+        self._items = connection.db.collection("Items")
         self._jobs = connection.db.collection("Jobs")
 
     def set_up(self) -> None:
         self._members.put_many(members())
+        self._items.put_many(items())
 
     def add_jobs(self, count: int) -> None:
         self._jobs.put_many(new_jobs(count))
@@ -71,6 +83,14 @@ class PynoriCalls:
 
     def put_unique(self, number: int) -> None:
         self._accounts.put(new_user())
+
+    def upsert(self, number: int) -> None:
+        self._accounts.upsert(returning_user(number), on="email")
+
+    def read_page(self, number: int) -> None:
+        fields = self._items.fields
+        page = self._items.where(fields.group == number % GROUP_COUNT).order_by(-fields.price).limit(20).all()
+        assert (len(page), page.total) == (20, USER_COUNT // GROUP_COUNT)
 
     def update(self, number: int) -> None:
         assert self._users.update(number % USER_COUNT, age=number)["age"] == number
@@ -92,13 +112,15 @@ class PostgresCalls:
         self._execute = connection.connection.execute
 
     def set_up(self) -> None:
-        for table in ("visitors", "accounts", "members", "jobs"):
+        for table in ("visitors", "accounts", "members", "jobs", "items"):
             self._execute(f"create table {table} (id serial primary key, body jsonb)")
         self._execute("drop index users_expr_idx")
         self._execute("create unique index on accounts ((body->>'email'))")
         self._execute("create index on members (((body->>'group')::int))")
         self._execute("create index on jobs ((body->>'state'), ((body->>'created')::int))")
+        self._execute("create index on items (((body->>'group')::int), ((body->>'price')::int))")
         self._fill("members", members())
+        self._fill("items", items())
 
     def _fill(self, table: str, bodies: list[dict[str, Any]]) -> None:
         self._execute(f"insert into {table} (body) select jsonb_array_elements(%s::jsonb)", (json.dumps(bodies),))
@@ -112,6 +134,17 @@ class PostgresCalls:
 
     def put_unique(self, number: int) -> None:
         self._execute("insert into accounts (body) values (%s) returning id", (json.dumps(new_user()),)).fetchone()
+
+    def upsert(self, number: int) -> None:
+        replace = "on conflict ((body->>'email')) do update set body = excluded.body"
+        statement = f"insert into accounts (body) values (%s) {replace} returning id"
+        self._execute(statement, (json.dumps(returning_user(number)),)).fetchone()
+
+    def read_page(self, number: int) -> None:
+        matches = "from items where (body->>'group')::int = %(group)s"
+        statement = f"select body, (select count(*) {matches}) {matches} order by (body->>'price')::int desc limit 20"
+        page = self._execute(statement, {"group": number % GROUP_COUNT}).fetchall()
+        assert (len(page), page[0][1]) == (20, USER_COUNT // GROUP_COUNT)
 
     def update(self, number: int) -> None:
         statement = "update users set body = body || %s::jsonb where id = %s returning body"
@@ -170,8 +203,9 @@ def main() -> None:
         for first, *_ in callers.values():
             first.set_up()
             first.add_jobs(1)
-            first.claim(0)  # These two build the automatic indexes.
+            first.claim(0)  # These three build the automatic indexes.
             first.update_group(0)
+            first.read_page(0)
         for _, title, store in itertools.product(range(arguments.rounds), WORKLOADS, callers):
             costs[title, store].append(measure(store, callers[store], WORKLOADS[title], arguments.calls))
     print(f"| call | {' | '.join(store.name for store in callers)} |")

@@ -272,6 +272,7 @@ class Backend(ABC):
     def __init__(self, timeout_ms: int) -> None:
         self.timeout_ms = timeout_ms  # the `timeout` with which the database was opened
         self.guards_queries = False  # as the last stamp has shown (`query_guards.py`)
+        self.takes_filters = True  # until the database has refused one (`querying/lookups.py`)
         self._turns = _Turns()
 
     @abstractmethod
@@ -342,10 +343,10 @@ class Backend(ABC):
         """
         return self.ask_latest(query) if is_latest else self.ask([query])[0], ""
 
-    def ask_all_stamped(self, questions: Sequence[Question]) -> list[tuple[bytes, str]]:
-        """As `ask_stamped` with `is_latest`, for several questions. The stamp of a load is ""."""
+    def ask_all_stamped(self, questions: Sequence[Question], is_latest: bool = True) -> list[tuple[bytes, str]]:
+        """As `ask_stamped`, for several questions. The stamp of a load is ""."""
         return [
-            self.ask_stamped(question, True) if isinstance(question, Query) else (self.ask_latest(question), "")
+            self.ask_stamped(question, is_latest) if isinstance(question, Query) else (self.ask_latest(question), "")
             for question in questions
         ]
 

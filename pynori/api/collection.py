@@ -428,6 +428,9 @@ class Collection(Generic[T]):
         """
         fields = {name: self.model.field(name) for name in amounts}
         check_amounts(self.model, amounts)
+        kinds = {shapes.sole(field.kind) for field in fields.values()}
+        if Decimal in kinds and Any not in kinds and {"id", "Id"}.isdisjoint(amounts):
+            return self.update(id, {name: self.fields[name] + amount for name, amount in amounts.items()})
         steps = [(each.name, amounts[name], each.default and each.default()) for name, each in fields.items()]
         if (
             not all(map(self.model.is_plain, fields))

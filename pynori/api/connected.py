@@ -383,6 +383,10 @@ class Connected(Locked):
         self.declare(collection)
         return [rule for rule in self.backend.unique_rules() if folded(rule.collection) == folded(collection)]
 
+    @property
+    def is_known_to_expire(self) -> bool:
+        return self._expires
+
     def expires(self) -> bool:
         """Return whether expiration is enabled. Only a positive result is cached."""
         return self._expires or self._look_up_expiration()

@@ -216,11 +216,15 @@ class ServerBackend(Backend):
             raise
         return _body_of(reply), reply.fields.get(STAMP_FIELD.lower(), "")
 
-    def ask_all_stamped(self, questions: Sequence[Question]) -> list[tuple[bytes, str]]:
+    def ask_all_stamped(self, questions: Sequence[Question], is_latest: bool = True) -> list[tuple[bytes, str]]:
         if len(questions) == 1:
-            return super().ask_all_stamped(questions)
+            return super().ask_all_stamped(questions, is_latest)
         multi_get = self._multi_get(list(map(self._call_for, questions)), {"Headers": {STAMP_FIELD: "true"}})
-        replies = _inner_replies(self.router.send(multi_get, fields=self._confirming)[0])
+        confirming = self._confirming_for(is_latest)
+        response, _ = self.router.send(multi_get, is_balanced=not (is_latest or confirming), fields=confirming)
+        if response.status == 404:
+            raise RouteNotFound("a proxy does not pass /multi_get")
+        replies = _inner_replies(response)
         return [(_body_of(reply), reply.fields.get(STAMP_FIELD.lower(), "")) for reply in replies]
 
     def loses_stamps(self) -> bool:
@@ -393,18 +397,15 @@ class ServerBackend(Backend):
     def _write_cluster_wide(
         self, given: Sequence[Command], checks: dict[str, str], marks: str, guards: Guards | None
     ) -> list[ReceivedResult]:
-        """Write by consensus. If the cluster has a node older than version 0.4.0, fall back to `guarded_writes`."""
+        """Write by consensus. If the cluster has a node older than version 0.4.0, fall back to `old_servers`."""
         from pynori.client import cluster_wide
 
         commands = list(map(self._with_numbered_id, given))
         if (results := cluster_wide.write(self.router, self.name, commands, checks, marks, guards)) is not None:
             return results
-        from pynori.client import guarded_writes
+        from pynori.client import old_servers
 
-        if guards is not None:  # The older kind of transaction cannot carry them, so they are checked just before it.
-            writes.write(self.router, self.name, [], {}, marks, guards)
-        write = guarded_writes.write if commands else writes.write
-        return write(self.router, self.name, commands, checks, marks)
+        return old_servers.write_cluster_wide(self.router, self.name, commands, checks, marks, guards)
 
     def take_precedence(self, request: PrecedenceRequest) -> str:
         path = database_path(self.name, "/bulk_docs/precedence")

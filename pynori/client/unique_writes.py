@@ -20,7 +20,7 @@ from pynori.api.records import ReceivedResult
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer
 from pynori.client.router import Router
-from pynori.documents.unique_rules import UniqueRule, UniqueState, marks_of, rules_of
+from pynori.documents.unique_rules import UniqueRule, UniqueState
 from pynori.documents.wire import RESERVED_MARK, WRITER_MARK
 from pynori.errors import IndexDoesNotExist, PreconditionFailed, RouteNotFound
 from pynori.runtime.scheduling import threads
@@ -51,14 +51,13 @@ class UniqueWrites:
         return state.rules
 
     def _read_state(self) -> UniqueState:
-        try:
+        with suppress(RouteNotFound):
             reply, _ = self._router.send(Call("GET", database_path(self._database, "/unique")))
             if reply.status == 200:
                 return msgspec.json.decode(reply.body, type=UniqueState)
-        except RouteNotFound:  # The writer of version 0.3.0 enforces no rules.
-            pass
-        indexes = self._backend.indexes()
-        return UniqueState(rules_of(indexes), marks_of(index["Name"] for index in indexes), has_one_writer=False)
+        from pynori.client import old_servers
+
+        return old_servers.read_unique_state(self._backend)
 
     def read_suspects(self, rule_name: str) -> list[str] | None:
         """Implement `Backend.suspected_duplicates`."""

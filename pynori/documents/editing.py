@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult
-from pynori_core.writer import edit_batch
+from pynori_core.writer import edit_batch, refusal_name
 
 from pynori.documents.claim_windows import ClaimQueue, WindowHost
 from pynori.documents.edits import (
@@ -31,7 +31,7 @@ from pynori.errors import InvalidArgument, InvalidQuery
 # How many candidates a claim tries, of a window and then of queries. Each follows if rivals have taken all before.
 _WINDOW_COUNTS: Final = (12, 64)
 _CLAIM_PAGE_SIZES: Final = (64, 256, 512, CANDIDATES_MAX)
-_REFUSALS: Final = {15: EditDeclined, 16: NothingMatched}  # by their numbers in the writer
+_REFUSALS: Final = {"declined": EditDeclined, "no_match": NothingMatched}
 
 
 class _Metadata(msgspec.Struct, gc=False):
@@ -135,7 +135,7 @@ class Editor(ABC):
         try:
             return outcome_of(await self._write(batch))
         except InvalidArgument as error:
-            if (refusal := _REFUSALS.get(getattr(error.__cause__, "refusal", 0))) is None:
+            if (refusal := _REFUSALS.get(refusal_name(error.__cause__))) is None:
                 raise
             raise refusal(error.message) from error
 

@@ -7,13 +7,20 @@ from collections.abc import Callable, Sequence
 from pynori_core.documents import Batch, CommandResult
 
 from pynori.api.backend import Edited
+from pynori.documents.claim_windows import WindowHost
 from pynori.documents.editing import Editor
 from pynori.documents.edits import CandidatesStale, Edit, EditDeclined, NothingMatched
 from pynori.embed.steps import result_of
 
 
 class EmbeddedEditor(Editor):
-    def __init__(self, answer: Callable[[bytes], bytes], execute: Callable[[Batch], Sequence[CommandResult]]) -> None:
+    def __init__(
+        self,
+        answer: Callable[[bytes], bytes],
+        execute: Callable[[Batch], Sequence[CommandResult]],
+        load_database: Callable[[], WindowHost],
+    ) -> None:
+        self._load_database = load_database
         self._answer = answer
         self._execute = execute
 
@@ -29,8 +36,8 @@ class EmbeddedEditor(Editor):
             return None
         return Edited(match_count, last, b"" if last is None else last.payload)
 
-    def _database(self):
-        return self._answer.__self__.parts().database  # WIRE
+    def _database(self) -> WindowHost:
+        return self._load_database()
 
     async def _run_query(self, body: bytes) -> bytes:
         return self._answer(body)

@@ -335,7 +335,7 @@ class Held(Backend):
         return True
 
     def edit(self, edit: Edit) -> Edited | None:
-        return EmbeddedEditor(self._answer, self._execute_in_turn).run_now(edit)
+        return EmbeddedEditor(self._answer, self._execute_in_turn, lambda: self.parts().database).run_now(edit)
 
     def upsert(self, request: UpsertRequest, mark: Callable[[Batch, str], None] | None = None) -> Upserted | None:
         """Implement `Backend.upsert`. `mark` may add commands to the batch of each attempt, given the id of its put."""

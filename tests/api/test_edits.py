@@ -12,7 +12,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta, timezone
-from decimal import Decimal
+from decimal import Decimal, localcontext
 from enum import Enum
 from functools import partial
 from typing import Any, Literal
@@ -25,7 +25,7 @@ import pynori
 from pynori.api.document import stored_members
 from pynori.client.http import HttpClient, RequestFailed
 from pynori.documents.edits import Edit
-from pynori.errors import DuplicateValue, InvalidArgument, PynoriError, SchemaViolation
+from pynori.errors import DocumentDoesNotFit, DuplicateValue, InvalidArgument, PynoriError, SchemaViolation
 
 
 class State(Enum):
@@ -252,7 +252,7 @@ def test_an_edit_has_the_result_of_the_client(memory, kind):
 def test_each_call_is_one_request(url, requests_of, kind):
     with pynori.open(url) as db:
         rows = db.collection(kind, "Rows")
-        ids = rows.put_many({"n": number, "s": "new", "box": {"size": 1}} for number in range(6))
+        ids = rows.put_many({"n": number, "s": "new", "box": {"size": 1}, "tags": ["a"]} for number in range(6))
         fields = rows.fields
         sent = requests_of(db)
         rows.update(ids[0], s="first", at=NOON)
@@ -263,9 +263,32 @@ def test_each_call_is_one_request(url, requests_of, kind):
         assert rows.where(fields.s == "none").claim(s="claimed") is None
         assert rows.where(fields.s == "new", fields.n != 3).update(n=fields.n * 10) == 2
         assert rows.where(fields.n > 30).delete() == 1
-        assert sent == ["bulk_docs/edit"] * 9
+        rows.update(ids[0], tags=fields.tags.appending("b"))
+        rows.update(ids[0], tags=fields.tags.removing("a"))
+        assert sent == ["bulk_docs/edit"] * 11 and db.get(ids[0])["tags"] == ["b"]
         stored = [(row["n"], row["s"], row["box"]["size"]) for row in db.scan(prefix="rows/")]
         assert stored == [(1, "first", 5), (20, "new", 1), (3, "new", 1), (5, "claimed", 1)]
+
+
+@pytest.mark.parametrize("kind", [Row, RowModel])
+def test_decimals_are_computed_exactly_in_one_request(url, requests_of, kind):
+    with pynori.open(url) as db:
+        rows = db.collection(kind, "Rows")
+        id = rows.put(kind(n=3, money=Decimal("0.10")))
+        fields = rows.fields
+        sent = requests_of(db)
+        assert str(rows.increment(id, money=Decimal("0.2")).money) == "0.30"
+        funded = rows.where(fields.id == id, fields.money >= Decimal("0.3"))
+        assert [funded.update(money=fields.money - fields.n * Decimal("0.125")) for _ in range(2)] == [1, 0]
+        assert sent == ["bulk_docs/edit"] * 3 and str(rows[id].money) == "-0.075"
+        with localcontext(prec=2):
+            assert str(rows.increment(id, money=10).money) == "9.9"
+
+
+def test_a_decimal_sum_that_a_field_of_any_type_cannot_hold_is_refused(memory):
+    rows = memory.collection(Row)
+    with pytest.raises(DocumentDoesNotFit, match="exactly"):
+        rows.increment(rows.put(Row(1, free=0.1)), free=Decimal("0.2"))
 
 
 def test_workers_claim_each_job_once_and_in_order(db):

@@ -16,6 +16,7 @@ from pynori_core.conditions import passes
 from pynori_core.encoding import Document
 
 import pynori
+from pynori.api.backend import Query
 from pynori.api.edit_types import NeedsClient
 from pynori.api.querying import matching
 from pynori.api.querying.edit_plans import filter_plan
@@ -189,6 +190,19 @@ def test_both_forms_of_the_filter_count_what_has_passed(server, url, where, page
             response = client.call("POST", f"/databases/{db.name}/queries?nativeStages={is_native}", body)
             assert response["TotalResults"] == total
             assert [result["shop"] for result in response["Results"]] == [1] * min(page_size, total)
+
+
+@pytest.mark.parametrize("read", [pynori.Selection.count, lambda selection: selection.limit(2).all().total])
+def test_a_database_without_the_filter_gives_the_same_results(db, monkeypatch, read):
+    ask = matching.Matching.query_for
+
+    def with_unknown_function(self, lookup):
+        text, query = ask(self, lookup)
+        return text, Query(query.body.replace(b"pynori.holds", b"pynori.holdsNot"))
+
+    monkeypatch.setattr(matching.Matching, "query_for", with_unknown_function)
+    items = fill(db)
+    assert read(items.where(~items.fields.tags.contains("old"))) == 3 and not db.backend.takes_filters
 
 
 def test_a_malformed_filter_is_refused_or_undecided(memory):

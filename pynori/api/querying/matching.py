@@ -41,7 +41,7 @@ from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escap
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import Answer, fresh_answer, read_answer
 from pynori.documents.edits import FilterPlan
-from pynori.errors import DocumentDoesNotFit, InvalidQuery
+from pynori.errors import DocumentDoesNotFit, InvalidQuery, RouteNotFound
 from pynori.runtime.time.clock import SystemClock, wire_time
 
 T = TypeVar("T")
@@ -178,7 +178,7 @@ class Matching(Generic[T]):
             return
         needed = [lookup for lookup in lookups if lookup.clause is not NEVER]
         if len(needed) > 1:
-            with suppress(InvalidQuery):  # `ask` meets it again.
+            with suppress(InvalidQuery, RouteNotFound):  # `ask` then sends each by itself.
                 self._known.responses |= self._moment.ask_together(list(map(self.query_for, needed)))
 
     def query_for(self, lookup: Lookup) -> tuple[str, Query]:
@@ -257,7 +257,7 @@ class Matching(Generic[T]):
     def filter_for(self, condition: Condition) -> FilterPlan | None:
         """Return the filter for a condition, or None if the engine cannot evaluate it."""
         documents = self.documents
-        if documents.name[:1] in ("", "@") or not getattr(documents.database.backend, "takes_filters", True):
+        if documents.name[:1] in ("", "@") or not documents.database.backend.takes_filters:
             return None
         try:
             return filter_plan(documents.model, condition)
@@ -425,7 +425,7 @@ class Matching(Generic[T]):
         if not self._has_certain_matches():
             return NEVER
         doubts = [self.marked_as_others()] if model.is_tagged or model.relatives() else []
-        self._known.assumes_no_expiry = not self.documents.database._expires
+        self._known.assumes_no_expiry = not self.documents.database.is_known_to_expire
         if not self._known.assumes_no_expiry:
             doubts.append(Clause("'@metadata'.'@expires' <= {}", (wire_time(SystemClock().now()),)))
         return all_of(self._lower, *map(negated, doubts))

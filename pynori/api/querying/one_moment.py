@@ -147,7 +147,7 @@ class OneMoment:
         """Return the responses to some queries by their bodies, from one request. On a held moment, ask nothing."""
         if self._held_id:
             return {}
-        stamped = self._backend.ask_all_stamped([query for _, query in queries])
+        stamped = self._backend.ask_all_stamped([query for _, query in queries], self._is_latest)
         self._queries.update(queries)
         pairs = zip(queries, stamped, strict=True)
         return {query.body: self._accept(text, query, response, stamp) for (text, query), (response, stamp) in pairs}

@@ -1,8 +1,10 @@
-"""Writes a transaction for `cluster_wide=True` to a cluster in which a node is older than version 0.4.0.
+"""What the client needs only for servers older than version 0.4.0. It is imported when such a server is met.
 
-Such a cluster cannot check a cluster-wide batch against the stored documents, as `cluster_wide.py` expects. It only
-keeps a *guard* for each document, and accepts a write only from a client that has seen the document's last cluster-wide
-write. So the client does the checking:
+For unique values, edits and conditions, they take the same paths as a database with several writers.
+
+A cluster with such a node cannot check a cluster-wide batch against the stored documents, as `cluster_wide.py` expects.
+It only keeps a *guard* for each document, and accepts a write only from a client that has seen the document's last
+cluster-wide write. So the client does the checking:
 
 1. It reads the documents, and compares their change vectors with the expected ones.
 2. It sends each write with the change vector that it has read. A document that only has to be unchanged is written
@@ -18,16 +20,19 @@ from typing import Any
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Command, pause_ms
+from pynori.api.backend import Backend, Command, pause_ms
 from pynori.api.document import METADATA, body_of, stored_members
 from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument, ReceivedResult, metadata_of
 from pynori.api.results import read_answer, received
 from pynori.api.unanswered import with_whole_id
+from pynori.client import writes
 from pynori.client.cluster_wide import await_replica_count
 from pynori.client.http import database_path
 from pynori.client.node import Call
 from pynori.client.router import Router
+from pynori.documents.guards import Guards
+from pynori.documents.unique_rules import UniqueState, marks_of, rules_of
 from pynori.documents.wire import UNIQUE_KEY
 from pynori.errors import ClusterTransactionConcurrency, CollectionMismatch, ConcurrencyError
 from pynori.runtime.scheduling.threads import sleep
@@ -36,7 +41,28 @@ from pynori.runtime.system.rand import SystemRand
 Versions = Mapping[str, ReceivedDocument]  # by lower-case id
 
 
-def write(
+def read_unique_state(backend: Backend) -> UniqueState:
+    """Read the rules from the indexes that declare them. The writer of such a server enforces none."""
+    indexes = backend.indexes()
+    return UniqueState(rules_of(indexes), marks_of(index["Name"] for index in indexes), has_one_writer=False)
+
+
+def write_cluster_wide(
+    router: Router,
+    database: str,
+    commands: Sequence[Command],
+    checks: dict[str, str],
+    marks: str,
+    guards: Guards | None,
+) -> list[ReceivedResult]:
+    """Do the work of `cluster_wide.write`."""
+    if guards is not None:  # The older kind of transaction cannot carry them, so they are checked just before it.
+        writes.write(router, database, [], {}, marks, guards)
+    write = _write_guarded if commands else writes.write
+    return write(router, database, commands, checks, marks)
+
+
+def _write_guarded(
     router: Router, database: str, given: Sequence[Command], checks: Mapping[str, str], unique: str
 ) -> list[ReceivedResult]:
     """Commit the commands by consensus and return their results. Raises: ConcurrencyError, and the server's errors.
