@@ -429,12 +429,13 @@ class Collection(Generic[T]):
         fields = {name: self.model.field(name) for name in amounts}
         check_amounts(self.model, amounts)
         kinds = {shapes.sole(field.kind) for field in fields.values()}
-        if Decimal in kinds and Any not in kinds and {"id", "Id"}.isdisjoint(amounts):
+        if Decimal in kinds:
+            if Any in kinds or {"id", "Id"} & {*amounts}:  # An update would join strings, or take this for the id.
+                return self._increment_here(id, amounts)
             return self.update(id, {name: self.fields[name] + amount for name, amount in amounts.items()})
         steps = [(each.name, amounts[name], each.default and each.default()) for name, each in fields.items()]
         if (
             not all(map(self.model.is_plain, fields))
-            or any(shapes.sole(each.kind) is Decimal for each in fields.values())
             or any(isinstance(each, Decimal) for each in amounts.values()) or {"id", "Id"} & {*amounts}
             or self._database.checks_field(self.name, {field.name for field in fields.values()})
         ):  # fmt: skip

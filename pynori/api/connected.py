@@ -300,7 +300,10 @@ class Connected(Locked):
         return any(swept)
 
     def has_expired(self, stored: Stored) -> bool:
-        return (text := stored.json).find(b'"@expires"') >= 0 and is_due(text) and self.expires()
+        has_expired = (text := stored.json).find(b'"@expires"') >= 0 and is_due(text) and self.expires()
+        if has_expired and (guards := self.query_guards()) is not None:
+            guards.note_expired(stored.id)
+        return has_expired
 
     def sweep(self, stored: Stored) -> bool:
         """Delete a document now if it has expired, and return whether it has.

@@ -146,6 +146,8 @@ def _is_stored_as_given(kind: Any, value: Any) -> bool:
         return False
     if given is datetime:
         return value.tzinfo is UTC or (value.tzinfo is None and not value.fold)
-    if given is float or given is Decimal:
+    if given is Decimal:
+        return bool(value.is_finite())
+    if given is float:
         return math.isfinite(value)
     return given is date or given is UUID or issubclass(given, Enum)

@@ -14,13 +14,16 @@ from typing import Any
 
 import msgspec
 
-from pynori.api.backend import Command, Transaction
+from pynori.api import queries
+from pynori.api.backend import Command, Query, Transaction
 from pynori.api.document import Members, body_of, members_of
 from pynori.api.documents import Documents
 from pynori.api.models import Key
-from pynori.api.unique_values import are_alike
+from pynori.api.records import ReceivedDocument, Stored
+from pynori.api.results import read_answer
+from pynori.api.unique_values import are_alike, texts_of
 from pynori.documents.unique_rules import UniqueRule, UpsertRequest
-from pynori.errors import ConcurrencyError, DuplicateValue
+from pynori.errors import CollectionMismatch, ConcurrencyError, DuplicateValue
 
 
 def upsert_in_database(
@@ -79,6 +82,10 @@ class Upsert:
         """Try the upsert once, and return the id. Raises ConcurrencyError if it has to start again."""
         try:
             return put_alone()
+        except CollectionMismatch:  # The writer finds that first, but the object's own id counts only without an owner.
+            if (found := self._find_owner()) is None:
+                raise
+            return self._replace(found.id, {found.id: found.change_vector}, members_of(found.json))
         except DuplicateValue as error:
             if error.has_more_owners and tuple(error.fields) == self._fields:
                 raise
@@ -98,6 +105,13 @@ class Upsert:
             if tuple(duplicate.fields) != self._fields:
                 raise duplicate
         return self._replace(id, version, owner_members)
+
+    def _find_owner(self) -> Stored | None:
+        query = self._rule.owners_query([list(map(msgspec.Raw, texts_of(self._rule, self._members)))])
+        body = msgspec.json.encode({**query, **queries.waiting(self._database.backend.timeout_ms)})
+        candidates = map(ReceivedDocument.of, read_answer(self._database.backend.ask_latest(Query(body))).results)
+        owners = (stored for stored in candidates if are_alike(self._rule, members_of(stored.json), self._members))
+        return next(filter(self._documents.holds, owners), None)
 
     def _replace(self, id: str, version: dict[str, str], theirs: Members) -> str:
         """Write the value over the owner, whose members are `theirs`, if that still has the given version."""

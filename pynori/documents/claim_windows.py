@@ -1,9 +1,8 @@
 """Remembers the first candidates of a claim, so that the following claims need no query.
 
-**Invariant:** at the etag of a *window*, its ids are in the order of the claim, and no other match precedes its last
-document, the *boundary*. A claim first tests the documents that have changed since that etag. One that does not match,
-or that follows the boundary, leaves the window. Any other ends it. A window thus has the first match that a query would
-find, and it survives the usual work on a queue: new jobs at its end, and changes of claimed ones.
+A *window* has ids in the order of the claim. Any other match is sorted after the last of them, or has changed since the
+window's etag. The writer tests those changes (`ext/pynori_core/writer/claims.pyx`), so a window may be of any age. It
+survives the usual work on a queue: new jobs at its end, and changes of claimed ones.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 from pynori_core.base import EngineError
 from pynori_core.conditions import passes
-from pynori_core.documents import DocumentSnapshot, StoredDocument, key_of
+from pynori_core.documents import DocumentSnapshot, StoredDocument
 from pynori_core.encoding import Document
 
 from pynori.documents.edits import ClaimKey, Edit, EditDeclined, FilterPlan, Tree
@@ -25,29 +24,29 @@ from pynori.limits import KIB, MIB
 from pynori.runtime.threadsafe.cache import LruCache
 
 WINDOWS_SIZE_BYTES: Final = MIB  # of one database
-_ID_OVERHEAD_BYTES: Final = 128
-# These bound the work of one claim, which may run on an event loop.
-_CHANGES_MAX: Final = 64
-_DOCUMENT_SIZE_BYTES_MAX: Final = 64 * KIB
+_ID_OVERHEAD_BYTES: Final = 64
+_DOCUMENT_SIZE_BYTES_MAX: Final = 64 * KIB  # A larger one is not read, since this may run on an event loop.
+_KEY_SIZE_BYTES_MAX: Final = 512
 _NEVER: Final = ("or",)
-_NULL: Final = msgspec.Raw(b"null")
 
 
 class _Test(msgspec.Struct, rename="pascal"):
     """The part of a `Plan` that says which documents match."""
 
     where: msgspec.Raw
-    type: msgspec.Raw = _NULL
+    type: msgspec.Raw = msgspec.Raw(b"null")
 
 
 class Window(NamedTuple):
     etag: int
-    ids: dict[bytes, str]  # by their keys, in order; never changed
-    belongs: Document  # the filter for the documents that may belong into it
+    ids: list[str]  # never changed
+    beyond: bytes  # the JSON of a condition that holds only for documents which are sorted after the last id
+    is_new: bool = False  # The ids were the first candidates at one moment of the present call.
 
-
-_decode_test = msgspec.json.Decoder(_Test).decode
-_decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+    def add_to(self, plan: bytes) -> bytes:
+        """Return the JSON of a plan with this window, as the writer reads it."""
+        window = {"Etag": self.etag, "IsNew": self.is_new, "Beyond": msgspec.Raw(self.beyond)}
+        return b'%b,"Window":%b}' % (plan.rstrip()[:-1], msgspec.json.encode(window))
 
 
 class WindowHost(Protocol):
@@ -58,52 +57,38 @@ class WindowHost(Protocol):
     def snapshot(self) -> DocumentSnapshot: ...
 
 
+_decode_test = msgspec.json.Decoder(_Test).decode
+_decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
 class ClaimQueue:
     """One claim's view of the window that it shares with all claims of the same matches in the same order."""
 
     def __init__(self, database: WindowHost, edit: Edit) -> None:
         self._database = database
-        self._edit = edit
+        self._keys = edit.keys
         try:
             self._test = _decode_test(edit.plan)
         except (msgspec.ValidationError, RecursionError) as error:
             raise EditDeclined(f"the plan has no condition: {error}") from None
-        self._key = msgspec.json.encode([edit.collection, edit.query, edit.doubts, edit.keys, self._test])
+        self._name = msgspec.json.encode([edit.collection, edit.query, edit.doubts, edit.keys, self._test])
 
-    @with_our_errors
-    def current_ids(self) -> Sequence[str]:
-        """Bring the window up to date, and return its ids. Without a window, there are none."""
-        if (window := self._database.claim_windows.get(self._key)) is None:
-            return ()
-        with closing(self._database.snapshot()) as snapshot:
-            ids = self._remaining_ids(window, snapshot)
-            self._keep(Window(snapshot.counts()[2], ids, window.belongs))
-        return list(ids.values())
+    def kept_window(self) -> Window | None:
+        return self._database.claim_windows.get(self._name)
 
-    def _remaining_ids(self, window: Window, snapshot: DocumentSnapshot) -> dict[bytes, str]:
-        collection = self._edit.collection
-        scan = snapshot.of_collection_since(collection, window.etag, count=_CHANGES_MAX + 1)
-        changed_ids = {head.id for head in iter(scan.next_head, None)}
-        if len(changed_ids) > _CHANGES_MAX:
-            return {}
-        for id in changed_ids:
-            stored = _small_document(snapshot, id)
-            if stored is None or passes(window.belongs, id, stored.body):
-                return {}
-        # The writer would skip a deleted document anyway, so it does no harm to miss one.
-        deleted_ids = [id for _, id, _ in snapshot.departed_since(collection, window.etag, count=_CHANGES_MAX)]
-        remaining = window.ids.copy()
-        for id in changed_ids.union(deleted_ids):
-            remaining.pop(key_of(id), None)
-        return remaining
+    def forget_window(self) -> None:
+        self._database.claim_windows.pop(self._name)
 
-    def _keep(self, window: Window) -> None:
-        if window.ids:
-            self._database.claim_windows.put(
-                self._key, window, 2 * len(self._key) + _ID_OVERHEAD_BYTES * len(window.ids)
-            )
-        else:
-            self._database.claim_windows.pop(self._key)
+    def keep_rest(self, window: Window, position: int, claimed_etag: int) -> None:
+        """Keep what remains of a window after the claim of one of its documents, which may still match."""
+        ids = window.ids[position:]
+        if len(ids) < 2:
+            self.forget_window()
+            return
+        # Unless the window is new, the writer has tested all changes before the claim's own.
+        etag = window.etag if window.is_new else max(window.etag, claimed_etag - 1)
+        size_bytes = len(self._name) + len(window.beyond) + sum(map(len, ids)) + _ID_OVERHEAD_BYTES * len(ids)
+        self._database.claim_windows.put(self._name, Window(etag, ids, window.beyond), size_bytes)
 
     @with_our_errors
     def last_etag(self) -> int:
@@ -111,13 +96,15 @@ class ClaimQueue:
             return snapshot.counts()[2]
 
     @with_our_errors
-    def open_window(self, ids: Sequence[str], etag: int) -> None:
-        """Remember the first candidates, which queries have found since `etag` was the last one."""
-        with closing(self._database.snapshot()) as snapshot:
-            boundary = _small_document(snapshot, ids[-1])
-        if boundary is not None and boundary.etag <= etag:
-            belongs = _parse(self._matches_unless(self._follows(boundary, may_tie=False)))
-            self._keep(Window(etag, {key_of(id): id for id in ids}, belongs))
+    def beyond(self, ids: list[str], etag: int) -> bytes:
+        """Return `Window.beyond` for the first candidates, which queries have found since `etag` was the last one."""
+        beyond: Tree = _NEVER
+        if len(ids) > 1:
+            with closing(self._database.snapshot()) as snapshot:
+                last = _small_document(snapshot, ids[-1])
+            if last is not None and last.etag <= etag:
+                beyond = self._follows(last, may_tie=False)
+        return msgspec.json.encode(beyond)
 
     @with_our_errors
     def confirm_order(self, ids: Sequence[str]) -> tuple[list[str], FilterPlan]:
@@ -140,12 +127,16 @@ class ClaimQueue:
 
     def _follows(self, stored: StoredDocument, may_tie: bool) -> Tree:
         """Return a condition that holds only for documents which are sorted after a given one."""
-        condition: Tree = ("and",) if may_tie and self._edit.keys else _NEVER
-        for key in reversed(self._edit.keys):
+        condition: Tree = ("and",) if may_tie and self._keys else _NEVER
+        for key in reversed(self._keys):
+            value = _value_of(key, stored)
+            if value is None or len(value) > _KEY_SIZE_BYTES_MAX:
+                condition = _NEVER
+                continue
             sign = "<" if key.is_descending else ">"
             field = ("field", key.names, key.reading)
-            value = ("stored", _value_of(key, stored))
-            condition = ("or", (sign, field, value), ("and", (sign + "=", field, value), condition))
+            operand = ("stored", value)
+            condition = ("or", (sign, field, operand), ("and", (sign + "=", field, operand), condition))
         return condition
 
 
@@ -154,10 +145,14 @@ def _small_document(snapshot: DocumentSnapshot, id: str) -> StoredDocument | Non
     return None if head is None or head.size_bytes > _DOCUMENT_SIZE_BYTES_MAX else snapshot.get(id)
 
 
-def _value_of(key: ClaimKey, stored: StoredDocument) -> msgspec.Raw:
+def _value_of(key: ClaimKey, stored: StoredDocument) -> msgspec.Raw | None:
+    """Return the JSON of a key, or None if it is not stored. The object then has a value that is not known here."""
     value = msgspec.Raw(stored.json)
     for name in key.names:
-        value = _decode_members(value).get(name, _NULL) if bytes(value).startswith(b"{") else _NULL
+        members = _decode_members(value) if bytes(value).startswith(b"{") else {}
+        if name not in members:
+            return None
+        value = members[name]
     return value
 
 

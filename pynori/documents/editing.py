@@ -16,7 +16,7 @@ from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult
 from pynori_core.writer import edit_batch, refusal_name
 
-from pynori.documents.claim_windows import ClaimQueue, WindowHost
+from pynori.documents.claim_windows import ClaimQueue, Window, WindowHost
 from pynori.documents.edits import (
     CANDIDATES_MAX,
     PLAN_SIZE_BYTES_MAX,
@@ -25,13 +25,14 @@ from pynori.documents.edits import (
     EditDeclined,
     NothingMatched,
     Outcome,
+    WindowOutdated,
 )
 from pynori.errors import InvalidArgument, InvalidQuery
 
-# How many candidates a claim tries, of a window and then of queries. Each follows if rivals have taken all before.
-_WINDOW_COUNTS: Final = (12, 64)
-_CLAIM_PAGE_SIZES: Final = (64, 256, 512, CANDIDATES_MAX)
-_REFUSALS: Final = {"declined": EditDeclined, "no_match": NothingMatched}
+_WINDOW_SIZE: Final = 64
+_KEPT_CANDIDATES: Final = 16  # that a claim names of a kept window; concurrent claims each need one
+_CLAIM_QUERIES_MAX: Final = 8  # Another one is needed only if the first candidates have changed meanwhile.
+_REFUSALS: Final = {"declined": EditDeclined, "no_match": NothingMatched, "outdated": WindowOutdated}
 
 
 class _Metadata(msgspec.Struct, gc=False):
@@ -67,41 +68,51 @@ class Editor(ABC):
         """Raises EditDeclined, NothingMatched or CandidatesStale, and the errors of queries and writes."""
         if edit.is_claim:
             return await self._claim(edit)
-        return await self._edit(edit, await self._find(edit.query, CANDIDATES_MAX + 1) if edit.query else edit.ids)
+        ids = await self._find(edit.query, CANDIDATES_MAX + 1) if edit.query else edit.ids
+        return outcome_of(await self._edit(edit.collection, bytes(edit.plan), ids))
 
     async def _claim(self, edit: Edit) -> Outcome:
         queue = ClaimQueue(self._database(), edit)
-        for count in _WINDOW_COUNTS:
-            if not (known_ids := queue.current_ids()):
-                break
-            with suppress(NothingMatched):
-                return await self._edit(edit, list(known_ids[:count]))
-        rejected: list[str] = []
-        for page_size in _CLAIM_PAGE_SIZES:
-            ids = await self._first_candidates(edit, queue, page_size)
+        if (window := queue.kept_window()) is not None:
+            with suppress(WindowOutdated):
+                return await self._claim_in(edit, queue, window, _KEPT_CANDIDATES)
+            queue.forget_window()
+        page_size = _WINDOW_SIZE
+        for _ in range(_CLAIM_QUERIES_MAX):
+            window, has_all = await self._find_window(edit, queue, page_size)
             try:
-                return await self._edit(edit, ids)
+                with suppress(WindowOutdated):
+                    return await self._claim_in(edit, queue, window, page_size)
             except NothingMatched:
-                if not ids or ids == rejected:  # A larger page has brought no further candidate.
+                if has_all:
                     raise
-                rejected = ids
+                if page_size == CANDIDATES_MAX:
+                    break
+                page_size = CANDIDATES_MAX
         raise EditDeclined("the first match is not known")
 
-    async def _first_candidates(self, edit: Edit, queue: ClaimQueue, count: int) -> list[str]:
-        """Return up to `count` candidates in Python's order, and open a window with them."""
+    async def _find_window(self, edit: Edit, queue: ClaimQueue, page_size: int) -> tuple[Window, bool]:
+        """Return the first candidates in Python's order, and whether there are no others."""
         etag = queue.last_etag()
-        ids = await self._find(edit.query, count)
-        if len(ids) < 2:
-            return ids
-        if edit.doubts and await self._find(edit.doubts, 1):
-            ids = await self._confirm_order(edit, queue, ids)
-        if ids:
-            queue.open_window(ids, etag)
-        return ids
+        ids = await self._find(edit.query, page_size)
+        has_all = len(ids) < page_size
+        is_of_one_moment = True
+        if len(ids) > 1 and edit.doubts:
+            if await self._find(edit.doubts, 1):
+                ids = await self._confirm_order(edit, queue, ids)
+            is_of_one_moment = queue.last_etag() == etag
+        return Window(etag, ids, queue.beyond(ids, etag), is_of_one_moment), has_all
+
+    async def _claim_in(self, edit: Edit, queue: ClaimQueue, window: Window, count: int) -> Outcome:
+        """Claim one of the first `count` documents of a window."""
+        results = await self._edit(edit.collection, window.add_to(bytes(edit.plan)), window.ids[:count])
+        position, claimed = next((position, result) for position, result in enumerate(results[1:]) if result.etag)
+        queue.keep_rest(window, position, claimed.etag)
+        return Outcome(1, claimed)
 
     async def _confirm_order(self, edit: Edit, queue: ClaimQueue, ids: list[str]) -> list[str]:
         """Return the matches of a page that the index may have sorted wrongly, if it has not. Raises EditDeclined."""
-        if not edit.keys or len(ids) > _CLAIM_PAGE_SIZES[0]:
+        if not edit.keys or len(ids) > _WINDOW_SIZE:
             raise EditDeclined("the order of the candidates is not known")
         matches, preceding = queue.confirm_order(ids)
         try:
@@ -123,17 +134,18 @@ class Editor(ABC):
             raise CandidatesStale(page.index_name or "?")
         return [candidate.metadata.id for candidate in page.results]
 
-    async def _edit(self, edit: Edit, ids: list[str]) -> Outcome:
+    async def _edit(self, collection: str, plan: bytes, ids: list[str]) -> Sequence[CommandResult]:
+        """Return the result of the plan's command, and then one for each candidate."""
         if not ids:
             raise NothingMatched("the edit has no candidate")
-        if len(ids) > CANDIDATES_MAX or len(edit.plan) > PLAN_SIZE_BYTES_MAX:
+        if len(ids) > CANDIDATES_MAX or len(plan) > PLAN_SIZE_BYTES_MAX:
             raise EditDeclined("the edit is too large for one transaction")
         try:
-            batch = edit_batch(bytes(edit.plan), edit.collection, ids)
+            batch = edit_batch(plan, collection, ids)
         except (EngineError, UnicodeError) as error:
             raise EditDeclined(f"the edit has an invalid id or value: {error}") from error
         try:
-            return outcome_of(await self._write(batch))
+            return await self._write(batch)
         except InvalidArgument as error:
             if (refusal := _REFUSALS.get(refusal_name(error.__cause__))) is None:
                 raise

@@ -36,9 +36,15 @@ PLAN_SIZE_BYTES_MAX: Final = 64 * 1_024  # An event loop parses it.
 
 
 class EditDeclined(Conflict):
-    """The edit is left to the client, and nothing was written. Like the next two, it never reaches a program."""
+    """The edit is left to the client, and nothing was written. Like the next three, it never reaches a program."""
 
     code = "edit_declined"
+
+
+class WindowOutdated(EditDeclined):
+    """The candidates of a claim may no longer begin with its first match."""
+
+    code = "window_outdated"
 
 
 class NothingMatched(Conflict):

@@ -121,7 +121,7 @@ class Committer(ABC):
             for _ in range(ROUNDS_MAX):
                 etag = await self._find_snapshot(guards, reads)
                 try:
-                    return await write(partial(with_guards, collection_keys=collection_keys, etag=etag))
+                    return await write(partial(_add_guards, collection_keys, etag, guards.expired_ids))
                 except ConcurrencyError as conflict:
                     if conflict.document_id or not reads or not self._queue.has(entry):
                         raise
@@ -214,6 +214,11 @@ class Committer(ABC):
         for id, collection in request.writes.items():
             written_keys.setdefault(_key_of(collection), set()).add(_key_of(id))
         return reads, self._queue.writes_of(written_keys)
+
+
+@with_our_errors
+def _add_guards(collection_keys: set[bytes], etag: int, expired_ids: list[str], batch: Batch) -> Batch:
+    return with_guards(batch, collection_keys, etag, expired_ids)
 
 
 def request_in(body: bytes) -> QueryRequest:

@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta, timezone
 import pytest
 
 import pynori
+from pynori.api.querying.matching import Matching
 from pynori.documents import claim_windows
 from pynori.documents.editing import Editor
 
@@ -62,7 +63,8 @@ def test_a_claim_takes_the_first_match_of_a_query(memory, kind, order):
 
 
 def test_the_check_fails_if_a_window_ignores_changes(memory, monkeypatch):
-    monkeypatch.setattr(claim_windows, "passes", lambda *_: False)
+    add_to = claim_windows.Window.add_to
+    monkeypatch.setattr(claim_windows.Window, "add_to", lambda window, plan: add_to(window._replace(etag=2**40), plan))
     with pytest.raises(AssertionError, match="step"):
         check_history(memory, Job, ["-priority", "serial"], seed=1)
 
@@ -98,3 +100,46 @@ def test_workers_claim_by_timestamp_strings_in_order(db):
 
     with ThreadPoolExecutor(16) as pool:
         assert sorted(number for numbers in pool.map(work, range(16)) for number in numbers) == list(range(300))
+
+
+@pytest.mark.parametrize("has_later_job", [False, True])
+@pytest.mark.parametrize("is_rql", [False, True])
+def test_a_claim_notices_that_another_job_has_replaced_the_first(memory, monkeypatch, is_rql, has_later_job):
+    jobs = memory.collection("Jobs")
+    fields = jobs.fields
+    ids = jobs.put_many([{"n": 1, "ready": True}, {"n": 2, "ready": False}, {"n": 9, "ready": has_later_job}])
+    turns = [2, 1, 2]
+
+    def after_turn(method):
+        def call(*arguments):
+            if turns:
+                ready = turns.pop()
+                with memory.batch() as batch:
+                    for n in (1, 2):
+                        jobs.put({"n": n, "ready": n == ready}, id=ids[n - 1], batch=batch)
+            return method(*arguments)
+
+        return call
+
+    monkeypatch.setattr(Editor, "_edit", after_turn(Editor._edit))
+    monkeypatch.setattr(Matching, "load", after_turn(Matching.load))
+    ready_jobs = jobs.where("ready = true" if is_rql else fields.ready.is_in([True]))
+    assert ready_jobs.order_by(fields.n).claim(ready=False)["n"] == 2 and not turns
+
+
+def test_a_claim_that_moves_its_document_to_the_end_goes_round(db):
+    hosts = db.collection("Hosts")
+    ids = hosts.put_many({"used": number} for number in range(70))
+    longest_unused = hosts.where().order_by(hosts.fields.used)
+    assert [longest_unused.claim(used=used).id for used in range(70, 210)] == ids * 2
+
+
+def test_a_missing_key_sorts_as_its_default(memory):
+    @dataclass
+    class Task:
+        state: str
+        rank: int | None = 5
+
+    memory.collection("Tasks").put_many([{"state": "new"}, {"state": "new", "rank": None}])
+    tasks = memory.collection(Task)
+    assert tasks.where(tasks.fields.state == "new").order_by(tasks.fields.rank).claim(state="done").rank is None

@@ -46,6 +46,7 @@ cdef enum:
 cdef struct Edit:                      # while its batch is executed
     BlittableValue plan
     Evaluation evaluation
+    ClaimWindow window
     uint32_t candidates_left
     int64_t match_count
     bint has_changed                   # the current document
@@ -77,6 +78,7 @@ cdef int edit_execute(Writer* writer, Edit* edit, const Command* command, Output
     if command.header.id_size == 0:
         memset(edit, 0, sizeof(Edit))
         edit.plan = root_of(command.body, command.header.body_size)
+        edit.window = window_of(&edit.plan)
         edit.candidates_left = <uint32_t>command.header.spelling
         edit.evaluation.has_class = member_of(&edit.plan, b"Type").type == BLITTABLE_ARRAY
         edit.evaluation.steps_left = EDIT_STEPS_MAX
@@ -89,7 +91,7 @@ cdef int edit_execute(Writer* writer, Edit* edit, const Command* command, Output
     if code == OK and edit.evaluation.is_undecided:
         return edit_refuse(failure, REFUSAL_DECLINED)
     if code == OK and edit.candidates_left == 0 and edit.match_count == 0:
-        return edit_refuse(failure, REFUSAL_NO_MATCH)
+        return edit_refuse(failure, REFUSAL_OUTDATED if needs_window_check(edit) else REFUSAL_NO_MATCH)
     if results.size == start:
         memset(&nothing, 0, sizeof(ResultHeader))
         nothing.kind = COMMAND_CHECK
@@ -108,24 +110,40 @@ cdef inline bint is_edit_refusal(const CommandFailure* failure) noexcept nogil:
     return failure.code == E_INVALID and failure.detail.offset in (REFUSAL_DECLINED, REFUSAL_NO_MATCH)
 
 
+cdef inline bint needs_window_check(const Edit* edit) noexcept nogil:
+    return edit.window.is_given and not edit.window.is_of_call
+
+
 cdef int edit_candidate(Writer* writer, Edit* edit, const Command* command, Output* results,
                         CommandFailure* failure) noexcept nogil:
     cdef size_t start = results.size
     cdef uint32_t collection = 0
+    cdef bint is_current = False
+    cdef Placement placement
     cdef Subject subject
     cdef Item item
     cdef int code = subject_start(writer, command, &subject)
     if code == OK and subject.conflicted:
         give_up(&edit.evaluation)
-    if code != OK or not subject.exists:
-        return code
-    if command.header.collection_size:
+    if code == OK and subject.exists and command.header.collection_size:
         code = collection_resolve(writer, command, &collection)
-        if code != OK or collection != subject.cover.collection:
-            return code
-    code = subject_row(writer, &subject, &item)
-    if code != OK or not edit_matches(writer, edit, &item):
+    if code != OK or not subject.exists or (command.header.collection_size and collection != subject.cover.collection):
+        edit.window.is_of_call = False
         return code
+    code = subject_row(writer, &subject, &item)
+    if code != OK:
+        return code
+    edit.window.is_of_call &= item.etag <= edit.window.etag
+    if needs_window_check(edit):
+        placement = placement_of(&edit.window, &edit.plan, &edit.evaluation, &item)
+        if placement == IS_OUTSIDE:
+            return OK
+        if placement == IS_WITHIN:
+            code = window_check(writer, &edit.window, &edit.plan, &edit.evaluation, collection, &is_current)
+        if not is_current:
+            return code or edit_refuse(failure, REFUSAL_OUTDATED)
+    if not edit_matches(writer, edit, &item):
+        return OK
     edit.match_count += 1
     if member_of(&edit.plan, b"Deletes").type == BLITTABLE_TRUE:
         return edit_write(writer, edit, &item, NULL, results, failure)
@@ -139,9 +157,7 @@ cdef int edit_candidate(Writer* writer, Edit* edit, const Command* command, Outp
 
 cdef bint edit_matches(Writer* writer, Edit* edit, const Item* item) noexcept nogil:
     cdef Evaluation* evaluation = &edit.evaluation
-    evaluation.document = root_of(item.body, item.body_size)
-    evaluation.id.data = item.id
-    evaluation.id.size = item.header.id_size
+    evaluation_turn_to(evaluation, item)
     if item.header.flags & ITEM_FROM_INDEX or has_expired(&evaluation.document, expiration_now(writer)):
         return give_up(evaluation)
     if not edit_fits(edit, evaluation.document):

@@ -2,16 +2,25 @@
 
 A transaction's queries are confirmed on a snapshot (`pynori/queries/serializable.py`). The *guards* in front of its
 commands carry that fact into the commit. A guard has no result, so results and receipts are those of the plain batch.
+
+Time alone changes no version, so no guard would notice it. A commit therefore deletes the documents that its
+transaction has found expired, which outdates every transaction that has still found them. The writer's clock has to
+agree.
 """
 
-from libc.stdint cimport uint32_t, uint64_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memset
 
 from pynori_core.base cimport E_CONCURRENCY, E_NOT_FOUND, OK, error_set, output_append
+from pynori_core.conditions cimport root_of
 from pynori_core.documents cimport (
     BUCKET_ALL, BUCKET_LOCAL, COMMAND_CHECK, COMMAND_GUARD, ID_KEY_SIZE_MAX, ITEM_FROM_INDEX, Batch, Command,
-    CommandHeader, collection_find, command_bucket, command_decode,
+    CommandHeader, Item, collection_find, command_bucket, command_decode,
 )
+from pynori_core.encoding cimport BlittableValue
+
+cdef enum:
+    COMMAND_EXPIRY = 67                # at the beginning of a batch, but executed at its end; it has no result
 
 
 cdef int guard_check(Writer* writer, const Command* command, CommandFailure* failure) noexcept nogil:
@@ -36,7 +45,26 @@ cdef int guard_check(Writer* writer, const Command* command, CommandFailure* fai
     return E_CONCURRENCY
 
 
-def with_guards(Batch batch not None, collection_keys not None, uint64_t etag):
+cdef int expiries_execute(Writer* writer, const uint8_t* commands, size_t size) noexcept nogil:
+    """Delete the documents of some expiry commands, if they are still expired."""
+    cdef size_t position = 0
+    cdef BlittableValue document
+    cdef Command command
+    cdef Item item
+    cdef int code
+    while position < size:
+        command_decode(commands + position, &command)
+        position += command.header.size
+        code = document_find(&writer.tables, command.key, command.header.key_size, &item)
+        document = root_of(item.body, item.body_size) if code == OK else root_of(NULL, 0)
+        if has_expired(&document, expiration_now(writer)):
+            code = expired_delete(writer, command.key, command.header.key_size)
+        if code != OK and code != E_NOT_FOUND:
+            return code
+    return OK
+
+
+def with_guards(Batch batch not None, collection_keys not None, uint64_t etag, expired_ids=()):
     """Return a copy of a batch that is refused if one of these collections has changed after `etag`.
 
     The empty key stands for the whole database.
@@ -45,6 +73,8 @@ def with_guards(Batch batch not None, collection_keys not None, uint64_t etag):
     cdef CommandHeader header
     cdef bytes body
     batch.check_handed_over()
+    for id in expired_ids:
+        guarded.add(COMMAND_EXPIRY, id, None, None, NULL, NULL, 0, NULL, 0)
     for key in collection_keys:
         if len(key) > ID_KEY_SIZE_MAX:
             continue                       # no collection can have that name

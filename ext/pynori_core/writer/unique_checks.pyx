@@ -27,7 +27,7 @@ from pynori_core.encoding import blittable_bytes
 cdef enum:
     REFUSAL_UNIQUE = 14                # ErrorDetail.offset of an E_INVALID; `refusal_name` lists all refusals
     REFUSAL_AFTER_TAKING = 17          # of the note that ends a trial, if its batch would take a unique value
-    REFUSAL_OUTDATED = 18              # The rule or the owner that a batch expects is gone.
+    REFUSAL_OUTDATED = 18              # The rule, the owner or the order that a batch expects is gone.
     REFUSAL_UNBUILT = 19               # of an E_BUSY
     COMMAND_OWNER = 66                 # beside the CommandKinds of documents/command.pxd; no result has this kind
     REPORT_READS_MAX = 1000            # documents that a report reads for one rule, since it may run on an event loop
@@ -267,8 +267,6 @@ cdef int put_owner_check(Writer* writer, const BlittableValue* condition, const 
     cdef Owners owners
     cdef Item stored
     cdef int code = subject_start(writer, command, &subject) or collection_resolve(writer, command, &collection)
-    if code == OK and not replaces:
-        code = check_collection(writer, command, &subject, collection, failure)
     if code != OK or unique_value_read(&rule, &document, &writer.unique.value) != HOLDS_VALUE:
         return code
     owners.live_count = 0

@@ -128,7 +128,7 @@ class Matching(Generic[T]):
         self._rql_parts = condition._rql_parts()
         self._moment: OneMoment | None = None  # during `at_one_moment`
         self._has_lost_filter = False  # The database has refused one.
-        self._known = _Known()  # stays empty outside it
+        self._known = _Known()  # is empty outside `at_one_moment`
 
     # ---- requests
 
@@ -364,7 +364,7 @@ class Matching(Generic[T]):
                 return
             seen_ids.update(ids)
 
-    def begin_page(self, page: Lookup, unusual: Clause = NEVER) -> bool:
+    def probe_with_page(self, page: Lookup, unusual: Clause = NEVER) -> bool:
         """Ask for a first page and for what its total needs, and return whether no candidate is `unusual`.
 
         One query looks for both the unusual and the uncertain candidates, since there are mostly none.
@@ -372,7 +372,7 @@ class Matching(Generic[T]):
         uncertain = counted = NEVER
         if self.wants_total:
             certain = self.certain()
-            if certain is not NEVER and certain is not self.upper:
+            if certain is not NEVER and certain is not self.upper and self.guards is None:
                 uncertain = negated(certain)
             if page.filter is not None:
                 counted = self.upper if certain is NEVER else certain
@@ -450,19 +450,23 @@ class Matching(Generic[T]):
         certain = self.certain()
         if certain is self.upper:
             return self.count_in(certain)
+        if self.guards is not None:  # A new candidate that does not match would change the result of the probe below.
+            return self._count_beside(certain) + self.count_in(certain)
         if certain is not NEVER and not self._known.responses:
             self.ask_ahead(self._probe_for(negated(certain)), Lookup(certain, take=0))
         if not self.is_settled():
-            return self._count_within(negated(certain)) + self.count_in(certain)
+            return self._count_beside(certain) + self.count_in(certain)
         # A page that needs no index also counts the archived documents, which no query has looked at.
         is_in_page = self._known.page is not None and self.upper is not ALWAYS
         return self.count_in(self.upper if is_in_page else certain)
 
-    def _count_within(self, within: Clause) -> int:
+    def _count_beside(self, certain: Clause) -> int:
+        """Return the number of the matches that are not certain."""
+        within = negated(certain)
         if (plan := self.filter_for(self.condition)) is not None:
             undecided = self.first_page(within)._replace(filter=msgspec.structs.replace(plan, passes_matches=False))
             matches = Lookup(undecided.clause, take=0, filter=msgspec.structs.replace(plan, passes_undecided=False))
-            self.ask_ahead(matches, undecided)
+            self.ask_ahead(matches, undecided, Lookup(certain, take=0))
             count = self._total_of(matches) + sum(1 for _ in self.stream_from(undecided, is_short=False))
             if not self._has_lost_filter:
                 return count

@@ -113,7 +113,7 @@ def page(matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: int
     if end is None:
         return list(islice(_every_match(matching), offset, None))
     first_page = matching.first_page(wanted=end)
-    matching.begin_page(first_page)
+    matching.probe_with_page(first_page)
     return list(islice(matching.stream_from(first_page, is_short=True), offset, end))
 
 
@@ -210,7 +210,7 @@ def _contenders(matching: Matching[T], keys: Sequence[SortKey], count: int) -> I
         return
     unusual = any_of(irregular, timestamps)
     first_page = matching.first_page(ALWAYS, order, count + 1)
-    if matching.begin_page(first_page, unusual):
+    if matching.probe_with_page(first_page, unusual):
         yield from _run(matching.stream_from(first_page, is_short=True), keys, count)
         return
     usual_page = matching.first_page(negated(unusual), order, count + 1)

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 from pynori import limits
@@ -26,8 +27,6 @@ from pynori.api.records import ReceivedDocument, Stored, Written
 from pynori.errors import ConcurrencyError
 from pynori.runtime.scheduling.threads import sleep
 
-# With a limit, this many extra candidates are read, to replace those that a concurrent writer takes.
-SPARE_CANDIDATES = 7
 TRIES_WITHOUT_PAUSE = 8
 # Returns the new JSON of a match. None deletes the document, and the very object `row.stored.json` leaves it unchanged.
 NewBody = Callable[[Row[Any]], bytes | None]
@@ -91,7 +90,8 @@ def write_matches(
 ) -> Iterator[Change]:
     """Write the matches within `offset` and `limit`, and yield a `Change` for each.
 
-    With a limit and no offset, later matches take the place of those that no longer match when their turn comes.
+    With a limit and no offset, a new query replaces those that no longer match when their turn comes. A later result of
+    the same query will not do, because another document may have come before it.
     """
     if offset or limit == 0:
         ids = [row.stored.id for row in ordering.page(matching, keys, offset, limit)]
@@ -103,13 +103,13 @@ def write_matches(
         return
     written: set[str] = set()
     for attempt in range(limits.UPDATE_TRIES_MAX):
-        rows = ordering.page(matching, keys, 0, limit + SPARE_CANDIDATES)
+        rows = matching.at_one_moment(partial(ordering.page, matching, keys, 0, limit))
         ids = [row.stored.id for row in rows if row.stored.id not in written]
         count_before = len(written)
         for change in write_ids(matching, new_body, ids, limit - len(written)):
             written.add(change.id)
             yield change
-        has_written_every_match = len(written) - count_before == len(ids) and len(rows) < limit + SPARE_CANDIDATES
+        has_written_every_match = len(written) - count_before == len(ids) and len(rows) < limit
         if len(written) == limit or has_written_every_match:
             return
         _pause(attempt)

@@ -187,6 +187,7 @@ class DocumentTarget(HalvingTarget):
         """
         handovers = Handovers(postponed)
         for group in handovers:
+            jobs.check()
             entries = list(itertools.chain.from_iterable(group))
             try:
                 self.write(entries)

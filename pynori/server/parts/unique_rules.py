@@ -38,6 +38,7 @@ class DatabaseUniqueRules(Part):
         self._database = database
         self._state = state
         self._enforced: list[UniqueRule] | None = None
+        self._unbuilt: dict[UniqueRule, str] = {}  # with the message of the writer
         self._tasks = Tasks()
         self.follow(record)  # before any write, since the files may have the rules of another time
 
@@ -52,7 +53,7 @@ class DatabaseUniqueRules(Part):
             return
         self._database.enforce_unique(enforced)
         self._enforced = enforced
-        self._unbuilt: dict[UniqueRule, str] = {}  # with the message of the writer
+        self._unbuilt = {}
         self._collections = CollectionFilter({key_of(rule.collection) for rule in enforced})
         if enforced:
             self._tasks.start(f"unique rules of {self._database.name}", self._adopt(enforced, self._unbuilt))

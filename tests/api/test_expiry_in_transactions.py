@@ -1,0 +1,66 @@
+"""Two transactions cannot both commit if one has found a document that the other has already found expired."""
+
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from pynori.api import connected, session_commits
+
+READS = {
+    "get": lambda session, seats: session.get(seats, "seats/hold") is not None,
+    "count": lambda session, seats: session.where(seats, seats.fields.is_hold.is_in([True])).count(),
+}
+
+
+def put_hold(db, hours_left, id="seats/hold"):
+    db.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 3_600})
+    expires = (datetime.now(UTC) + timedelta(hours=hours_left)).strftime("%Y-%m-%dT%H:%M:%S.0000000Z")
+    db.put(id, {"is_hold": True, "@metadata": {"@collection": "Seats", "@expires": expires}})
+    return db.collection("Seats")
+
+
+@pytest.mark.parametrize("is_held", READS.values(), ids=READS)
+def test_a_seat_is_not_sold_both_before_and_after_its_hold_expires(late_first_sweep, db, is_held):
+    seats = put_hold(db, -1)
+    attempts = []
+
+    def book_if_free(session):
+        if not is_held(session, seats):
+            session.put({}, id="sales/second")
+
+    def confirm_hold(session):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(connected, "is_due", lambda text: bool(attempts))  # The first attempt is in time.
+            attempts.append(bool(is_held(session, seats)))
+        if attempts[-1]:
+            pool.submit(db.transaction, book_if_free).result()
+            session.put({}, id="sales/first")
+
+    with ThreadPoolExecutor(1) as pool:
+        db.transaction(confirm_hold)
+    assert attempts == [True, False] and [sale.id for sale in db.scan(prefix="sales/")] == ["sales/second"]
+
+
+def test_a_clock_that_is_ahead_deletes_nothing(late_first_sweep, db, monkeypatch):
+    seats = put_hold(db, 1)
+    monkeypatch.setattr(connected, "is_due", lambda text: True)
+    assert db.transaction(lambda session: session.get(seats, "seats/hold")) is None
+    assert db.backend.read("seats/hold") is not None
+
+
+def test_a_transaction_that_only_reads_deletes_too_and_one_that_replaces_keeps_its_document(late_first_sweep, db):
+    seats = put_hold(db, -1)
+    assert db.transaction(lambda session: READS["count"](session, seats)) == 0
+    assert db.backend.read("seats/hold") is None
+    put_hold(db, -1)
+    db.transaction(lambda session: READS["get"](session, seats) or session.put({"n": 2}, id="seats/hold"))
+    assert seats["seats/hold"] == {"n": 2}
+
+
+def test_more_expired_documents_than_fit_into_a_commit_are_deleted_before_it(late_first_sweep, db, monkeypatch):
+    monkeypatch.setattr(session_commits, "EXPIRED_IDS_MAX", 2)
+    for number in range(7):
+        seats = put_hold(db, -1, f"seats/{number}")
+    assert db.transaction(lambda session: READS["count"](session, seats)) == 0
+    assert not list(db.scan(prefix="seats/"))
