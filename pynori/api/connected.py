@@ -36,6 +36,7 @@ from pynori.runtime.threadsafe.locking import Locked
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
 
 if TYPE_CHECKING:
+    from pynori.api.expiries import Expiries
     from pynori.api.precedence import Precedence
     from pynori.api.query_guards import QueryGuards
     from pynori.documents.unique_rules import UniqueRule
@@ -69,11 +70,17 @@ class Running:
     """
 
     def __init__(
-        self, database: Connected, reads: dict[str, str], queries: QueryGuards, precedence: Precedence
+        self,
+        database: Connected,
+        reads: dict[str, str],
+        queries: QueryGuards,
+        precedence: Precedence,
+        expiries: Expiries,
     ) -> None:
         self.database: Connected | None = database  # None once the function has ended, which its tasks may outlive
         self.reads = reads
         self.queries = queries
+        self.expiries = expiries
         self._precedence = precedence
         self.independent_ids: list[str] = []  # what the function has written outside the transaction
         # The id of a document that the function has read, and then overwritten outside the transaction.
@@ -300,9 +307,12 @@ class Connected(Locked):
         return any(swept)
 
     def has_expired(self, stored: Stored) -> bool:
-        has_expired = (text := stored.json).find(b'"@expires"') >= 0 and is_due(text) and self.expires()
-        if has_expired and (guards := self.query_guards()) is not None:
-            guards.note_expired(stored.id)
+        if (text := stored.json).find(b'"@expires"') < 0:
+            return False
+        running = self.running_transaction()
+        has_expired = is_due(text, None if running is None else running.expiries.now) and self.expires()
+        if has_expired and running is not None:
+            running.expiries.note(stored.id, stored.change_vector)
         return has_expired
 
     def sweep(self, stored: Stored) -> bool:

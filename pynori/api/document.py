@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
+from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -125,10 +126,10 @@ def stored_members(text: bytes) -> tuple[Members, Members]:
     return members, _without(members_of(members.pop(METADATA, b"{}")), OWN_METADATA + OF_ONE_READ)
 
 
-def is_due(text: bytes) -> bool:
+def is_due(text: bytes, now: datetime | None = None) -> bool:
     """Return whether the time in a stored document's `@expires` has come."""
     moment = moment_of(own_metadata(text).get("@expires"))
-    return moment is not None and moment <= SystemClock().now()
+    return moment is not None and moment <= (now or SystemClock().now())
 
 
 def _without(metadata: Mapping[str, Any], names: tuple[str, ...]) -> dict[str, Any]:

@@ -53,12 +53,11 @@ class QueryGuards(Locked):
         self._with_used_total: set[str] = set()
         self._is_relied_on = False  # Some read has left out the versions of its documents.
         self._has_unguarded_query = False
-        self._expired_ids: set[str] = set()
         self._versions: dict[str, str] = {}  # those for which the commit's batch has no room
 
     def __bool__(self) -> bool:
         with self._lock:
-            return bool(self._guards or self._versions or self._expired_ids) or self._is_relied_on
+            return bool(self._guards or self._versions) or self._is_relied_on
 
     @property
     def bodies(self) -> set[str]:
@@ -138,12 +137,6 @@ class QueryGuards(Locked):
         if self.note_stamp(stamp):
             self.add([QueryGuard(query.body.decode(), stamp, ANY_CHANGE)])
 
-    def note_expired(self, id: str) -> None:
-        """Let the commit delete a document that the attempt has taken for gone (`writer/guards.pyx`)."""
-        if self.is_supported():
-            with self._lock:
-                self._expired_ids.add(id)
-
     def _count_query(self, collection: str) -> Query:
         return queries.unchecked_request(f"from {quoted(collection)}", {}, self.options, 0, 0)
 
@@ -166,5 +159,6 @@ class QueryGuards(Locked):
                 guard if guard.query in self._with_used_total else msgspec.structs.replace(guard, total=None)
                 for guard in self._guards.values()
             ]
-            digest = versions_digest(self._versions.values()) if self._versions else ""
-            return Guards(guards, list(self._versions), digest, sorted(self._expired_ids))
+            if not self._versions:
+                return Guards(guards)
+            return Guards(guards, list(self._versions), versions_digest(self._versions.values()))

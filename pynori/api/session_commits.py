@@ -14,7 +14,7 @@ from pynori.api.queries import unchecked_request
 from pynori.api.query_guards import QueryGuards, guard_of
 from pynori.api.records import Written, metadata_of
 from pynori.api.results import read_answer
-from pynori.documents.guards import ANY_CHANGE, EXPIRED_IDS_MAX, SCRIPT_FAILS, Guards, QueryGuard, versions_digest
+from pynori.documents.guards import ANY_CHANGE, SCRIPT_FAILS, Guards, QueryGuard, versions_digest
 from pynori.errors import ConcurrencyError, Forbidden, GuardsNotSupported
 
 _VERSIONS_QUERY = "from @all_docs where id() in ($ids) select id()"
@@ -44,15 +44,8 @@ class SessionCommits:
 
     def _transaction_of(self, commands: Sequence[Command], versions: dict[str, str]) -> Transaction:
         guards = Guards() if self._queries is None else self._queries.for_commit()
-        expired_ids = self._delete_surplus(guards.expired_ids)
-        guards = msgspec.structs.replace(guards, expired_ids=expired_ids, precedence=self.precedence.id)
+        guards = msgspec.structs.replace(guards, precedence=self.precedence.id)
         return Transaction(commands, dict(versions), guards=None if guards == Guards() else guards)
-
-    def _delete_surplus(self, expired_ids: list[str]) -> list[str]:
-        """Delete the expired documents for which the commit has no room, and return the others."""
-        for start in range(EXPIRED_IDS_MAX, len(expired_ids), EXPIRED_IDS_MAX):
-            self._write(Transaction([], guards=Guards(expired_ids=expired_ids[start : start + EXPIRED_IDS_MAX])))
-        return expired_ids[:EXPIRED_IDS_MAX]
 
     def _write(self, transaction: Transaction) -> Sequence[Written]:
         if transaction.commands:

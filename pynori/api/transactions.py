@@ -20,6 +20,7 @@ from typing import TypeVar
 from pynori import limits
 from pynori.api.backend import pause_ms
 from pynori.api.connected import Connected, Running, running_transactions
+from pynori.api.expiries import Expiries, delete_if_expired
 from pynori.api.hooks import Hooks
 from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.api.precedence import Precedence
@@ -52,7 +53,13 @@ class Attempt:
     """One run of the function of a transaction."""
 
     def __init__(
-        self, database: Connected, hooks: Hooks, number: int, own_conflicts: int, precedence: Precedence
+        self,
+        database: Connected,
+        hooks: Hooks,
+        number: int,
+        own_conflicts: int,
+        precedence: Precedence,
+        expiries: Expiries,
     ) -> None:
         queries = QueryGuards(database.backend, database.options)
         self.session = Session(database, hooks.copy(), None, queries, precedence)
@@ -60,7 +67,7 @@ class Attempt:
         self._database = database
         self._number = number
         self._earlier_own_conflicts = own_conflicts
-        self._running = Running(database, self.session._first_read, queries, precedence)
+        self._running = Running(database, self.session._first_read, queries, precedence, expiries)
 
     @property
     def pause_ms(self) -> float:
@@ -121,6 +128,7 @@ class Attempt:
 
         If this was the last attempt, raise the ConcurrencyError instead.
         """
+        self._delete_expired()
         if running_transactions.get() and ((changes := self.session.changes()) or self._running.queries):
             self._database.note_independent_write(changes)  # A commit with queries may wait like a write.
         self.session._make_room_for_writes(self._running.outside_ids)
@@ -136,6 +144,13 @@ class Attempt:
             return False
         return True
 
+    def _delete_expired(self) -> None:
+        if (ids := self._running.expiries.take_new_ids()) and self._running.queries.is_supported():
+            # The deletions would wait for the precedence of this transaction, or of one around it.
+            self.precedence.end()
+            self._database.note_independent_write(())
+            delete_if_expired(self._database.backend, ids)
+
     def has_read_consistently(self, error: Exception) -> bool:
         """After the function has raised `error`, return whether all that it read is still unchanged.
 
@@ -143,6 +158,7 @@ class Attempt:
         run again. On the last attempt, ConcurrencyError is raised instead.
         """
         try:
+            self._delete_expired()
             self.session._make_room_for_writes(self._running.outside_ids)
             self.session._check_reads()
         except ConcurrencyError as conflict:
@@ -158,7 +174,8 @@ def attempts(database: Connected, hooks: Hooks) -> Iterator[Attempt]:
     """Yield a new attempt for each try of a transaction. The caller stops when one has committed."""
     own_conflicts = 0
     precedence = Precedence(database.backend, bool(running_transactions.get()))
+    expiries = Expiries()
     for number in range(limits.UPDATE_TRIES_MAX):
-        attempt = Attempt(database, hooks, number, own_conflicts, precedence)
+        attempt = Attempt(database, hooks, number, own_conflicts, precedence, expiries)
         yield attempt
         own_conflicts = attempt.own_conflicts

@@ -37,7 +37,7 @@ class Guards(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
     queries: list[QueryGuard] = []
     ids: list[str] = []  # the documents that were read, if they are too many to be checked in the batch
     versions: str = ""  # from `versions_digest`, for the change vectors of `ids`
-    # The documents that were found expired, which the commit deletes.
+    # Documents that are first deleted if they have expired. A client sends them in a commit of their own.
     expired_ids: Annotated[list[str], msgspec.Meta(max_length=EXPIRED_IDS_MAX)] = []
     precedence: str = ""  # the id of the transaction's precedence, which the commit ends
 

@@ -112,8 +112,9 @@ class Committer(ABC):
         reads = await self._compute(size_bytes, partial(self._reads_of, guards))
         collection_keys = {read.collection_key for read in reads}
         own_entry = self._queue.find(guards.precedence)
+        changes = _add_guards(set(), 0, guards.expired_ids, batch) if guards.expired_ids else batch
         entry = own_entry or self._queue.enter(
-            Footprint(collection_keys), self._queue.writes_of_batch(batch), COMMIT_MS
+            Footprint(collection_keys), self._queue.writes_of_batch(changes), COMMIT_MS
         )
         try:
             if own_entry is None:

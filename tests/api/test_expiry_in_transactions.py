@@ -5,7 +5,10 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from pynori.api import connected, session_commits
+import pynori
+from pynori.api import connected, expiries
+from pynori.documents.guards import PrecedenceRequest
+from tests.waiting import wait_until
 
 READS = {
     "get": lambda session, seats: session.get(seats, "seats/hold") is not None,
@@ -22,6 +25,16 @@ def put_hold(db, hours_left, id="seats/hold"):
 
 @pytest.mark.parametrize("is_held", READS.values(), ids=READS)
 def test_a_seat_is_not_sold_both_before_and_after_its_hold_expires(late_first_sweep, db, is_held):
+    check_one_sale(db, is_held)
+
+
+@pytest.mark.parametrize("is_held", READS.values(), ids=READS)
+def test_nor_is_it_with_cluster_wide_writes(late_first_sweep, url, is_held):
+    with pynori.open(url, cluster_wide=True) as db:
+        check_one_sale(db, is_held)
+
+
+def check_one_sale(db, is_held):
     seats = put_hold(db, -1)
     attempts = []
 
@@ -31,7 +44,7 @@ def test_a_seat_is_not_sold_both_before_and_after_its_hold_expires(late_first_sw
 
     def confirm_hold(session):
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(connected, "is_due", lambda text: bool(attempts))  # The first attempt is in time.
+            patch.setattr(connected, "is_due", lambda text, now: bool(attempts))  # The first attempt is in time.
             attempts.append(bool(is_held(session, seats)))
         if attempts[-1]:
             pool.submit(db.transaction, book_if_free).result()
@@ -44,7 +57,7 @@ def test_a_seat_is_not_sold_both_before_and_after_its_hold_expires(late_first_sw
 
 def test_a_clock_that_is_ahead_deletes_nothing(late_first_sweep, db, monkeypatch):
     seats = put_hold(db, 1)
-    monkeypatch.setattr(connected, "is_due", lambda text: True)
+    monkeypatch.setattr(connected, "is_due", lambda text, now: True)
     assert db.transaction(lambda session: session.get(seats, "seats/hold")) is None
     assert db.backend.read("seats/hold") is not None
 
@@ -58,9 +71,34 @@ def test_a_transaction_that_only_reads_deletes_too_and_one_that_replaces_keeps_i
     assert seats["seats/hold"] == {"n": 2}
 
 
-def test_more_expired_documents_than_fit_into_a_commit_are_deleted_before_it(late_first_sweep, db, monkeypatch):
-    monkeypatch.setattr(session_commits, "EXPIRED_IDS_MAX", 2)
+def test_more_expired_documents_than_fit_into_a_request_are_deleted(late_first_sweep, db, monkeypatch):
+    monkeypatch.setattr(expiries, "EXPIRED_IDS_MAX", 2)
     for number in range(7):
         seats = put_hold(db, -1, f"seats/{number}")
     assert db.transaction(lambda session: READS["count"](session, seats)) == 0
     assert not list(db.scan(prefix="seats/"))
+
+
+def test_a_document_does_not_expire_during_a_transaction(late_first_sweep, memory):
+    seats = put_hold(memory, 1)
+
+    def count_after_expiry(session):
+        if not ids:
+            ids.append(pool.submit(seats.put, {"is_hold": True}, ttl=0.01).result())
+            wait_until(lambda: pool.submit(seats.get, ids[0]).result() is None)
+        return READS["count"](session, seats)
+
+    ids = []
+    with ThreadPoolExecutor(1) as pool:
+        assert memory.transaction(count_after_expiry) == 2
+
+
+def test_the_deletion_waits_for_a_transaction_with_precedence(late_first_sweep, memory):
+    seats = put_hold(memory, -1)
+    precedence = memory.backend.take_precedence(PrecedenceRequest(30_000, 1_000, read_ids=["seats/hold"]))
+    with ThreadPoolExecutor(1) as pool:
+        is_held = pool.submit(memory.transaction, lambda session: READS["get"](session, seats))
+        wait_until(lambda: len(memory.backend.parts().database.precedence.entries) == 2)
+        assert memory.backend.read("seats/hold") is not None
+        memory.backend.end_precedence(precedence)
+        assert not is_held.result() and memory.backend.read("seats/hold") is None

@@ -31,7 +31,6 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
     cdef uint32_t index = 0
     cdef Command command
     cdef uint64_t etag = writer.state.last_etag
-    cdef size_t expiries_size = 0
     cdef Edit edit
     cdef int code
     edit.candidates_left = 0
@@ -79,8 +78,7 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
         elif command.header.kind == COMMAND_GUARD:
             code = guard_check(writer, &command, failure)
         elif command.header.kind == COMMAND_EXPIRY:
-            expiries_size += command.header.size
-            code = OK
+            code = expiry_execute(writer, &command)
         else:
             code = purge(writer, &command, results)
         if unlikely(writer.deferred.size != 0) and code == OK and position + command.header.size == size:
@@ -95,9 +93,6 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
         position += command.header.size
         index += 1
     code = unique_check(writer, results, failure) if unlikely(writer.unique.suspects.size != 0) else OK
-    if unlikely(expiries_size != 0) and code == OK:
-        failure.command = 0
-        code = expiries_execute(writer, commands, expiries_size)
     return OK if code == OK else batch_fail(writer, code, commands, failure)
 
 

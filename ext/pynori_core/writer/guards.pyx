@@ -3,12 +3,10 @@
 A transaction's queries are confirmed on a snapshot (`pynori/queries/serializable.py`). The *guards* in front of its
 commands carry that fact into the commit. A guard has no result, so results and receipts are those of the plain batch.
 
-Time alone changes no version, so no guard would notice it. A commit therefore deletes the documents that its
-transaction has found expired, which outdates every transaction that has still found them. The writer's clock has to
-agree.
+An *expiry* deletes a document if it has expired (`pynori/api/expiries.py`). It has no result either.
 """
 
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport uint32_t, uint64_t
 from libc.string cimport memcpy, memset
 
 from pynori_core.base cimport E_CONCURRENCY, E_NOT_FOUND, OK, error_set, output_append
@@ -20,7 +18,7 @@ from pynori_core.documents cimport (
 from pynori_core.encoding cimport BlittableValue
 
 cdef enum:
-    COMMAND_EXPIRY = 67                # at the beginning of a batch, but executed at its end; it has no result
+    COMMAND_EXPIRY = 67                # beside the CommandKinds of documents/command.pxd
 
 
 cdef int guard_check(Writer* writer, const Command* command, CommandFailure* failure) noexcept nogil:
@@ -45,23 +43,15 @@ cdef int guard_check(Writer* writer, const Command* command, CommandFailure* fai
     return E_CONCURRENCY
 
 
-cdef int expiries_execute(Writer* writer, const uint8_t* commands, size_t size) noexcept nogil:
-    """Delete the documents of some expiry commands, if they are still expired."""
-    cdef size_t position = 0
-    cdef BlittableValue document
-    cdef Command command
+cdef int expiry_execute(Writer* writer, const Command* command) noexcept nogil:
     cdef Item item
-    cdef int code
-    while position < size:
-        command_decode(commands + position, &command)
-        position += command.header.size
-        code = document_find(&writer.tables, command.key, command.header.key_size, &item)
-        document = root_of(item.body, item.body_size) if code == OK else root_of(NULL, 0)
-        if has_expired(&document, expiration_now(writer)):
-            code = expired_delete(writer, command.key, command.header.key_size)
-        if code != OK and code != E_NOT_FOUND:
-            return code
-    return OK
+    cdef int code = document_find(&writer.tables, command.key, command.header.key_size, &item)
+    if code != OK:
+        return OK if code == E_NOT_FOUND else code
+    cdef BlittableValue document = root_of(item.body, item.body_size)
+    if not has_expired(&document, expiration_now(writer)):
+        return OK
+    return expired_delete(writer, command.key, command.header.key_size)
 
 
 def with_guards(Batch batch not None, collection_keys not None, uint64_t etag, expired_ids=()):

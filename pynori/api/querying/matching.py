@@ -18,6 +18,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
+from datetime import datetime, timedelta
 from itertools import chain, islice
 from typing import Any, Generic, TypeVar
 
@@ -50,6 +51,8 @@ LOAD_DOCUMENTS_MIN = 64
 LOAD_SIZE_BYTES = 8 * limits.MIB  # about as much is loaded at a time
 _ALL_DOCUMENTS = "@all_docs"  # in a query, it stands for every collection
 _PAGE_GROWTH = 8
+_EXPIRY_MARGIN = timedelta(milliseconds=250)  # within which a read usually gets its snapshot
+_MARGIN_GROWTH = 8
 _NO_ANSWER = Answer([])
 _UNREAD: Any = object()
 
@@ -90,6 +93,7 @@ class _Known(msgspec.Struct):
     certain: Clause | None = None
     are_all_certain: bool = False
     assumes_no_expiry: bool = False
+    certain_until: datetime | None = None  # No certain document expires by then.
 
 
 class Matching(Generic[T]):
@@ -127,6 +131,7 @@ class Matching(Generic[T]):
         self._includes = includes
         self._rql_parts = condition._rql_parts()
         self._moment: OneMoment | None = None  # during `at_one_moment`
+        self._expiry_margin = _EXPIRY_MARGIN
         self._has_lost_filter = False  # The database has refused one.
         self._known = _Known()  # is empty outside `at_one_moment`
 
@@ -152,11 +157,21 @@ class Matching(Generic[T]):
         self._moment = moment
         try:
             result = moment.run(attempt)
-            has_erred = self._known.assumes_no_expiry and moment.may_expire and database.expires()
+            has_erred = self._may_have_counted_expired(moment)
         finally:
             self._moment = None
             self._known = _Known()
         return self.at_one_moment(read) if has_erred else result
+
+    def _may_have_counted_expired(self, moment: OneMoment) -> bool:
+        """Return whether the read has to be repeated, because a certain document may have expired by its snapshot."""
+        if self._known.assumes_no_expiry:
+            return moment.may_expire and self.documents.database.expires()
+        until = self._known.certain_until
+        if until is None or moment.first_response_time is None or moment.first_response_time <= until:
+            return False
+        self._expiry_margin *= _MARGIN_GROWTH
+        return True
 
     def ask(self, lookup: Lookup) -> Answer:
         """Query the collection. If the database does not take the lookup's filter, the response is unfiltered."""
@@ -427,7 +442,11 @@ class Matching(Generic[T]):
         doubts = [self.marked_as_others()] if model.is_tagged or model.relatives() else []
         self._known.assumes_no_expiry = not self.documents.database.is_known_to_expire
         if not self._known.assumes_no_expiry:
-            doubts.append(Clause("'@metadata'.'@expires' <= {}", (wire_time(SystemClock().now()),)))
+            until = SystemClock().now()
+            if not self.documents.database.is_in_transaction():  # which judges expiry by an earlier time
+                until += self._expiry_margin
+                self._known.certain_until = until
+            doubts.append(Clause("'@metadata'.'@expires' <= {}", (wire_time(until),)))
         return all_of(self._lower, *map(negated, doubts))
 
     def is_settled(self) -> bool:

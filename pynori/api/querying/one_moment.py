@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from datetime import datetime
 from typing import TypeVar
 
 from pynori import limits
@@ -52,6 +53,7 @@ class OneMoment:
         "_new_guards",
         "_queries",
         "_stamp",
+        "first_response_time",
         "may_expire",
     )
 
@@ -59,6 +61,7 @@ class OneMoment:
         self, backend: Backend, is_latest: bool, guards: QueryGuards | None = None, allows_stale: bool = False
     ) -> None:
         self.may_expire = True  # unless a stamp has said that expiration is disabled
+        self.first_response_time: datetime | None = None  # A snapshot that is not held is older than that.
         self._allows_stale = allows_stale
         self._guards = guards
         self._new_guards: list[QueryGuard] = []
@@ -160,6 +163,7 @@ class OneMoment:
         self._queries[text] = query
         if self._stamp is None:
             self._stamp = stamp
+            self.first_response_time = SystemClock().now()
         elif self._stamp and not self._allows_stale and not _is_part_of(stamp, self._stamp):
             raise _OtherMoment("the documents have changed")
         return response
