@@ -13,6 +13,7 @@ import weakref
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack, suppress
 from contextvars import ContextVar
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
@@ -156,6 +157,7 @@ class Connected(Locked):
         # The totals that are not counted yet, of the results that the program still holds.
         self.late_counts: SharedWeakSet[PendingCount] = SharedWeakSet()
         self._expires = False
+        self.snapshot_delay = timedelta()  # from the beginning of the last count to its first response
         self._use(backend)
         self.closers.callback(_close_all, self.links)
         self._finalizer = weakref.finalize(self, run_aside, self.closers.close)
@@ -306,13 +308,19 @@ class Connected(Locked):
         swept = [self.sweep(ReceivedDocument.of(text)) for text in texts if len(text) > len(b"null")]
         return any(swept)
 
-    def has_expired(self, stored: Stored) -> bool:
+    def expiries(self) -> Expiries | None:
+        """Return those of the transaction whose function the caller is inside, or None."""
+        running = self.running_transaction()
+        return None if running is None else running.expiries
+
+    def has_expired(self, stored: Stored, expiries: Expiries | None = None) -> bool:
+        """`expiries` are those of the transaction that asks, which may do so from another thread."""
         if (text := stored.json).find(b'"@expires"') < 0:
             return False
-        running = self.running_transaction()
-        has_expired = is_due(text, None if running is None else running.expiries.now) and self.expires()
-        if has_expired and running is not None:
-            running.expiries.note(stored.id, stored.change_vector)
+        expiries = expiries or self.expiries()
+        has_expired = is_due(text, None if expiries is None else expiries.now) and self.expires()
+        if has_expired and expiries is not None:
+            expiries.note(stored.id)
         return has_expired
 
     def sweep(self, stored: Stored) -> bool:

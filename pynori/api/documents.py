@@ -12,6 +12,7 @@ or a UUID gets the prefix.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from copy import copy
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from uuid import UUID
@@ -37,6 +38,7 @@ from pynori.documents.numbers import id_prefix
 from pynori.errors import DocumentDoesNotExist, InvalidArgument, InvalidJson
 
 if TYPE_CHECKING:
+    from pynori.api.expiries import Expiries
     from pynori.api.querying.assignments import Assignments
     from pynori.api.querying.paths import FieldPath
     from pynori.api.records import Stored, Written
@@ -47,6 +49,8 @@ Change = Callable[[Any], object]
 
 class Documents(Generic[T]):
     """The documents of the collection `name`. The name "" stands for all collections, and has no short keys."""
+
+    expiries: Expiries | None = None  # set for the session of a transaction
 
     def __init__(self, database: Connected, name: str, model: Model[T]) -> None:
         self.database = database
@@ -63,6 +67,14 @@ class Documents(Generic[T]):
         from pynori.api.querying.paths import FieldPath
 
         return FieldPath(self.model.kind, self.prefix, self.model.kind)
+
+    def with_expiries(self, expiries: Expiries | None) -> Documents[T]:
+        """Return these documents as a transaction sees them."""
+        if expiries is None:
+            return self
+        view = copy(self)
+        view.expiries = expiries
+        return view
 
     # ---- ids
 
@@ -156,7 +168,7 @@ class Documents(Generic[T]):
         return not self.has_expired(stored)
 
     def has_expired(self, stored: Stored) -> bool:
-        return self.database.has_expired(stored)
+        return self.database.has_expired(stored, self.expiries)
 
     def find(self, key: Key, read: Callable[[str], Stored | None]) -> Stored | None:
         """Return the document of this collection that a key names, or None. `read` reads one document by its id."""

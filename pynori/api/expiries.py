@@ -4,40 +4,37 @@ Time changes no version, so no guard notices it. One transaction could find a le
 expired and takes its place. So before its commit, an attempt has the database delete the documents that it has found
 expired. That outdates every attempt which has read them, including itself.
 
-All attempts of one call judge expiry by the time at which the call began. A steady stream of expiries thus cannot
-starve it, and no attempt finds a document both ways.
+All attempts of one call, and the transactions nested in it, judge expiry by the time at which the call began. A steady
+stream of expiries thus cannot starve it, and no attempt finds a document both ways.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
+from datetime import datetime
 
 from pynori.api.backend import Backend, Transaction
 from pynori.documents.guards import EXPIRED_IDS_MAX, Guards
 from pynori.errors import Forbidden, GuardsNotSupported
 from pynori.runtime.threadsafe.locking import Locked
-from pynori.runtime.time.clock import SystemClock
 
 
 class Expiries(Locked):
-    """The expired documents that one call of `Database.transaction` has met. Several threads may note them."""
+    """The documents that one attempt has found expired at the time `now`. Several threads may note them."""
 
-    def __init__(self) -> None:
+    def __init__(self, now: datetime) -> None:
         super().__init__()
-        self.now = SystemClock().now()
-        self._versions: set[tuple[str, str]] = set()  # each an id and its change vector
-        self._new_ids: list[str] = []
+        self.now = now
+        self._ids: set[str] = set()
 
-    def note(self, id: str, change_vector: str) -> None:
+    def note(self, id: str) -> None:
         with self._lock:
-            if (id, change_vector) not in self._versions:
-                self._versions.add((id, change_vector))
-                self._new_ids.append(id)
+            self._ids.add(id)
 
-    def take_new_ids(self) -> list[str]:
+    def take_ids(self) -> list[str]:
         with self._lock:
-            ids = self._new_ids
-            self._new_ids = []
+            ids = sorted(self._ids)
+            self._ids.clear()
         return ids
 
 

@@ -30,6 +30,7 @@ from pynori.api.connected import Connected, note_version, running_transactions
 from pynori.api.deferred_updates import DeferredUpdates, Update
 from pynori.api.document import Document
 from pynori.api.documents import Documents
+from pynori.api.expiries import Expiries
 from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
 from pynori.api.increments import check_amounts
 from pynori.api.models import Key
@@ -88,6 +89,7 @@ class Session:
         requests_max: int | None,
         query_guards: QueryGuards | None = None,
         precedence: Precedence | None = None,
+        expiries: Expiries | None = None,
     ) -> None:
         self.hooks = hooks
         self.requests = 0
@@ -102,6 +104,7 @@ class Session:
         self._waiting: list[tuple[Question, list[bytes]]] = []
         self._deferred = DeferredUpdates(database)
         self._query_guards = query_guards
+        self._expiries = expiries
         self._guards_reads = query_guards is not None
         self._precedence = precedence  # of a transaction, whose attempts share it
         # For a transaction: the change vector at each document's first read, or "" if it did not exist.
@@ -219,7 +222,8 @@ class Session:
         return value
 
     def _collection(self, kind: Kind) -> Documents[Any]:
-        return (kind if isinstance(kind, Collection) else collection_of(self._database, kind)).documents
+        collection = kind if isinstance(kind, Collection) else collection_of(self._database, kind)
+        return collection.documents.with_expiries(self._expiries)
 
     def _load(self, kind: Kind, keys: Iterable[Key], include: Paths) -> Callable[[], list[Any]]:
         """Queue a load of the keys that the session does not know yet, and return a function that gives all their
@@ -473,7 +477,7 @@ class Session:
 
     def _collection_for(self, value: Any, id: Key | None, kind: Kind | None) -> Documents[Any]:
         if not isinstance(value, Mapping) and (kind is None or isinstance(kind, str)):
-            return collection_of(self._database, type(value), kind).documents
+            return self._collection(collection_of(self._database, type(value), kind))
         if kind is None:
             kind = value.collection if isinstance(value, Document) else collection_of_id(str(id))
         if kind is None:

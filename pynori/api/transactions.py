@@ -62,7 +62,7 @@ class Attempt:
         expiries: Expiries,
     ) -> None:
         queries = QueryGuards(database.backend, database.options)
-        self.session = Session(database, hooks.copy(), None, queries, precedence)
+        self.session = Session(database, hooks.copy(), None, queries, precedence, expiries)
         self.precedence = precedence
         self._database = database
         self._number = number
@@ -145,7 +145,7 @@ class Attempt:
         return True
 
     def _delete_expired(self) -> None:
-        if (ids := self._running.expiries.take_new_ids()) and self._running.queries.is_supported():
+        if (ids := self._running.expiries.take_ids()) and self._running.queries.is_supported():
             # The deletions would wait for the precedence of this transaction, or of one around it.
             self.precedence.end()
             self._database.note_independent_write(())
@@ -174,8 +174,9 @@ def attempts(database: Connected, hooks: Hooks) -> Iterator[Attempt]:
     """Yield a new attempt for each try of a transaction. The caller stops when one has committed."""
     own_conflicts = 0
     precedence = Precedence(database.backend, bool(running_transactions.get()))
-    expiries = Expiries()
+    surrounding = [running for running in running_transactions.get() if running.database is not None]
+    now = surrounding[0].expiries.now if surrounding else SystemClock().now()
     for number in range(limits.UPDATE_TRIES_MAX):
-        attempt = Attempt(database, hooks, number, own_conflicts, precedence, expiries)
+        attempt = Attempt(database, hooks, number, own_conflicts, precedence, Expiries(now))
         yield attempt
         own_conflicts = attempt.own_conflicts

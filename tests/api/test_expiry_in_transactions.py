@@ -10,7 +10,14 @@ from pynori.api import connected, expiries
 from pynori.documents.guards import PrecedenceRequest
 from tests.waiting import wait_until
 
+
+def get_in_thread(session, seats):
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(session.get, seats, "seats/hold").result() is not None
+
+
 READS = {
+    "get in a thread": get_in_thread,
     "get": lambda session, seats: session.get(seats, "seats/hold") is not None,
     "count": lambda session, seats: session.where(seats, seats.fields.is_hold.is_in([True])).count(),
 }
@@ -86,11 +93,12 @@ def test_a_document_does_not_expire_during_a_transaction(late_first_sweep, memor
         if not ids:
             ids.append(pool.submit(seats.put, {"is_hold": True}, ttl=0.01).result())
             wait_until(lambda: pool.submit(seats.get, ids[0]).result() is None)
-        return READS["count"](session, seats)
+        session.increment(seats, ids[0], uses=1)
+        return READS["count"](session, seats), memory.transaction(lambda inner: READS["count"](inner, seats))
 
     ids = []
     with ThreadPoolExecutor(1) as pool:
-        assert memory.transaction(count_after_expiry) == 2
+        assert memory.transaction(count_after_expiry) == (2, 2)
 
 
 def test_the_deletion_waits_for_a_transaction_with_precedence(late_first_sweep, memory):

@@ -30,6 +30,7 @@ PUBLISHED = {
     "ClassModel._has_good_aliases",
     "ClassModel._reads_whole",
     "Connected._expires",
+    "Connected.snapshot_delay",
     "Database.may_expire",
     "FacetResults._range_plans",
     "Holder.guards_queries",

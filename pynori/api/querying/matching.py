@@ -52,7 +52,6 @@ LOAD_SIZE_BYTES = 8 * limits.MIB  # about as much is loaded at a time
 _ALL_DOCUMENTS = "@all_docs"  # in a query, it stands for every collection
 _PAGE_GROWTH = 8
 _EXPIRY_MARGIN = timedelta(milliseconds=250)  # within which a read usually gets its snapshot
-_MARGIN_GROWTH = 8
 _NO_ANSWER = Answer([])
 _UNREAD: Any = object()
 
@@ -93,7 +92,7 @@ class _Known(msgspec.Struct):
     certain: Clause | None = None
     are_all_certain: bool = False
     assumes_no_expiry: bool = False
-    certain_until: datetime | None = None  # No certain document expires by then.
+    certain_during: tuple[datetime, datetime] | None = None  # No certain document expires by the end of that time.
 
 
 class Matching(Generic[T]):
@@ -131,7 +130,7 @@ class Matching(Generic[T]):
         self._includes = includes
         self._rql_parts = condition._rql_parts()
         self._moment: OneMoment | None = None  # during `at_one_moment`
-        self._expiry_margin = _EXPIRY_MARGIN
+        self._delay = timedelta()  # as `Connected.snapshot_delay`, of this read
         self._has_lost_filter = False  # The database has refused one.
         self._known = _Known()  # is empty outside `at_one_moment`
 
@@ -167,11 +166,12 @@ class Matching(Generic[T]):
         """Return whether the read has to be repeated, because a certain document may have expired by its snapshot."""
         if self._known.assumes_no_expiry:
             return moment.may_expire and self.documents.database.expires()
-        until = self._known.certain_until
-        if until is None or moment.first_response_time is None or moment.first_response_time <= until:
+        if self._known.certain_during is None or moment.first_response_time is None:
             return False
-        self._expiry_margin *= _MARGIN_GROWTH
-        return True
+        began, until = self._known.certain_during
+        self._delay = max(moment.first_response_time - began, timedelta())
+        self.documents.database.snapshot_delay = self._delay
+        return moment.first_response_time > until
 
     def ask(self, lookup: Lookup) -> Answer:
         """Query the collection. If the database does not take the lookup's filter, the response is unfiltered."""
@@ -442,10 +442,10 @@ class Matching(Generic[T]):
         doubts = [self.marked_as_others()] if model.is_tagged or model.relatives() else []
         self._known.assumes_no_expiry = not self.documents.database.is_known_to_expire
         if not self._known.assumes_no_expiry:
-            until = SystemClock().now()
-            if not self.documents.database.is_in_transaction():  # which judges expiry by an earlier time
-                until += self._expiry_margin
-                self._known.certain_until = until
+            now = until = SystemClock().now()
+            if self.guards is None:  # A transaction judges expiry by an earlier time.
+                until += _EXPIRY_MARGIN + 2 * max(self._delay, self.documents.database.snapshot_delay)
+                self._known.certain_during = now, until
             doubts.append(Clause("'@metadata'.'@expires' <= {}", (wire_time(until),)))
         return all_of(self._lower, *map(negated, doubts))
 
