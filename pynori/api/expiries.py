@@ -4,8 +4,8 @@ Time changes no version, so no guard notices it. One transaction could find a le
 expired and takes its place. So before its commit, an attempt has the database delete the documents that it has found
 expired. That outdates every attempt which has read them, including itself.
 
-All attempts of one call, and the transactions nested in it, judge expiry by the time at which the call began. A steady
-stream of expiries thus cannot starve it, and no attempt finds a document both ways.
+A steady stream of expiries could thus starve a long transaction. So after a few attempts, its time stands still, also
+for the transactions nested in it.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from pynori.runtime.threadsafe.locking import Locked
 
 
 class Expiries(Locked):
-    """The documents that one attempt has found expired at the time `now`. Several threads may note them."""
+    """The documents that one attempt has found expired. Several threads may note them."""
 
-    def __init__(self, now: datetime) -> None:
+    def __init__(self, now: datetime | None) -> None:
         super().__init__()
-        self.now = now
+        self.now = now  # the time that stands still, or None
         self._ids: set[str] = set()
 
     def note(self, id: str) -> None:

@@ -31,6 +31,7 @@ from pynori.runtime.time.clock import SystemClock
 
 T = TypeVar("T")
 # A transaction gives up after this many own conflicts, because each attempt repeats the write that causes them.
+ATTEMPTS_IN_REAL_TIME = 3  # The later ones all judge expiry by one time (`expiries.py`).
 OWN_CONFLICTS_MAX = 10
 OWN_WRITES_EXAMINED_MAX = 16  # each may take a request
 _now_ms = SystemClock().monotonic_ms
@@ -175,8 +176,10 @@ def attempts(database: Connected, hooks: Hooks) -> Iterator[Attempt]:
     own_conflicts = 0
     precedence = Precedence(database.backend, bool(running_transactions.get()))
     surrounding = [running for running in running_transactions.get() if running.database is not None]
-    now = surrounding[0].expiries.now if surrounding else SystemClock().now()
+    now = surrounding[-1].expiries.now if surrounding else None
     for number in range(limits.UPDATE_TRIES_MAX):
+        if now is None and number == ATTEMPTS_IN_REAL_TIME:
+            now = SystemClock().now()
         attempt = Attempt(database, hooks, number, own_conflicts, precedence, Expiries(now))
         yield attempt
         own_conflicts = attempt.own_conflicts

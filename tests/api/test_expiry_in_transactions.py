@@ -86,19 +86,52 @@ def test_more_expired_documents_than_fit_into_a_request_are_deleted(late_first_s
     assert not list(db.scan(prefix="seats/"))
 
 
-def test_a_document_does_not_expire_during_a_transaction(late_first_sweep, memory):
+def put_and_let_expire(seats, id):
+    def run():
+        seats.put({"is_hold": True}, id=id, ttl=0.01)
+        wait_until(lambda: seats.get(id) is None)
+
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(run).result()
+
+
+def test_a_document_that_expires_before_it_is_read_is_gone(late_first_sweep, memory):
     seats = put_hold(memory, 1)
+    ids = ["seats/hold"]
+
+    def read_late(session):
+        if ids:
+            put_and_let_expire(seats, ids.pop())
+        return READS["get"](session, seats)
+
+    assert not memory.transaction(read_late)
+
+
+def test_an_increment_of_a_document_that_has_expired_since_its_count_runs_again(late_first_sweep, memory):
+    seats = put_hold(memory, -1)
+    counts = []
+
+    def use_hold(session):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(connected, "is_due", lambda text, now: False)
+            counts.append(READS["count"](session, seats))
+        if counts[-1]:
+            session.increment(seats, "seats/hold", uses=1)
+
+    memory.transaction(use_hold)
+    assert counts == [1, 0]
+
+
+def test_steady_expiries_do_not_starve_a_transaction(late_first_sweep, memory):
+    seats = put_hold(memory, 1)
+    attempts = []
 
     def count_after_expiry(session):
-        if not ids:
-            ids.append(pool.submit(seats.put, {"is_hold": True}, ttl=0.01).result())
-            wait_until(lambda: pool.submit(seats.get, ids[0]).result() is None)
-        session.increment(seats, ids[0], uses=1)
+        attempts.append(session)
+        put_and_let_expire(seats, f"seats/{len(attempts)}")
         return READS["count"](session, seats), memory.transaction(lambda inner: READS["count"](inner, seats))
 
-    ids = []
-    with ThreadPoolExecutor(1) as pool:
-        assert memory.transaction(count_after_expiry) == (2, 2)
+    assert memory.transaction(count_after_expiry) == (2, 2) and len(attempts) == 4
 
 
 def test_the_deletion_waits_for_a_transaction_with_precedence(late_first_sweep, memory):

@@ -442,10 +442,9 @@ class Matching(Generic[T]):
         doubts = [self.marked_as_others()] if model.is_tagged or model.relatives() else []
         self._known.assumes_no_expiry = not self.documents.database.is_known_to_expire
         if not self._known.assumes_no_expiry:
-            now = until = SystemClock().now()
-            if self.guards is None:  # A transaction judges expiry by an earlier time.
-                until += _EXPIRY_MARGIN + 2 * max(self._delay, self.documents.database.snapshot_delay)
-                self._known.certain_during = now, until
+            now = SystemClock().now()
+            until = now + _EXPIRY_MARGIN + 2 * max(self._delay, self.documents.database.snapshot_delay)
+            self._known.certain_during = now, until
             doubts.append(Clause("'@metadata'.'@expires' <= {}", (wire_time(until),)))
         return all_of(self._lower, *map(negated, doubts))
 
