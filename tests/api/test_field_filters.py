@@ -8,9 +8,10 @@ import sys
 import warnings
 from collections import Counter
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta, timezone
 
 import msgspec
+import pydantic
 import pytest
 from pynori_core.conditions import passes
 from pynori_core.encoding import Document
@@ -194,6 +195,17 @@ def test_a_page_by_timestamp_strings_reads_few_documents(db, rows_read, is_desce
     keys = [-key if is_descending else key for key in (events.fields.at, events.fields.serial)]
     assert [(event["at"], event["serial"]) for event in events.where().order_by(*keys).limit(5)] == expected[:5]
     assert len(rows_read) < 30
+
+
+def test_dates_that_are_stored_with_zones_are_sorted_as_equal(memory):
+    class Visit(pydantic.BaseModel):
+        day: date
+        rank: int
+
+    days = ["2026-03-03T00:00:00-05:00", "2026-03-03", "2026-03-03T00:00:00+09:00"]
+    memory.collection("Visits").put_many({"day": day, "rank": rank} for rank, day in enumerate(days))
+    visits = memory.collection(Visit)
+    assert visits.where().order_by(visits.fields.day, visits.fields.rank).first().rank == 0
 
 
 @pytest.mark.parametrize("where", ["", "where shop < 9", "where startsWith(id(), 'items/')"])

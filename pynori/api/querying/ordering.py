@@ -192,6 +192,8 @@ def _irregular(key: SortKey) -> Clause:
         parts.append(bounds.durations(path))
     if path.form is Form.MIXED:
         parts += [bounds.booleans(path), bounds.containers(path), bounds.empty_containers(path)]
+    if path.is_lax and path.stored_types == {date}:  # pydantic reads the midnights of all zones as the same date
+        parts.append(Clause(f"{path.text}.Length > {len('2000-01-01')}"))
     if path.form is Form.UUID:
         parts.append(bounds.other_uuids(path))
     return any_of(*parts)
