@@ -16,7 +16,6 @@ import threading
 import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 import msgspec
@@ -27,13 +26,12 @@ from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument, Stored, Written
 from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
 from pynori.api.unpickling import reconnect
-from pynori.documents.wire import ChangePage, SeriesArrays
+from pynori.documents.wire import ChangePage, ExpiryResult, SeriesArrays
 from pynori.errors import (
     ConcurrencyError,
     DocumentConflict,
     InvalidArgument,
     LimitExceeded,
-    TimeoutExpired,
     engine_errors,
     from_engine,
     with_our_errors,
@@ -199,6 +197,9 @@ class Operations(Protocol):
         """Return a field of the database record, such as `Expiration` or `Revisions`, or None if it is not set."""
 
     def configure(self, field: str, value: dict[str, Any]) -> None: ...
+    def expire(self, ids: list[str]) -> ExpiryResult:
+        """Delete those of up to EXPIRED_IDS_MAX documents that have expired by the database's clock."""
+
     def validate_schema(self, order: dict[str, Any]) -> dict[str, Any]:
         """Check stored documents against a schema. The order and the result are those of the server's route."""
 
@@ -413,16 +414,6 @@ class Backend(ABC):
 
     def transaction(self, checks: dict[str, str] | None = None) -> Transaction:
         return Transaction(checks=checks)
-
-    def delete_expired(self, versions: Sequence[Stored]) -> None:
-        """Delete expired documents ahead of a write. If expiration or another writer has changed one first, delete
-        none.
-
-        A timeout is ignored, because it means that the deletion is stored but not yet replicated. The write that
-        follows waits for the replicas itself.
-        """
-        with suppress(ConcurrencyError, TimeoutExpired):
-            self.write(Transaction([Command(stored.id, None, stored.change_vector) for stored in versions]))
 
     def require_versions(self, transaction: Transaction) -> None:
         """Raise ConcurrencyError if a transaction is based on an outdated version of a document.

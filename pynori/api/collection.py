@@ -357,6 +357,9 @@ class Collection(Generic[T]):
             raise InvalidArgument(
                 f"upsert() needs a unique field, got {on!r}. Pass unique=[{on!r}] to db.collection()."
             )
+        if key is not None and self._database.expires():
+            with suppress(Conflict):  # The put resolves a conflict.
+                self.documents.find_many([key], is_for_write=True)  # This deletes an expired document.
         upsert = Upsert(self.documents, rules[0], value, members)
         if new_id:
             return upsert.run(lambda: self._put(value, members, prefix, None, None, new_id))
@@ -459,7 +462,7 @@ class Collection(Generic[T]):
             ids = (before.id,)
         for whole_id in ids:
             stored = self._database.backend.increment(whole_id, self.name, amounts)
-            if stored is None or not self.documents.holds(stored):
+            if stored is None or not self.documents.holds(stored, is_for_write=True):
                 continue
             try:
                 return self.model.read(stored)

@@ -21,6 +21,7 @@ import msgspec
 from pynori import limits
 from pynori.api.backend import Backend, Command, Load, LoadResponse, Transaction
 from pynori.api.document import is_due
+from pynori.api.expiries import Expiries, delete_expired, expire, is_expiration_enabled
 from pynori.api.names import folded, is_possible_id
 from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, Stored, Written, metadata_of
@@ -35,14 +36,15 @@ from pynori.errors import (
 from pynori.runtime.scheduling.threads import run_aside
 from pynori.runtime.threadsafe.locking import Locked
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
+from pynori.runtime.time.clock import SystemClock
 
 if TYPE_CHECKING:
-    from pynori.api.expiries import Expiries
     from pynori.api.precedence import Precedence
     from pynori.api.query_guards import QueryGuards
     from pynori.documents.unique_rules import UniqueRule
 
 CANDIDATES_COUNTED_AT_CLOSE_MAX = 100_000  # about a second
+EXPIRATION_CACHE_MS = 1_000  # for how long reads may still hide documents after expiration was disabled
 NO_SINGLE_VERSION = "missing, then present"  # in place of a change vector; no document has it
 TOO_MANY_OUTSIDE_READS = (
     "a transaction has read more than TRANSACTION_OUTSIDE_READS_MAX documents past its session, and does not guard "
@@ -157,6 +159,7 @@ class Connected(Locked):
         # The totals that are not counted yet, of the results that the program still holds.
         self.late_counts: SharedWeakSet[PendingCount] = SharedWeakSet()
         self._expires = False
+        self._expires_until_ms = 0.0  # when `_expires` is looked up again, before it hides a document
         self.snapshot_delay = timedelta()  # from the beginning of the last count to its first response
         self._use(backend)
         self.closers.callback(_close_all, self.links)
@@ -305,8 +308,7 @@ class Connected(Locked):
         if not (ids := tuple(id for id in new_ids if id and not id.endswith(("/", "|")))):
             return False
         texts = msgspec.json.decode(self.backend.ask_latest(Load(ids)), type=LoadResponse).results
-        swept = [self.sweep(ReceivedDocument.of(text)) for text in texts if len(text) > len(b"null")]
-        return any(swept)
+        return bool(self.sweep(*(ReceivedDocument.of(text) for text in texts if len(text) > len(b"null"))))
 
     def expiries(self) -> Expiries | None:
         """Return those of the transaction whose function the caller is inside, or None."""
@@ -314,26 +316,30 @@ class Connected(Locked):
         return None if running is None else running.expiries
 
     def has_expired(self, stored: Stored, expiries: Expiries | None = None) -> bool:
-        """`expiries` are those of the transaction that asks, which may do so from another thread."""
+        """Return whether a read hides a document. A write needs `confirm_expired`.
+
+        `expiries` are those of the transaction that asks, which may do so from another thread.
+        """
         if (text := stored.json).find(b'"@expires"') < 0:
             return False
         expiries = expiries or self.expiries()
-        has_expired = is_due(text, None if expiries is None else expiries.now) and self.expires()
+        has_expired = is_due(text, None if expiries is None else expiries.now) and self._still_expires()
         if has_expired and expiries is not None:
             expiries.note(stored.id)
         return has_expired
 
-    def sweep(self, stored: Stored) -> bool:
-        """Delete a document now if it has expired, and return whether it has.
+    def confirm_expired(self, ids: Sequence[str]) -> set[str]:
+        """Return those of some hidden documents that a write may take for gone, once the database has deleted them."""
+        return set(ids).difference(expire(self.backend, ids).kept)
 
-        A new document with its id then does not inherit its attachments and other extensions.
+    def sweep(self, *versions: Stored) -> set[str]:
+        """Delete those of some documents that have expired, and return their ids.
+
+        A new document with such an id then does not inherit the attachments and other extensions.
         """
-        if not self.has_expired(stored):
-            return False
-        if not self._look_up_expiration():  # It may have been disabled since the last look.
-            return False
-        self.backend.delete_expired([stored])
-        return True
+        if not (due := list(filter(self.has_expired, versions))):
+            return set()
+        return {stored.id for stored in due} - {stored.id for stored in delete_expired(self.backend, due)}
 
     def _check(self, transaction: Transaction) -> None:
         for rule, check in self._checks.items():
@@ -412,12 +418,15 @@ class Connected(Locked):
         """Return whether expiration is enabled. Only a positive result is cached."""
         return self._expires or self._look_up_expiration()
 
+    def _still_expires(self) -> bool:
+        with self._lock:
+            is_recent = SystemClock().monotonic_ms() < self._expires_until_ms
+        return (self._expires and is_recent) or self._look_up_expiration()
+
     def _look_up_expiration(self) -> bool:
-        try:
-            known = self.backend.operations.configuration("Expiration")
-        except InvalidArgument:  # the holder of the folder has version 0.1.0, which expires nothing
-            return False
-        is_enabled = known is not None and not known.get("Disabled")
+        is_enabled = is_expiration_enabled(self.backend)
+        with self._lock:
+            self._expires_until_ms = SystemClock().monotonic_ms() + EXPIRATION_CACHE_MS
         self._expires = is_enabled
         return is_enabled
 

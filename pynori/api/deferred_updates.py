@@ -58,7 +58,7 @@ class DeferredUpdates:
         updated = []
         for key, target in self.targets.items():
             stored = latest.get(key)
-            if stored is None or not target.collection.holds(stored):
+            if stored is None or not target.collection.holds(stored, is_for_write=True):
                 raise target.collection.missing(target.id)
             tracked = Tracked(stored.id, target.collection.model.read(stored), target.collection, stored)
             _apply(target, tracked)

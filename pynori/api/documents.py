@@ -108,7 +108,7 @@ class Documents(Generic[T]):
             existing = self.find_many([key], is_for_write)[0]
         else:
             # The other id is nearly always free, and then the usual one need not be read.
-            existing = database.read(other) and self.find(key, database.read)
+            existing = database.read(other) and self.find(key, database.read, is_for_write)
         return usual if existing is None or folded(existing.id) == folded(usual) else other
 
     def place_of(self, key: Key) -> tuple[str, str]:
@@ -119,11 +119,11 @@ class Documents(Generic[T]):
         usual, other = self.ids_for(key)
         if (under_other := self._read_unless_expired(other)) is None:
             return usual, other
-        if not self.holds(under_other):
+        if not self.is_in_collection(under_other):
             return usual, ""
         if (under_usual := self._read_unless_expired(usual)) is None:
             return other, usual
-        return (usual if self.holds(under_usual) else other), ""
+        return (usual if self.is_in_collection(under_usual) else other), ""
 
     def _read_unless_expired(self, id: str) -> Stored | None:
         stored = self.database.backend.read_latest(id)
@@ -131,7 +131,7 @@ class Documents(Generic[T]):
 
     def sweep(self, stored: Stored) -> bool:
         """Delete a document of this collection if it has expired, so that a write can check that its id is free."""
-        return folded(stored.collection) == folded(self.name) and self.database.sweep(stored)
+        return self.is_in_collection(stored) and bool(self.database.sweep(stored))
 
     def given_id(self, value: Any, key: Key | None) -> str:
         """Return the id under which to store a value. If it ends with a slash, a number has yet to be generated."""
@@ -158,30 +158,40 @@ class Documents(Generic[T]):
 
     # ---- reads
 
-    def holds(self, stored: Stored) -> bool:
-        """Return whether a stored document belongs to this collection and has not expired.
-
-        An expired document counts as gone, even if the background work has not deleted it yet.
-        """
-        if self.name and stored.collection != self.name and folded(stored.collection) != folded(self.name):
+    def holds(self, stored: Stored, is_for_write: bool = False) -> bool:
+        """Return whether a stored document belongs to this collection and has not expired."""
+        if not self.is_in_collection(stored):
             return False
-        return not self.has_expired(stored)
+        return not (self.expired_ids([stored], is_for_write) if is_for_write else self.has_expired(stored))
+
+    def is_in_collection(self, stored: Stored) -> bool:
+        return stored.collection == self.name or not self.name or folded(stored.collection) == folded(self.name)
+
+    def expired_ids(self, versions: Iterable[Stored], is_for_write: bool) -> set[str]:
+        """Return the ids of those documents that count as gone.
+
+        For a write, the database deletes them now. For a transaction, it does before the commit (`expiries.py`).
+        """
+        ids = [stored.id for stored in versions if self.has_expired(stored)]
+        if ids and is_for_write and self.expiries is None and not self.database.is_in_transaction():
+            return self.database.confirm_expired(ids)
+        return set(ids)
 
     def has_expired(self, stored: Stored) -> bool:
         return self.database.has_expired(stored, self.expiries)
 
-    def find(self, key: Key, read: Callable[[str], Stored | None]) -> Stored | None:
+    def find(self, key: Key, read: Callable[[str], Stored | None], is_for_write: bool = False) -> Stored | None:
         """Return the document of this collection that a key names, or None. `read` reads one document by its id."""
         id = key if type(key) is str else self.id_of(key)
         stored = read(id)
         # find() is faster than `in`, which first tries to take its operand for an integer.
         is_usual = stored is not None and stored.collection == self.name and stored.json.find(b'"@expires"') < 0
-        if is_usual or (stored is not None and self.holds(stored)):
+        if is_usual or (stored is not None and self.holds(stored, is_for_write)):
             return stored
         if len(ids := self.ids_for(key)) == 1:
             return None
         stored = read(ids[1])
-        return stored if stored is not None and self.holds(stored) else None
+        return stored if stored is not None and self.holds(stored, is_for_write) else None
 
     def guard(self, keys: Iterable[Key], versions: Iterable[Stored | None]) -> None:
         """Inside the function of a transaction, make its commit check that these keys still give these results.
@@ -206,7 +216,7 @@ class Documents(Generic[T]):
 
     def required(self, key: Key) -> Stored:
         """Return the latest version of the document that a key names. Raises DocumentDoesNotExist."""
-        stored = self.find(key, self.database.backend.read_latest)
+        stored = self.find(key, self.database.backend.read_latest, is_for_write=True)
         if stored is None:
             raise self.missing(key)
         return stored
@@ -224,8 +234,9 @@ class Documents(Generic[T]):
             return []
         backend = self.database.backend
         text = backend.ask_latest(load) if is_for_write else backend.ask([load])[0]
-        stored = map(received, read_answer(text).results)
-        by_id = {folded(document.id): document for document in stored if document is not None and self.holds(document)}
+        versions = list(filter(self.is_in_collection, filter(None, map(received, read_answer(text).results))))
+        expired_ids = self.expired_ids(versions, is_for_write)
+        by_id = {folded(stored.id): stored for stored in versions if stored.id not in expired_ids}
         return [by_id.get(folded(ids[0])) or by_id.get(folded(ids[-1])) for ids in ids_by_key]
 
     def translated(self, text: str, parameters: Mapping[str, Any]) -> str:

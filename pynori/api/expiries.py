@@ -1,26 +1,30 @@
-"""Makes the expiry of a document a write before a transaction relies on it.
+"""Makes the expiry of a document a deletion before a write or a transaction relies on it.
 
-Time changes no version, so no guard notices it. One transaction could find a lease and renew it, while another finds it
-expired and takes its place. So before its commit, an attempt has the database delete the documents that it has found
-expired. That outdates every attempt which has read them, including itself.
+**Invariant:** a call that writes or commits treats a document as expired only once the database has deleted it.
 
-A steady stream of expiries could thus starve a long transaction. So after a few attempts, its time stands still, also
-for the transactions nested in it.
+Time changes no version, so no check would notice an expiry: one call could renew a lease while another skips or
+replaces it. The client's clock therefore only says for which documents to ask. The database decides by its own, and a
+document that it keeps counts as present. A plain read asks nothing, and hides what is due.
+
+A transaction asks at the end of an attempt. The deletions outdate every attempt that has read those documents,
+including itself. A steady stream of expiries could thus starve it, so after a few attempts its time stands still.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
 
-from pynori.api.backend import Backend, Transaction
-from pynori.documents.guards import EXPIRED_IDS_MAX, Guards
-from pynori.errors import Forbidden, GuardsNotSupported
+from pynori.api.backend import Backend, Command, Transaction
+from pynori.api.records import Stored
+from pynori.documents.wire import EXPIRED_IDS_MAX, ExpiryResult
+from pynori.errors import ConcurrencyError, InvalidArgument, TimeoutExpired
 from pynori.runtime.threadsafe.locking import Locked
 
 
 class Expiries(Locked):
-    """The documents that one attempt has found expired. Several threads may note them."""
+    """The documents that one attempt of a transaction has taken for expired. Several threads may note them."""
 
     def __init__(self, now: datetime | None) -> None:
         super().__init__()
@@ -38,8 +42,37 @@ class Expiries(Locked):
         return ids
 
 
-def delete_if_expired(backend: Backend, ids: list[str]) -> None:
+def expire(backend: Backend, ids: Sequence[str]) -> ExpiryResult:
     """Have the database delete those of some documents that have expired by its own clock."""
-    with suppress(Forbidden, GuardsNotSupported):  # A client that may only read cannot act on what it has found.
-        for start in range(0, len(ids), EXPIRED_IDS_MAX):
-            backend.write(Transaction([], guards=Guards(expired_ids=ids[start : start + EXPIRED_IDS_MAX])))
+    results = []
+    for start in range(0, len(ids), EXPIRED_IDS_MAX):
+        try:
+            kept, now = backend.operations.expire(list(ids[start : start + EXPIRED_IDS_MAX]))
+        except InvalidArgument:  # The holder of the folder has version 0.3.0.
+            break
+        results.append(ExpiryResult(kept, now))
+    return ExpiryResult.of_all(results)
+
+
+def delete_expired(backend: Backend, versions: Sequence[Stored]) -> list[Stored]:
+    """Delete documents that are due and in the way of a write, and return those that the database keeps.
+
+    If it does not decide, they are deleted as in version 0.3.0: all or, if one has changed, none.
+    """
+    result = expire(backend, [stored.id for stored in versions])
+    if result.now is not None:
+        kept_ids = set(result.kept)
+        return [stored for stored in versions if stored.id in kept_ids]
+    if not is_expiration_enabled(backend):
+        return list(versions)
+    with suppress(ConcurrencyError, TimeoutExpired):  # The write that follows waits for the replicas itself.
+        backend.write(Transaction([Command(stored.id, None, stored.change_vector) for stored in versions]))
+    return []
+
+
+def is_expiration_enabled(backend: Backend) -> bool:
+    try:
+        configuration = backend.operations.configuration("Expiration")
+    except InvalidArgument:  # The holder of the folder has version 0.1.0, which expires nothing.
+        return False
+    return configuration is not None and not configuration.get("Disabled")

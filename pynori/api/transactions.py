@@ -14,13 +14,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Iterator
+from datetime import datetime
 from functools import partial
 from typing import TypeVar
 
 from pynori import limits
 from pynori.api.backend import pause_ms
 from pynori.api.connected import Connected, Running, running_transactions
-from pynori.api.expiries import Expiries, delete_if_expired
+from pynori.api.expiries import Expiries, expire
 from pynori.api.hooks import Hooks
 from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.api.precedence import Precedence
@@ -30,8 +31,8 @@ from pynori.errors import ConcurrencyError, DocumentDoesNotExist, DocumentDoesNo
 from pynori.runtime.time.clock import SystemClock
 
 T = TypeVar("T")
-# A transaction gives up after this many own conflicts, because each attempt repeats the write that causes them.
 ATTEMPTS_IN_REAL_TIME = 3  # The later ones all judge expiry by one time (`expiries.py`).
+# A transaction gives up after this many own conflicts, because each attempt repeats the write that causes them.
 OWN_CONFLICTS_MAX = 10
 OWN_WRITES_EXAMINED_MAX = 16  # each may take a request
 _now_ms = SystemClock().monotonic_ms
@@ -65,6 +66,7 @@ class Attempt:
         queries = QueryGuards(database.backend, database.options)
         self.session = Session(database, hooks.copy(), None, queries, precedence, expiries)
         self.precedence = precedence
+        self.next_time = expiries.now  # by which the next attempt judges expiry, or None for the client's clock
         self._database = database
         self._number = number
         self._earlier_own_conflicts = own_conflicts
@@ -129,11 +131,11 @@ class Attempt:
 
         If this was the last attempt, raise the ConcurrencyError instead.
         """
-        self._delete_expired()
         if running_transactions.get() and ((changes := self.session.changes()) or self._running.queries):
             self._database.note_independent_write(changes)  # A commit with queries may wait like a write.
         self.session._make_room_for_writes(self._running.outside_ids)
         try:
+            self._confirm_expiries()
             _call_within((), self.session.save)  # a transaction within another one is independent of it
         except ConcurrencyError as conflict:
             if self._gives_up(conflict):
@@ -145,12 +147,17 @@ class Attempt:
             return False
         return True
 
-    def _delete_expired(self) -> None:
-        if (ids := self._running.expiries.take_ids()) and self._running.queries.is_supported():
-            # The deletions would wait for the precedence of this transaction, or of one around it.
-            self.precedence.end()
-            self._database.note_independent_write(())
-            delete_if_expired(self._database.backend, ids)
+    def _confirm_expiries(self) -> None:
+        """Have the database delete what the attempt has taken for expired. Raise ConcurrencyError if it keeps any."""
+        if not (ids := self._running.expiries.take_ids()):
+            return
+        # The deletions would wait for the precedence of this transaction, or of one around it.
+        self.precedence.end()
+        self._database.note_independent_write(())
+        kept_ids, database_time = expire(self._database.backend, ids)
+        if kept_ids and database_time:
+            self.next_time = min(datetime.fromisoformat(database_time), self.next_time or SystemClock().now())
+            raise ConcurrencyError(f"document '{kept_ids[0]}' has not expired", document_id=kept_ids[0])
 
     def has_read_consistently(self, error: Exception) -> bool:
         """After the function has raised `error`, return whether all that it read is still unchanged.
@@ -159,7 +166,7 @@ class Attempt:
         run again. On the last attempt, ConcurrencyError is raised instead.
         """
         try:
-            self._delete_expired()
+            self._confirm_expiries()
             self.session._make_room_for_writes(self._running.outside_ids)
             self.session._check_reads()
         except ConcurrencyError as conflict:
@@ -183,3 +190,4 @@ def attempts(database: Connected, hooks: Hooks) -> Iterator[Attempt]:
         attempt = Attempt(database, hooks, number, own_conflicts, precedence, Expiries(now))
         yield attempt
         own_conflicts = attempt.own_conflicts
+        now = attempt.next_time

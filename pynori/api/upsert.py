@@ -83,9 +83,9 @@ class Upsert:
         try:
             return put_alone()
         except CollectionMismatch:  # The writer finds that first, but the object's own id counts only without an owner.
-            if (found := self._find_owner()) is None:
+            if (owner := self._find_owner()) is None:
                 raise
-            return self._replace(found.id, {found.id: found.change_vector}, members_of(found.json))
+            return self._replace(owner.id, {owner.id: owner.change_vector}, members_of(owner.json))
         except DuplicateValue as error:
             if error.has_more_owners and tuple(error.fields) == self._fields:
                 raise
@@ -111,7 +111,7 @@ class Upsert:
         body = msgspec.json.encode({**query, **queries.waiting(self._database.backend.timeout_ms)})
         candidates = map(ReceivedDocument.of, read_answer(self._database.backend.ask_latest(Query(body))).results)
         owners = (stored for stored in candidates if are_alike(self._rule, members_of(stored.json), self._members))
-        return next(filter(self._documents.holds, owners), None)
+        return next((stored for stored in owners if self._documents.holds(stored, is_for_write=True)), None)
 
     def _replace(self, id: str, version: dict[str, str], theirs: Members) -> str:
         """Write the value over the owner, whose members are `theirs`, if that still has the given version."""

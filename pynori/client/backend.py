@@ -377,9 +377,9 @@ class ServerBackend(Backend):
     def _write(self, transaction: Transaction, marks: str) -> list[ReceivedResult]:
         commands, checks = transaction.commands, transaction.checks
         guards = transaction.guards
-        is_expiry = guards is not None and bool(guards.expired_ids)  # Like a sweep, that needs no consensus.
-        is_cluster_wide = self._options.cluster_wide and not is_expiry
-        write = self._write_cluster_wide if is_cluster_wide else partial(writes.write, self.router, self.name)
+        write = (
+            self._write_cluster_wide if self._options.cluster_wide else partial(writes.write, self.router, self.name)
+        )
         try:
             results = write(commands, checks, marks, guards) if commands or checks or guards else []
         except (UnknownCommand, NotSupportedInSharding) as error:

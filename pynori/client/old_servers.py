@@ -1,6 +1,7 @@
 """What the client needs only for servers older than version 0.4.0. It is imported when such a server is met.
 
-For unique values, edits and conditions, they take the same paths as a database with several writers.
+For unique values and edits, they take the same paths as a database with several writers. They take no filters, so the
+client tests every candidate of a condition.
 
 A cluster with such a node cannot check a cluster-wide batch against the stored documents, as `cluster_wide.py` expects.
 It only keeps a *guard* for each document, and accepts a write only from a client that has seen the document's last

@@ -26,14 +26,16 @@ from pynori.client.discovery import not_reachable, read_addresses, tls_for
 from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
-from pynori.documents.wire import MSGPACK, SeriesArrays
+from pynori.documents.wire import MSGPACK, ExpiryResult, SeriesArrays
 from pynori.errors import (
     AlreadyExists,
     BackupDoesNotExist,
+    Forbidden,
     IndexDoesNotExist,
     InvalidArgument,
     OutcomeNotKnown,
     PynoriError,
+    RouteNotFound,
     SubscriptionDoesNotExist,
     Unavailable,
     code_of_wire_name,
@@ -131,6 +133,18 @@ class ServerOperations:
 
     def configure(self, field: str, value: dict[str, Any]) -> None:
         self._send("POST", f"/admin/{CONFIGURATION_PATHS[field]}/config", value)
+
+    def expire(self, ids: list[str]) -> ExpiryResult:
+        try:
+            reply, _ = self._router.send(self._call("POST", "/expiration/docs", {"Ids": ids}))
+        except (Forbidden, RouteNotFound):  # This client may only read, or the server has version 0.3.0.
+            return ExpiryResult([], None)
+        finally:
+            self._changed()
+        if reply.status == 404:  # from a proxy
+            return ExpiryResult([], None)
+        body = reply.json()
+        return ExpiryResult(body["Kept"], body["Now"])
 
     def validate_schema(self, order: dict[str, Any]) -> dict[str, Any]:
         return self._operate(self._call("POST", "/schema-validation/validate", order))

@@ -13,8 +13,9 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Backend, Command, Load, Operations, Transaction
+from pynori.api.backend import Backend, Command, Load, Transaction
 from pynori.api.document import is_due, members_of
+from pynori.api.expiries import delete_expired
 from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import read_answer, received
@@ -134,13 +135,11 @@ def _release_expired(backend: Backend, owners: list[_Owner]) -> _Owner | None:
     Ignoring an expired owner would not be enough: a write that renews it may have begun before the expiry, without a
     check. The deletion makes that write fail. If the renewal came first, reading the owners again shows it.
     """
-    for attempt in range(limits.UPDATE_TRIES_MAX):
+    for _ in range(limits.UPDATE_TRIES_MAX):
         if live := [owner for owner in owners if not is_due(owner.document.json)]:
             return live[0]
-        if attempt == 0 and not _is_expiration_enabled(backend.operations):
-            break
         documents = {folded(owner.document.id): owner.document for owner in owners}
-        backend.delete_expired(list(documents.values()))
+        kept_versions = {stored.change_vector for stored in delete_expired(backend, list(documents.values()))}
         texts = read_answer(backend.ask_latest(Load(tuple(document.id for document in documents.values())))).results
         latest = {folded(document.id): document for document in map(received, texts) if document is not None}
         owners = [
@@ -150,16 +149,13 @@ def _release_expired(backend: Backend, owners: list[_Owner]) -> _Owner | None:
         ]
         if not owners:
             return None
+        if owners[0].document.change_vector in kept_versions:
+            break
     return owners[0]
 
 
 def _has(document: ReceivedDocument, value: Value) -> bool:
     return value_of(value.rule, members_of(document.json)) == value
-
-
-def _is_expiration_enabled(operations: Operations) -> bool:
-    configuration = operations.configuration("Expiration")
-    return configuration is not None and not configuration.get("Disabled")
 
 
 def duplicate(value: Value, claim: Claim, owner: str) -> DuplicateValue:

@@ -18,7 +18,6 @@ NOTHING_EXPIRES: Final = "!"  # ends a stamp if expiration is disabled, which sa
 ANY_CHANGE: Final = ""  # in place of a digest: every change of the query's collection counts as another result
 SCRIPT_FAILS: Final = "script fails"  # in place of a digest: a script of the query has raised an error
 NOT_ON_SHARDS: Final = "neither guards the queries of a transaction nor gives it precedence"  # "a sharded database ..."
-EXPIRED_IDS_MAX: Final = 10_000  # in one commit, whose batch an event loop builds
 Milliseconds = Annotated[int, msgspec.Meta(ge=0)]
 
 
@@ -37,8 +36,6 @@ class Guards(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
     queries: list[QueryGuard] = []
     ids: list[str] = []  # the documents that were read, if they are too many to be checked in the batch
     versions: str = ""  # from `versions_digest`, for the change vectors of `ids`
-    # Documents that are first deleted if they have expired. A client sends them in a commit of their own.
-    expired_ids: Annotated[list[str], msgspec.Meta(max_length=EXPIRED_IDS_MAX)] = []
     precedence: str = ""  # the id of the transaction's precedence, which the commit ends
 
 

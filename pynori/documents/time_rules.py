@@ -12,7 +12,7 @@ flagged as an expiry, which loses against a concurrent write when replication br
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import closing
 from datetime import UTC, datetime
 
@@ -30,6 +30,7 @@ from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import wire_ticks
 
 TICKS_SIZE_BYTES = 8  # a note's name is its due date in so many bytes, and then the document's key
+_CONFLICTS_MAX = 100  # in one call of `apply_to`; each means that someone else has written or swept a document
 DAY = re.compile(r"\d{4}-\d\d-\d\d")
 EMPTY_FRACTION = re.compile(r"\.(?!\d)")
 Applied = Callable[[list[StoredDocument]], Awaitable[None]]
@@ -113,6 +114,32 @@ class Sweeper:
                     await self._applied(documents)
                 step = min(2 * step, limits.TIME_RULE_DOCUMENTS_STEP)
         return done
+
+    async def apply_to(self, ids: Sequence[str], now: datetime) -> None:
+        """Apply the rule ahead of the next sweep to those of some documents that are due. Their notes stay."""
+        for conflicts_left in reversed(range(_CONFLICTS_MAX)):
+            batch, documents = self._batch_for(ids, wire_ticks(now))
+            if not documents:
+                return
+            try:
+                await self._database.submit(batch, skips_validation=True)
+                break
+            except Conflict:
+                if not conflicts_left:
+                    raise
+        if self._applied is not None:
+            await self._applied(documents)
+
+    @with_our_errors
+    def _batch_for(self, ids: Sequence[str], now_ticks: int) -> tuple[Batch, list[StoredDocument]]:
+        batch = Batch()
+        documents = []
+        with closing(self._database.snapshot()) as snapshot:
+            for id in {key_of(id): id for id in ids}.values():
+                ticks = due_ticks(snapshot, id, self._rule)
+                if ticks is not None and ticks <= now_ticks:
+                    documents.append(self._apply(batch, snapshot, id))
+        return batch, documents
 
     def _new_notes(self, snapshot: DocumentSnapshot, etag: int) -> tuple[Batch, int]:
         """The notes for the next documents of the item stream, and the etag up to which they reach."""

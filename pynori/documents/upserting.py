@@ -1,7 +1,7 @@
 """Runs an upsert in a database with one writer. A server and a folder share these steps.
 
 Each attempt is an ordinary put, so schemas, locks and transactions know its document. Before the put, the writer checks
-who owns the value (`ext/pynori_core/writer/unique_checks.pyx`). The first attempt is under the document's own id. If
+who owns the value (`ext/pynori_core/writer/upserts.pyx`). The first attempt is under the document's own id. If
 another document is the owner, the refusal names it, and the second attempt replaces it. A refusal needs no sync.
 
 No attempt expects a version, so other changes of the owner do not disturb it. Unusual cases are declined, and left to

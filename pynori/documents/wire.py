@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import zlib
+from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -35,6 +36,7 @@ WRITER_MARK = "w"  # among those marks: the client needs to know no rule that on
 RESERVED_MARK = "r"  # among those marks: the batch writes values that the client has reserved
 # The states that a node reports for a request id. ELSEWHERE: it is stored, but not yet replicated to this node.
 STORED, ELSEWHERE, NOT_STORED, UNKNOWN = "Stored", "StoredElsewhere", "NotStored", "Unknown"
+EXPIRED_IDS_MAX = 1_000  # in one request to expire documents, whose batch an event loop builds
 MSGPACK = "application/msgpack"
 Kind = Literal["put", "delete", "conflict"]
 Counts = dict[str, int]  # a change vector, by the id of each instance
@@ -52,6 +54,20 @@ class SeriesArrays(NamedTuple):
     times: bytes
     columns: list[bytes]  # one for each value, with NaN where an entry has fewer
     tags: list[tuple[str | None, int]]  # each with the number of entries in a row that have it
+
+
+class ExpiryResult(NamedTuple):
+    """What a database has done with the documents that a client takes for expired (`api/expiries.py`)."""
+
+    kept: list[str]  # the ids that still have a document, spelt as in the request
+    # The time by which it has decided, which is in the year 1 while expiration is disabled. None: it has not decided.
+    now: str | None
+
+    @classmethod
+    def of_all(cls, results: Sequence[ExpiryResult]) -> ExpiryResult:
+        """Join the results of several requests or shards."""
+        kept = [id for result in results for id in result.kept]
+        return cls(kept, min((result.now for result in results if result.now), default=None))
 
 
 class ChangedDocument(msgspec.Struct, rename="pascal"):

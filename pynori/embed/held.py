@@ -52,7 +52,6 @@ from pynori.embed.startup import many_imports
 from pynori.embed.steps import result_of
 from pynori.embed.store import CONFIGURATION, DEFINITIONS, MEMORY
 from pynori.errors import (
-    ConcurrencyError,
     Corrupt,
     DatabaseClosed,
     PynoriError,
@@ -64,7 +63,6 @@ from pynori.runtime.scheduling import threads
 from pynori.runtime.time.clock import SystemClock
 
 if TYPE_CHECKING:
-    from pynori.api.records import Stored
     from pynori.documents.guards import PrecedenceRequest
     from pynori.documents.precedence import PrecedenceQueue
     from pynori.embed.commits import EmbeddedCommitter
@@ -356,11 +354,6 @@ class Held(Backend):
 
     def _execute_in_turn(self, batch: Batch) -> list[CommandResult]:
         return self.after_transactions(batch, lambda: self.execute(batch))
-
-    def delete_expired(self, versions: Sequence[Stored]) -> None:
-        """Delete without waiting for transactions, because the caller may be the commit of one."""
-        with contextlib.suppress(ConcurrencyError):
-            self._write_now(Transaction([Command(stored.id, None, stored.change_vector) for stored in versions]))
 
     def take_precedence(self, request: PrecedenceRequest) -> str:
         return self._committer().give_precedence_now(request)

@@ -38,7 +38,7 @@ from pynori.errors import InvalidArgument, OperationFailed, PynoriError, with_ou
 
 if TYPE_CHECKING:
     from pynori.documents.kinds import ExtensionCommand
-    from pynori.documents.wire import SeriesArrays
+    from pynori.documents.wire import ExpiryResult, SeriesArrays
     from pynori.embed.parts import EmbeddedParts
     from pynori.embed.queries import EmbeddedQueries
 
@@ -106,6 +106,10 @@ class HeldOperations:
 
     def configure(self, field: str, value: dict[str, Any]) -> None:
         self._held.parts().configure(field, value)
+
+    def expire(self, ids: list[str]) -> ExpiryResult:
+        embedded = self._held.parts()
+        return embedded.on_loop(lambda: embedded.parts.time_rules.expire(ids))
 
     def validate_schema(self, order: dict[str, Any]) -> dict[str, Any]:
         from pynori.documents.schema_report import SchemaScan

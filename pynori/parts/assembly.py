@@ -40,7 +40,7 @@ class Parts:
         self.tasks = TaskRunner(host, database.name)
         self.add(DatabaseSchemas(database))
         self.revisions = self.add(DatabaseRevisions(database, self.tasks))
-        self.add(TimeRules(database, self.tasks))
+        self.time_rules = self.add(TimeRules(database, self.tasks))
         self.add(SeriesPolicies(database, self.tasks))
 
     def add(self, part: P) -> P:

@@ -1,23 +1,28 @@
 """Schedules expiration, refresh and archival as a database's record configures them.
 
 Each of these three *rules* that is enabled gets a periodic task, a *sweep*, whose work is in `documents/time_rules.py`.
-Of the nodes that have the database, only one runs it. The others get its changes by replication.
+Of the nodes that have the database, only one runs it. The others get its changes by replication. Any node deletes an
+expired document at once when a client is about to rely on that.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from contextlib import closing
 from typing import Any
 
 from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.time_rules import EXPIRATION, TIME_RULES, Sweeper, TimeRule
-from pynori.errors import InvalidArgument
+from pynori.documents.wire import ExpiryResult
+from pynori.errors import InvalidArgument, with_our_errors
 from pynori.parts.fields import NUMBER, SWITCH, typed
 from pynori.parts.part import Part, Record
 from pynori.parts.runner import Host, Task, TaskRunner
+from pynori.runtime.time.clock import wire_time
 
+_BEFORE_ANY_EXPIRY = "0001-01-01T00:00:00.0000000Z"
 DOCUMENTS_MAX = "MaxItemsToProcess"  # The configuration's field for the most documents that one sweep handles.
 
 
@@ -54,6 +59,22 @@ class TimeRules(Part):
         host = self._tasks.host
         sweeps = (Sweep(self._database, host, rule, configuration) for rule, configuration in wanted.items())
         self._tasks.assign(self, sweeps)
+
+    async def expire(self, ids: Sequence[str]) -> ExpiryResult:
+        """Delete those of some documents that have expired. A clock that seems to be ahead decides nothing."""
+        host = self._tasks.host
+        if not self._database.may_expire:
+            return ExpiryResult(self._existing(ids), _BEFORE_ANY_EXPIRY)
+        now = host.clock.now()
+        if host.clock_watch.doubt() and host.clock_watch.is_ahead_by(limits.CLOCK_SKEW_MS_MAX):
+            return ExpiryResult([], None)
+        await Sweeper(self._database, EXPIRATION, host.expired).apply_to(ids, now)
+        return ExpiryResult(self._existing(ids), wire_time(now))
+
+    @with_our_errors
+    def _existing(self, ids: Sequence[str]) -> list[str]:
+        with closing(self._database.snapshot()) as snapshot:
+            return [id for id in ids if snapshot.head(id) is not None]
 
 
 class Sweep(Task):

@@ -112,9 +112,8 @@ class Committer(ABC):
         reads = await self._compute(size_bytes, partial(self._reads_of, guards))
         collection_keys = {read.collection_key for read in reads}
         own_entry = self._queue.find(guards.precedence)
-        changes = _add_guards(set(), 0, guards.expired_ids, batch) if guards.expired_ids else batch
         entry = own_entry or self._queue.enter(
-            Footprint(collection_keys), self._queue.writes_of_batch(changes), COMMIT_MS
+            Footprint(collection_keys), self._queue.writes_of_batch(batch), COMMIT_MS
         )
         try:
             if own_entry is None:
@@ -122,7 +121,7 @@ class Committer(ABC):
             for _ in range(ROUNDS_MAX):
                 etag = await self._find_snapshot(guards, reads)
                 try:
-                    return await write(partial(_add_guards, collection_keys, etag, guards.expired_ids))
+                    return await write(partial(_add_guards, collection_keys, etag))
                 except ConcurrencyError as conflict:
                     if conflict.document_id or not reads or not self._queue.has(entry):
                         raise
@@ -218,8 +217,8 @@ class Committer(ABC):
 
 
 @with_our_errors
-def _add_guards(collection_keys: set[bytes], etag: int, expired_ids: list[str], batch: Batch) -> Batch:
-    return with_guards(batch, collection_keys, etag, expired_ids)
+def _add_guards(collection_keys: set[bytes], etag: int, batch: Batch) -> Batch:
+    return with_guards(batch, collection_keys, etag)
 
 
 def request_in(body: bytes) -> QueryRequest:

@@ -62,13 +62,6 @@ def check_one_sale(db, is_held):
     assert attempts == [True, False] and [sale.id for sale in db.scan(prefix="sales/")] == ["sales/second"]
 
 
-def test_a_clock_that_is_ahead_deletes_nothing(late_first_sweep, db, monkeypatch):
-    seats = put_hold(db, 1)
-    monkeypatch.setattr(connected, "is_due", lambda text, now: True)
-    assert db.transaction(lambda session: session.get(seats, "seats/hold")) is None
-    assert db.backend.read("seats/hold") is not None
-
-
 def test_a_transaction_that_only_reads_deletes_too_and_one_that_replaces_keeps_its_document(late_first_sweep, db):
     seats = put_hold(db, -1)
     assert db.transaction(lambda session: READS["count"](session, seats)) == 0

@@ -77,8 +77,6 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             code = depart(writer, &command, results)
         elif command.header.kind == COMMAND_GUARD:
             code = guard_check(writer, &command, failure)
-        elif command.header.kind == COMMAND_EXPIRY:
-            code = expiry_execute(writer, &command)
         else:
             code = purge(writer, &command, results)
         if unlikely(writer.deferred.size != 0) and code == OK and position + command.header.size == size:

@@ -2,23 +2,16 @@
 
 A transaction's queries are confirmed on a snapshot (`pynori/queries/serializable.py`). The *guards* in front of its
 commands carry that fact into the commit. A guard has no result, so results and receipts are those of the plain batch.
-
-An *expiry* deletes a document if it has expired (`pynori/api/expiries.py`). It has no result either.
 """
 
 from libc.stdint cimport uint32_t, uint64_t
 from libc.string cimport memcpy, memset
 
 from pynori_core.base cimport E_CONCURRENCY, E_NOT_FOUND, OK, error_set, output_append
-from pynori_core.conditions cimport root_of
 from pynori_core.documents cimport (
     BUCKET_ALL, BUCKET_LOCAL, COMMAND_CHECK, COMMAND_GUARD, ID_KEY_SIZE_MAX, ITEM_FROM_INDEX, Batch, Command,
-    CommandHeader, Item, collection_find, command_bucket, command_decode,
+    CommandHeader, collection_find, command_bucket, command_decode,
 )
-from pynori_core.encoding cimport BlittableValue
-
-cdef enum:
-    COMMAND_EXPIRY = 67                # beside the CommandKinds of documents/command.pxd
 
 
 cdef int guard_check(Writer* writer, const Command* command, CommandFailure* failure) noexcept nogil:
@@ -43,18 +36,7 @@ cdef int guard_check(Writer* writer, const Command* command, CommandFailure* fai
     return E_CONCURRENCY
 
 
-cdef int expiry_execute(Writer* writer, const Command* command) noexcept nogil:
-    cdef Item item
-    cdef int code = document_find(&writer.tables, command.key, command.header.key_size, &item)
-    if code != OK:
-        return OK if code == E_NOT_FOUND else code
-    cdef BlittableValue document = root_of(item.body, item.body_size)
-    if not has_expired(&document, expiration_now(writer)):
-        return OK
-    return expired_delete(writer, command.key, command.header.key_size)
-
-
-def with_guards(Batch batch not None, collection_keys not None, uint64_t etag, expired_ids=()):
+def with_guards(Batch batch not None, collection_keys not None, uint64_t etag):
     """Return a copy of a batch that is refused if one of these collections has changed after `etag`.
 
     The empty key stands for the whole database.
@@ -63,8 +45,6 @@ def with_guards(Batch batch not None, collection_keys not None, uint64_t etag, e
     cdef CommandHeader header
     cdef bytes body
     batch.check_handed_over()
-    for id in expired_ids:
-        guarded.add(COMMAND_EXPIRY, id, None, None, NULL, NULL, 0, NULL, 0)
     for key in collection_keys:
         if len(key) > ID_KEY_SIZE_MAX:
             continue                       # no collection can have that name

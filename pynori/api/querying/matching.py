@@ -1,4 +1,4 @@
-"""Finds the documents for which a condition holds. Every read and every write by condition goes through `Matching`.
+"""Finds the documents for which a condition holds. Reads do that, and writes that the writer cannot carry out.
 
 A query with the condition's upper bound (`bounds.py`) gets the *candidates* from an index. Where that bound may be
 loose, the query has a *filter*, by which the engine drops those for which the condition is false. The others are read
@@ -301,21 +301,20 @@ class Matching(Generic[T]):
             holds = self.condition._holds
             matches = [row for row in rows if holds(row.record, ())]
         matches = list(filter(self._is_member, matches))
+        if expired_ids := self.documents.expired_ids((row.stored for row in matches), self._is_for_write):
+            matches = [row for row in matches if row.stored.id not in expired_ids]
         if self.skips_invalid:
             matches = list(filter(_is_valid_or_reported, matches))
         self.has_rejected |= len(matches) < len(rows)
         return matches
 
     def _is_member(self, row: Row[T]) -> bool:
-        """Return whether a document is in the collection, has not expired, and is not of another class.
+        """Return whether a document is in the collection, and is not of another class.
 
         A document of another class does count if this class can read it, as a view can (`mapping/relatives.py`).
         """
         documents = self.documents
-        is_there = documents.holds(row.stored) or (
-            folded(documents.name) == _ALL_DOCUMENTS and not documents.has_expired(row.stored)
-        )
-        if not is_there:
+        if not documents.is_in_collection(row.stored) and folded(documents.name) != _ALL_DOCUMENTS:
             return False
         return row.fits or not documents.model.is_foreign(row.stored) or row.is_valid()
 

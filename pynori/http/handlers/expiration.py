@@ -1,13 +1,15 @@
-"""The configurations of expiration, refresh and archival. The path names the rule."""
+"""The routes of expiration, refresh and archival. The path names the rule."""
 
 from __future__ import annotations
 
 from pynori.documents.time_rules import TIME_RULES, TimeRule
-from pynori.errors import InvalidArgument
+from pynori.documents.wire import EXPIRED_IDS_MAX, ExpiryResult
+from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.router import segments
 from pynori.http.handlers.databases import setting
+from pynori.http.handlers.documents import posted_ids
 from pynori.parts.expiration import checked_configuration
 
 
@@ -27,6 +29,22 @@ async def post(request: Request) -> Response:
         raise InvalidArgument(f"the fields of the configuration are {fields}, got '{min(unknown)[:40]}'")
     await state.records.update(request.database_name, setting(**{rule.record_field: configuration}))
     return json_response({"RaftCommandIndex": state.raft_index})
+
+
+async def expire(request: Request) -> Response:
+    """Delete those of the documents `Ids` that have expired by `Now`, and list the remaining ones as `Kept`."""
+    return expiry_response(await request.open_database().time_rules.expire(ids_to_expire(request)))
+
+
+def ids_to_expire(request: Request) -> list[str]:
+    ids = posted_ids(request)
+    if len(ids) > EXPIRED_IDS_MAX:
+        raise LimitExceeded(f"'Ids' must have at most {EXPIRED_IDS_MAX} ids, got {len(ids)}")
+    return ids
+
+
+def expiry_response(result: ExpiryResult) -> Response:
+    return json_response({"Kept": result.kept, "Now": result.now})
 
 
 def rule_of(request: Request) -> TimeRule:

@@ -92,6 +92,7 @@ class OpenDatabase:
         self.deleted_ranges = DeletedRanges(database, clock)
         self._record_problems: list[Problem] = []  # why parts could not follow the record as it is now
         self._parts = parts = Parts(database, ClusterHost(database, state, clock))
+        self.time_rules = parts.time_rules
         self.tasks = parts.tasks
         self.revisions = parts.revisions
         self.unique = parts.add(DatabaseUniqueRules(database, record, state))

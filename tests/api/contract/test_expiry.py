@@ -1,0 +1,123 @@
+"""A write or a transaction treats a document as expired only once the database has deleted it."""
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+import pynori
+from pynori.api import document
+from pynori.client.http import HttpClient
+from pynori.errors import AlreadyExists, DocumentDoesNotExist, DuplicateValue
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.usefixtures("late_first_sweep")
+LEASE = "leases/1"
+WRITES = {
+    "delete by condition": lambda leases: leases.where(leases.fields.holder == "ada").delete(),
+    "delete of a page": lambda leases: leases.where(leases.fields.holder == "ada").limit(5).delete(),
+    "update by condition": lambda leases: leases.where(leases.fields.holder == "ada").update(uses=1),
+    "claim": lambda leases: leases.where(leases.fields.holder == "ada").claim(holder="bob"),
+    "update": lambda leases: leases.update(LEASE, uses=1),
+    "update function": lambda leases: leases.update(1, lambda lease: lease.update(uses=1)),
+    "increment": lambda leases: leases.increment(LEASE, uses=1),
+    "migration": lambda leases: leases.migrate(lambda lease: lease.update(uses=1), name="count uses"),
+}
+
+
+def put_lease(db, hours_left, **options):
+    db.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 3_600})
+    leases = db.collection("Leases", **options)
+    leases.put({"holder": "ada"}, id=LEASE, ttl=timedelta(hours=hours_left))
+    return leases
+
+
+def shift_client_clock(patch, hours):
+    class ShiftedClock:
+        def now(self):
+            return datetime.now(UTC) + timedelta(hours=hours)
+
+    patch.setattr(document, "SystemClock", ShiftedClock)
+
+
+def renew_around(db, leases, write):
+    """Renew the lease in a transaction that reads it in time, and commits after a write has found it expired."""
+    shifts = [-2]
+
+    def renew(session):
+        with pytest.MonkeyPatch.context() as patch:
+            shift_client_clock(patch, shifts.pop() if shifts else 0)
+            lease = session.get(leases, LEASE)
+        if lease is None:
+            return False
+        with ThreadPoolExecutor(1) as pool, suppress(DocumentDoesNotExist):
+            assert not pool.submit(write, leases).result()
+        session.metadata(lease)["@expires"] = "2999-01-01T00:00:00Z"
+        return True
+
+    return db.transaction(renew)
+
+
+def test_a_lease_that_a_write_has_skipped_is_not_renewed(db):
+    for name, write in WRITES.items():
+        leases = put_lease(db, -1)
+        assert not renew_around(db, leases, write), name
+        assert db.backend.read_latest(LEASE) is None, name
+
+
+def test_a_client_whose_clock_is_ahead_writes_what_has_not_expired(db, monkeypatch):
+    shift_client_clock(monkeypatch, 2)
+    for name, write in WRITES.items():
+        assert write(put_lease(db, 1)), name
+
+
+def test_a_client_whose_clock_is_ahead_takes_neither_the_id_nor_the_value_of_a_lease(db, monkeypatch):
+    leases = put_lease(db, 1, unique=["holder"])
+    shift_client_clock(monkeypatch, 2)
+    for key in (LEASE, 1, "1"):
+        with pytest.raises(AlreadyExists):
+            leases.insert({"holder": "bob"}, id=key)
+    with pytest.raises(DuplicateValue):
+        leases.put({"holder": "ada"})
+    assert db.transaction(lambda session: session.where(leases, leases.fields.holder == "ada").count()) == 1
+    assert db.transaction(lambda session: session.get(leases, LEASE)) == {"holder": "ada"}
+
+
+def test_an_error_about_a_lease_that_has_not_expired_is_discarded(db, monkeypatch):
+    leases = put_lease(db, 1)
+    shift_client_clock(monkeypatch, 2)
+    assert db.transaction(lambda session: session.get(leases, LEASE)["holder"]) == "ada"
+
+
+def test_nothing_expires_once_expiration_is_disabled(db):
+    leases = put_lease(db, -1)
+    assert leases.get(LEASE) is None
+    db.backend.operations.configure("Expiration", {"Disabled": True})
+    assert db.transaction(lambda session: session.get(leases, LEASE)) == {"holder": "ada"}
+    assert leases.update(LEASE, lambda lease: lease.update(uses=1))["uses"] == 1
+    wait_until(lambda: leases.get(LEASE) is not None)
+
+
+def test_an_upsert_under_the_id_of_an_expired_document_inherits_no_counter(db):
+    leases = put_lease(db, 1, unique=["holder"])
+    lease = leases[LEASE]
+    leases.counters(LEASE).increment("uses")
+    put_lease(db, -1)
+    assert leases.upsert(lease, on="holder", ttl=60) == LEASE
+    assert db.backend.operations.counters(LEASE) == {}
+
+
+@pytest.mark.parametrize("options", [{"cluster_wide": True}, {}], ids=["cluster-wide", "plain"])
+def test_all_replicas_get_a_fresh_document_in_place_of_an_expired_one(nodes, options):
+    with pynori.open(f"{nodes[0]}/expiry{len(options)}", wait_for_replicas=2, **options) as db:
+        for _ in range(10):
+            leases = put_lease(db, 1)
+            leases.counters(LEASE).increment("uses")
+            put_lease(db, -1)
+            leases.insert({"holder": "bob"}, id=LEASE)
+            for url in nodes:
+                with HttpClient(url) as client:
+                    (lease,) = client.call("GET", f"/databases/{db.name}/docs?id={LEASE}")["Results"]
+                assert lease["holder"] == "bob"
+                assert "@counters" not in lease["@metadata"]
