@@ -330,7 +330,7 @@ class Connected(Locked):
 
     def confirm_expired(self, ids: Sequence[str]) -> set[str]:
         """Return those of some hidden documents that a write may take for gone, once the database has deleted them."""
-        return set(ids).difference(expire(self.backend, ids).kept)
+        return self._without_kept(ids, expire(self.backend, ids).kept)
 
     def sweep(self, *versions: Stored) -> set[str]:
         """Delete those of some documents that have expired, and return their ids.
@@ -339,7 +339,13 @@ class Connected(Locked):
         """
         if not (due := list(filter(self.has_expired, versions))):
             return set()
-        return {stored.id for stored in due} - {stored.id for stored in delete_expired(self.backend, due)}
+        kept = delete_expired(self.backend, due)
+        return self._without_kept([stored.id for stored in due], [stored.id for stored in kept])
+
+    def _without_kept(self, ids: Sequence[str], kept_ids: Sequence[str]) -> set[str]:
+        if kept_ids:
+            self._look_up_expiration()  # It may have been disabled, and reads then show these documents too.
+        return set(ids).difference(kept_ids)
 
     def _check(self, transaction: Transaction) -> None:
         for rule, check in self._checks.items():
