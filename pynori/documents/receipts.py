@@ -141,6 +141,11 @@ def voiding(name: bytes) -> Batch:
     return batch
 
 
+def drop_expired(batch: Batch) -> None:
+    """Append a command that drops the receipts whose time is over. It is a purge that leaves all tombstones."""
+    batch.purge_tombstones(0, 0)
+
+
 # ---- reading
 
 

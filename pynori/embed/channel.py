@@ -19,6 +19,7 @@ from pynori.api.records import ReceivedDocument, ReceivedItem, ReceivedResult
 from pynori.errors import InvalidArgument, error_of_code
 
 VERSION = 1
+REVISION = 1  # of the calls within VERSION. Holders of version 0.3.0 and older name none.
 SOCKET = "socket"
 SIZE_BYTES = 8
 SENT_AS: dict[type, type[msgspec.Struct]] = {
@@ -42,6 +43,7 @@ class Channel:
     def __init__(self, connection: socket.socket) -> None:
         self.connection = connection
         self.is_reserved = False  # True while a snapshot has this connection to itself.
+        self.has_old_holder = False  # True if the holder's greeting was that of version 0.3.0 or older.
 
     @property
     def is_closed(self) -> bool:

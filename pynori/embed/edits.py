@@ -9,15 +9,22 @@ from pynori_core.documents import Batch, CommandResult
 from pynori.api.backend import Edited
 from pynori.documents.claim_windows import WindowHost
 from pynori.documents.editing import Editor
-from pynori.documents.edits import CandidatesStale, Edit, EditDeclined, NothingMatched
+from pynori.documents.edits import CandidatesStale, Edit, EditDeclined, NothingMatched, Outcome
 from pynori.embed.steps import result_of
+
+Execute = Callable[[Batch], Sequence[CommandResult]]
+
+
+def edited_by(outcome: Outcome) -> Edited:
+    """Convert what an edit has done to the result of `Backend.edit`."""
+    return Edited(outcome.match_count, outcome.last, b"" if outcome.last is None else outcome.last.payload)
 
 
 class EmbeddedEditor(Editor):
     def __init__(
         self,
         answer: Callable[[bytes], bytes],
-        execute: Callable[[Batch], Sequence[CommandResult]],
+        execute: Execute,
         load_database: Callable[[], WindowHost],
     ) -> None:
         self._load_database = load_database
@@ -27,14 +34,13 @@ class EmbeddedEditor(Editor):
     def run_now(self, edit: Edit) -> Edited | None:
         """Implement `Backend.edit`."""
         try:
-            match_count, last = result_of(self.run(edit))
+            return edited_by(result_of(self.run(edit)))
         except NothingMatched:
             return Edited()
         except CandidatesStale as error:
             return Edited(stale_index=error.message)
         except EditDeclined:
             return None
-        return Edited(match_count, last, b"" if last is None else last.payload)
 
     def _database(self) -> WindowHost:
         return self._load_database()

@@ -45,7 +45,7 @@ from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest, encode_rules
 from pynori.documents.watching import changes_after
 from pynori.documents.wire import UNIQUE_PREFIX, ChangePage
-from pynori.embed.edits import EmbeddedEditor
+from pynori.embed.edits import EmbeddedEditor, Execute
 from pynori.embed.ids import NewIds
 from pynori.embed.operations import HeldOperations
 from pynori.embed.startup import many_imports
@@ -332,17 +332,17 @@ class Held(Backend):
     def takes_edits(self) -> bool:
         return True
 
-    def edit(self, edit: Edit) -> Edited | None:
-        return EmbeddedEditor(self._answer, self._execute_in_turn, lambda: self.parts().database).run_now(edit)
+    def edit(self, edit: Edit, execute: Execute | None = None) -> Edited | None:
+        """Implement `Backend.edit`. `execute` replaces `execute_in_turn` for each attempt."""
+        editor = EmbeddedEditor(self._answer, execute or self.execute_in_turn, lambda: self.parts().database)
+        return editor.run_now(edit)
 
-    def upsert(self, request: UpsertRequest, mark: Callable[[Batch, str], None] | None = None) -> Upserted | None:
-        """Implement `Backend.upsert`. `mark` may add commands to the batch of each attempt, given the id of its put."""
+    def upsert(self, request: UpsertRequest, execute: Execute | None = None) -> Upserted | None:
+        """Implement `Backend.upsert`. `execute` replaces `execute_in_turn` for each attempt."""
         from pynori.documents.upserting import run_upsert
 
-        async def write(batch: Batch, id: str) -> list[CommandResult]:
-            if mark is not None:
-                mark(batch, id)
-            return self._execute_in_turn(batch)
+        async def write(batch: Batch, id: str) -> Sequence[CommandResult]:
+            return (execute or self.execute_in_turn)(batch)
 
         try:
             return result_of(run_upsert(request, self.unique_rules(), self.read, write))
@@ -352,7 +352,8 @@ class Held(Backend):
     def _answer(self, body: bytes) -> bytes:
         return self.ask([Query(body)])[0]
 
-    def _execute_in_turn(self, batch: Batch) -> list[CommandResult]:
+    def execute_in_turn(self, batch: Batch) -> list[CommandResult]:
+        """Write a batch as soon as no transaction has precedence over it."""
         return self.after_transactions(batch, lambda: self.execute(batch))
 
     def take_precedence(self, request: PrecedenceRequest) -> str:

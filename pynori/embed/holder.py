@@ -5,9 +5,8 @@ folder. The other processes *join* it and send their calls there (`joined.py`). 
 in a thread of its own.
 
 When the holder ends, a joined process takes its place, and unanswered calls are sent again. A write must then not be
-applied twice. So each write names a *slot*, which no other running write has, and a random *number*. The holder stores
-the number under the slot in the same transaction as the write. A later holder that finds it there does not write again,
-and rebuilds the results from the documents. PROTOCOL.md has the details.
+applied twice. A later holder recognizes it by its slot and number (`slots.py`), and does not write again. It rebuilds
+the results from the documents, or reads them from a receipt (`receipted.py`). PROTOCOL.md has the details.
 """
 
 from __future__ import annotations
@@ -23,21 +22,23 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
-from pynori_core.base import xxh3_64_of
 from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore, SnapshotScan
 
 from pynori import limits
-from pynori.api.backend import Amounts, Command, Query, Question, Transaction
+from pynori.api.backend import Amounts, Command, Edited, Query, Question, Transaction
 from pynori.api.cancellation import Cancellation
-from pynori.api.document import members_of
 from pynori.api.names import folded
 from pynori.api.options import Options
 from pynori.api.records import Stored, Written
 from pynori.api.unanswered import result_of, shows
+from pynori.documents.editing import outcome_of
+from pynori.documents.edits import Edit
 from pynori.documents.guards import Guards, PrecedenceRequest
-from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
-from pynori.embed.channel import SOCKET, VERSION, Channel
+from pynori.documents.unique_rules import UniqueRule, UpsertRequest
+from pynori.embed.channel import REVISION, SOCKET, VERSION, Channel
+from pynori.embed.edits import edited_by
 from pynori.embed.held import Held
+from pynori.embed.slots import etag_before, is_done, record_number
 from pynori.errors import DatabaseClosed, InternalError, InvalidArgument, OutcomeNotKnown, PynoriError, with_our_errors
 from pynori.runtime.net import local_sockets
 from pynori.runtime.scheduling import threads
@@ -145,7 +146,7 @@ class Guest:
         try:
             # The end of the connection tells the other process to look for the next holder.
             with contextlib.suppress(OSError, DatabaseClosed):
-                self._channel.send(VERSION, self._held.id, check_value(self._held.key))
+                self._channel.send(VERSION, self._held.id, check_value(self._held.key), REVISION)
                 while True:
                     self._answer(*self._channel.receive())
         finally:
@@ -268,18 +269,6 @@ class Guest:
         return items
 
 
-def _is_done(held: Held, slot: int, number: int) -> bool:
-    """Whether an earlier holder has made the write with this number."""
-    return held.store.position(f"joined/{slot}") == number
-
-
-def _record_number(held: Held, batch: Batch, slot: int, number: int) -> Batch:
-    """Add to a batch the commands that record the write's number, and the last etag before it, under its slot."""
-    batch.set_position(f"joined/{slot}", number)
-    batch.set_position(f"joined/{slot}/etag", held.store.last_etag)
-    return batch
-
-
 def write_once(held: Held, commands: list[Any], slot: int, number: int) -> Sequence[Written]:
     """Write some commands, unless an earlier holder has already made the write with this slot and number."""
     return _write_guarded(held, commands, {}, slot, number)
@@ -293,57 +282,49 @@ def _commit(
     held: Held, given: list[Any], checks: dict[str, str], guards: Any, slot: int, number: int
 ) -> Sequence[Written]:
     commands = msgspec.convert(given, list[Command])
-    if _is_done(held, slot, number):
-        return _rebuild_results(held, commands, held.store.position(f"joined/{slot}/etag"))
+    if is_done(held.store, slot, number):
+        return _rebuild_results(held, commands, etag_before(held.store, slot))
     transaction = Transaction(commands, checks, guards=None if guards is None else msgspec.convert(guards, Guards))
-    _record_number(held, transaction.native, slot, number)
+    record_number(held.store, transaction.native, slot, number)
     return held.write(transaction)[: len(commands)]
 
 
 def _increment(held: Held, id: str, collection: str, amounts: Amounts, slot: int, number: int) -> Stored | None:
-    if _is_done(held, slot, number):
+    if is_done(held.store, slot, number):
         return held.read(id)
     return held.increment(id, collection, amounts, lambda command: write_once(held, [command], slot, number)[0])
 
 
 def _add_to_counter(held: Held, id: str, name: str, delta: int, slot: int, number: int) -> int:
-    delta = 0 if _is_done(held, slot, number) else delta
-    return held.operations.add_to_counter(id, name, delta, _record_number(held, Batch(), slot, number))
+    delta = 0 if is_done(held.store, slot, number) else delta
+    return held.operations.add_to_counter(id, name, delta, record_number(held.store, Batch(), slot, number))
+
+
+def _edit(held: Held, edit_json: bytes, slot: int, number: int) -> Edited | None:
+    from pynori.embed.receipted import ReceiptedWrite
+
+    write = ReceiptedWrite(held, edit_json, slot, number)
+    if (results := write.earlier_results()) is not None:
+        return edited_by(outcome_of(results))
+    return held.edit(msgspec.json.decode(edit_json, type=Edit), write.execute)
 
 
 def _upsert(held: Held, request_json: bytes, slot: int, number: int) -> bytes:
     """Return the JSON of the result of `Backend.upsert`."""
-    request = msgspec.json.decode(request_json, type=UpsertRequest)
+    from pynori.documents.upserting import upserted_by
+    from pynori.embed.receipted import ReceiptedWrite
 
-    def mark(batch: Batch, id: str) -> None:
-        _record_number(held, batch, slot, number).set_position(f"joined/{slot}/id", _hash_of(id))
-
-    is_done = _is_done(held, slot, number)
-    return msgspec.json.encode(_rebuild_upserted(held, request, slot) if is_done else held.upsert(request, mark))
-
-
-def _hash_of(id: str) -> int:
-    return xxh3_64_of(folded(id).encode()) >> 1
-
-
-def _rebuild_upserted(held: Held, request: UpsertRequest, slot: int) -> Upserted:
-    """Find the id that an earlier holder has written among the changes since then, which include deletions."""
-    id_hash = held.store.position(f"joined/{slot}/id")
-    with contextlib.closing(held.snapshot()) as snapshot:
-        changes = snapshot.items_since(held.store.position(f"joined/{slot}/etag"))
-        id = next((row.id for row in changes if _hash_of(row.id) == id_hash), None)
-        if id is None:
-            raise OutcomeNotKnown("the upsert is stored, but the id of its document is not known")
-        stored = snapshot.get(id) if request.kept_field else None
-    members = {} if stored is None else members_of(stored.json)
-    return Upserted(id, kept_json=bytes(members.get(request.kept_field, b"")).decode())
+    write = ReceiptedWrite(held, request_json, slot, number)
+    if (results := write.earlier_results()) is not None:
+        return msgspec.json.encode(upserted_by(results))
+    return msgspec.json.encode(held.upsert(msgspec.json.decode(request_json, type=UpsertRequest), write.execute))
 
 
 # The calls that must be applied exactly once, even if they are sent again. Their last arguments are a slot and a
 # number.
 COUNTED: dict[str, Callable[..., Any]] = {
     "write": write_once, "write_guarded": _write_guarded, "increment": _increment, "add_to_counter": _add_to_counter,
-    "commit": _commit, "upsert": _upsert,
+    "commit": _commit, "edit": _edit, "upsert": _upsert,
 }  # fmt: skip
 
 

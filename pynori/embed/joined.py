@@ -41,6 +41,7 @@ from pynori.embed.channel import SOCKET, VERSION, Channel
 from pynori.embed.held import CLOSED, Held
 from pynori.embed.holder import COUNTED, OF_OPERATIONS, Holder
 from pynori.embed.joined_snapshot import JoinedSnapshot
+from pynori.embed.slots import ask_if_done
 from pynori.embed.store import open_store
 from pynori.errors import (
     DatabaseClosed,
@@ -68,6 +69,8 @@ from pynori.security.keys import check_value
 T = TypeVar("T")
 SLOTS = "joined"
 NOT_OWN_EMBED = "embed= is used only by the process that opened the folder first, which has none. Pass it there too."
+_RESULT_UNREADABLE = "the write is stored, but the folder's new holder is too old to read its result. Upgrade it."
+_NEW_WRITES = frozenset(("commit", "edit", "upsert"))  # the calls in COUNTED that a holder of version 0.3.0 lacks
 _now_ms = SystemClock().monotonic_ms
 
 
@@ -127,6 +130,7 @@ def _hold_or_connect(directory: Path, options: Options, create: bool) -> tuple[H
                     else "not encrypted, but a key was given"
                 )
                 raise WrongKey(f"{directory}: the files are {why}")
+            channel.has_old_holder = len(more) < 2
             return channel, id
         threads.sleep(limits.JOIN_POLL_MS)
     raise DatabaseInUse(_no_response_message(directory, options))
@@ -277,34 +281,32 @@ class Joined(Backend):
 
     @property
     def takes_edits(self) -> bool:
-        """Only as the holder. The successor of another holder could not tell which documents an edit has changed."""
-        return self._held is not None
+        return True
 
     def edit(self, edit: Edit) -> Edited | None:
-        return None if self._held is None else self._held.edit(edit)
-
-    @property
-    def takes_upserts(self) -> bool:
-        return True
+        if self._held is not None:
+            return self._held.edit(edit)
+        try:
+            edit_json = msgspec.json.encode(edit)
+        except UnicodeError:
+            return None
+        response = self._once("edit", edit_json, more_ms=limits.QUERY_TIME_MS_DEFAULT if edit.query else 0)
+        if response is None or isinstance(response, Edited):
+            return response
+        match_count, written, json, stale_index = response
+        return Edited(match_count, None if written is None else ReceivedResult(*written), json, stale_index)
 
     def upsert(self, request: UpsertRequest) -> Upserted | None:
         if self._held is not None:
             return self._held.upsert(request)
-        try:
-            response = self._once("upsert", msgspec.json.encode(request))
-        except InvalidArgument as error:
-            if "does not support 'upsert'" not in error.message:
-                raise
-            return None
-        return None if response == b"null" else msgspec.json.decode(response, type=Upserted)
+        response = self._once("upsert", msgspec.json.encode(request))
+        return None if response in (None, b"null") else msgspec.json.decode(response, type=Upserted)
 
     def _commit(self, commands: list[Command], transaction: Transaction) -> Any:
-        try:
-            return self._once("commit", commands, transaction.checks, transaction.guards, more_ms=self.timeout_ms)
-        except InvalidArgument as error:
-            if "does not support 'commit'" not in error.message:
-                raise
-            raise GuardsNotSupported from error
+        results = self._once("commit", commands, transaction.checks, transaction.guards, more_ms=self.timeout_ms)
+        if results is None:
+            raise GuardsNotSupported
+        return results
 
     def take_precedence(self, request: PrecedenceRequest) -> str:
         try:
@@ -329,7 +331,8 @@ class Joined(Backend):
     def _once(self, name: str, *arguments: Any, more_ms: int = 0) -> Any:
         """Make one of the calls in `holder.COUNTED`, which is applied only once even if it is sent to several holders.
 
-        Raises OutcomeNotKnown if the call may have arrived, and no holder has responded.
+        Returns None if the holder is too old for the call, and no earlier one has applied it. Raises OutcomeNotKnown if
+        the call may have arrived and no holder has responded, or if it is applied and its result is lost.
         """
         self._check_open()
         number = int.from_bytes(SystemRand().random_bytes(7)) + 1
@@ -343,6 +346,12 @@ class Joined(Backend):
 
         def there(channel: Channel) -> Any:
             nonlocal is_in_doubt
+            if channel.has_old_holder and name in _NEW_WRITES:
+                if not is_in_doubt or not ask_if_done(channel, slot, number):
+                    return None
+                if name == "commit":  # The holder finds the number, and only rebuilds the results of the commands.
+                    return channel.call("write", arguments[0], slot, number)
+                raise OutcomeNotKnown(_RESULT_UNREADABLE)
             try:
                 return channel.call(name, *arguments, slot, number)
             finally:
@@ -351,7 +360,7 @@ class Joined(Backend):
         try:
             return self._run(here, there, more_ms)
         except PynoriError as error:
-            if not is_in_doubt:
+            if not is_in_doubt or isinstance(error, OutcomeNotKnown):
                 raise
             raise OutcomeNotKnown(f"the write may or may not be stored: {error}") from error
         finally:
