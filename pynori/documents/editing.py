@@ -6,6 +6,7 @@ and each takes the first that still matches. Most claims get their candidates wi
 
 from __future__ import annotations
 
+import struct
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -32,6 +33,7 @@ from pynori.errors import InvalidArgument, InvalidQuery
 _WINDOW_SIZE: Final = 64
 _KEPT_CANDIDATES: Final = 16  # that a claim names of a kept window; concurrent claims each need one
 _CLAIM_QUERIES_MAX: Final = 8  # Another one is needed only if the first candidates have changed meanwhile.
+_SUMMARY: Final = struct.Struct("<II")  # the writer's EditSummary
 _REFUSALS: Final = {"declined": EditDeclined, "no_match": NothingMatched, "outdated": WindowOutdated}
 
 
@@ -43,13 +45,16 @@ class _Candidate(msgspec.Struct, gc=False):
     metadata: _Metadata = msgspec.field(name="@metadata")
 
 
-class _Page(msgspec.Struct, rename="pascal"):
-    results: list[_Candidate]
+class CandidatePage(msgspec.Struct, rename="pascal"):
+    """The response of a query for candidates. It has either ordinary `results`, or only their `ids`."""
+
+    results: list[_Candidate] = []
+    ids: list[str] = []
     is_stale: bool = False
     index_name: str | None = None
 
 
-_decode_page = msgspec.json.Decoder(_Page).decode
+_decode_page = msgspec.json.Decoder(CandidatePage).decode
 
 
 class Editor(ABC):
@@ -59,7 +64,8 @@ class Editor(ABC):
     def _database(self) -> WindowHost: ...
 
     @abstractmethod
-    async def _run_query(self, body: bytes) -> bytes: ...
+    async def _run_query(self, body: bytes) -> bytes:
+        """Return the JSON of a `CandidatePage`."""
 
     @abstractmethod
     async def _write(self, batch: Batch) -> Sequence[CommandResult]: ...
@@ -105,9 +111,10 @@ class Editor(ABC):
 
     async def _claim_in(self, edit: Edit, queue: ClaimQueue, window: Window, count: int) -> Outcome:
         """Claim one of the first `count` documents of a window."""
-        results = await self._edit(edit.collection, window.add_to(bytes(edit.plan)), window.ids[:count])
-        position, claimed = next((position, result) for position, result in enumerate(results[1:]) if result.etag)
-        queue.keep_rest(window, position, claimed.etag)
+        ids = window.ids[:count]
+        summary, claimed, *_ = await self._edit(edit.collection, window.add_to(bytes(edit.plan)), ids)
+        _, later_count = _SUMMARY.unpack(summary.payload)
+        queue.keep_rest(window, len(ids) - 1 - later_count, claimed.etag)
         return Outcome(1, claimed)
 
     async def _confirm_order(self, edit: Edit, queue: ClaimQueue, ids: list[str]) -> list[str]:
@@ -132,10 +139,10 @@ class Editor(ABC):
             raise EditDeclined(f"the query finds no ids: {error}") from error
         if page.is_stale:
             raise CandidatesStale(page.index_name or "?")
-        return [candidate.metadata.id for candidate in page.results]
+        return page.ids or [candidate.metadata.id for candidate in page.results]
 
     async def _edit(self, collection: str, plan: bytes, ids: list[str]) -> Sequence[CommandResult]:
-        """Return the result of the plan's command, and then one for each candidate."""
+        """Return the result with the summary, and then that of the last match."""
         if not ids:
             raise NothingMatched("the edit has no candidate")
         if len(ids) > CANDIDATES_MAX or len(plan) > PLAN_SIZE_BYTES_MAX:
@@ -153,5 +160,5 @@ class Editor(ABC):
 
 
 def outcome_of(results: Sequence[CommandResult]) -> Outcome:
-    matches = [result for result in results if result.etag]
-    return Outcome(len(matches), matches[-1] if matches else None)
+    match_count, _ = _SUMMARY.unpack(results[0].payload)
+    return Outcome(match_count, results[1])

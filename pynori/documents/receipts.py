@@ -19,7 +19,7 @@ from dataclasses import dataclass, replace
 import msgspec
 from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, StoredDocument
 from pynori_core.tools import backup_records
-from pynori_core.writer import add_receipts
+from pynori_core.writer import add_receipts, result_count
 
 from pynori.documents.patch import PatchResult
 from pynori.documents.wire import TICKET_FIELD
@@ -118,7 +118,7 @@ class Receipt:
 
     def add(self, batch: Batch) -> None:
         """Append the command that stores this receipt to the batch of its request."""
-        count, outline = (self.count, self.outline) if self.outline else (len(batch), b"")
+        count, outline = (self.count, self.outline) if self.outline else (result_count(batch), b"")
         if len(outline) > RECEIPT_SIZE_BYTES_MAX:
             # A receipt that promises more results than it has tells the reader that they were too large to keep.
             _add_own(batch, self.name, 0, _HEAD.pack(self.digest, count + 1, 0))

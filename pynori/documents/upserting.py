@@ -22,7 +22,7 @@ from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
 from pynori.errors import ConcurrencyError, DocumentConflict, DuplicateValue, InvalidArgument, with_our_errors
 
 Read = Callable[[str], StoredDocument | None]
-Write = Callable[[Batch, str], Awaitable[Sequence[CommandResult]]]  # It also gets the id that the batch puts.
+Write = Callable[[Batch], Awaitable[Sequence[CommandResult]]]
 _TRIES_MAX: Final = 4  # One fails only if the value changes its owner, or the rule is being changed.
 _members_of = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
@@ -67,14 +67,14 @@ def _rule_for(request: UpsertRequest, rules: Iterable[UniqueRule]) -> UniqueRule
 async def _attempt(request: UpsertRequest, rule: UniqueRule, read: Read, write: Write) -> Sequence[CommandResult]:
     condition = _Condition(rule.for_writer())
     try:
-        return await write(_batch_of(condition, request.id, bytes(request.document), request.free_id), request.id)
+        return await write(_batch_of(condition, request.id, bytes(request.document), request.free_id))
     except DuplicateValue as error:
         if error.rule != rule.name or error.has_more_owners:
             raise
         owner_id = error.document_id
     condition.replaces = True
     condition.kept_path = [request.kept_field] if request.kept_field else []
-    return await write(_batch_of(condition, owner_id, _replacement(request, owner_id, read), ""), owner_id)
+    return await write(_batch_of(condition, owner_id, _replacement(request, owner_id, read), ""))
 
 
 def _replacement(request: UpsertRequest, owner_id: str, read: Read) -> bytes:

@@ -334,14 +334,14 @@ class Held(Backend):
 
     def edit(self, edit: Edit, execute: Execute | None = None) -> Edited | None:
         """Implement `Backend.edit`. `execute` replaces `execute_in_turn` for each attempt."""
-        editor = EmbeddedEditor(self._answer, execute or self.execute_in_turn, lambda: self.parts().database)
+        editor = EmbeddedEditor(self._find_candidates, execute or self.execute_in_turn, lambda: self.parts().database)
         return editor.run_now(edit)
 
     def upsert(self, request: UpsertRequest, execute: Execute | None = None) -> Upserted | None:
         """Implement `Backend.upsert`. `execute` replaces `execute_in_turn` for each attempt."""
         from pynori.documents.upserting import run_upsert
 
-        async def write(batch: Batch, id: str) -> Sequence[CommandResult]:
+        async def write(batch: Batch) -> Sequence[CommandResult]:
             return (execute or self.execute_in_turn)(batch)
 
         try:
@@ -349,8 +349,9 @@ class Held(Backend):
         except EditDeclined:
             return None
 
-    def _answer(self, body: bytes) -> bytes:
-        return self.ask([Query(body)])[0]
+    @with_our_errors
+    def _find_candidates(self, body: bytes) -> bytes:
+        return self._queries_for(Query(body)).answer_ids(body)
 
     def execute_in_turn(self, batch: Batch) -> list[CommandResult]:
         """Write a batch as soon as no transaction has precedence over it."""

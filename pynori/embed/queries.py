@@ -23,6 +23,7 @@ from pynori.errors import DatabaseClosed, InvalidQuery, OperationCanceled
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.part import Part
+from pynori.queries.candidate_ids import read_candidates
 from pynori.queries.pipeline.cache import NO_FLAGS, Pipelines
 from pynori.queries.pipeline.held import HeldMoments, stamp_of
 from pynori.queries.pipeline.planned import PlannedQuery, plan_query
@@ -35,6 +36,7 @@ from pynori.runtime.scheduling.loop_thread import OnLoop
 from pynori.runtime.time.clock import Clock
 
 T = TypeVar("T")
+Read = Callable[[PlannedQuery], tuple[bytes, int]]
 Argument = TypeVar("Argument")
 
 
@@ -99,6 +101,10 @@ class EmbeddedQueries(Part):
         """Return the response to a body of `POST /queries`."""
         return self._while_open(self._answer, body)[0]
 
+    def answer_ids(self, body: bytes) -> bytes:
+        """As `answer`, for the candidates of an edit."""
+        return self._while_open(partial(self._answer, read=read_candidates), body)[0]
+
     def answer_with_etag(self, body: bytes) -> tuple[bytes, int]:
         """As `answer`, together with the last etag of the documents that the query has read."""
         return self._while_open(self._answer, body)
@@ -126,7 +132,7 @@ class EmbeddedQueries(Part):
                 raise DatabaseClosed(CLOSED) from error
             raise
 
-    def _answer(self, body: bytes) -> tuple[bytes, int]:
+    def _answer(self, body: bytes, read: Read = read_response) -> tuple[bytes, int]:
         outcome = self._pipelines.try_run(body, NO_FLAGS)
         if isinstance(outcome, Finished):
             return outcome.body, outcome.last_etag
@@ -134,17 +140,17 @@ class EmbeddedQueries(Part):
         try:
             if outcome is not None:
                 planned = PlannedQuery.of_call(self._pipelines, outcome)
-                return self._run(planned)
+                return self._run(planned, read)
         except InvalidQuery:
             if planned is not None and not planned.has_lifted_literals:
                 raise
-        return self._run(self._on_loop(partial(self.plan, request_in(body))))
+        return self._run(self._on_loop(partial(self.plan, request_in(body))), read)
 
-    def _run(self, planned: PlannedQuery) -> tuple[bytes, int]:
+    def _run(self, planned: PlannedQuery, read: Read = read_response) -> tuple[bytes, int]:
         """Return the whole response of a planned query, and the last etag of the documents that it has read."""
         if not planned.is_ready:
             self._on_loop(planned.wait)
-        return self._run_step(planned.job, partial(timed, planned, partial(read_response, planned)))
+        return self._run_step(planned.job, partial(timed, planned, partial(read, planned)))
 
     def _run_step(self, job: Job, call: Callable[[], T]) -> T:
         """Make a call as a step of a job, within the limit of CPU time."""

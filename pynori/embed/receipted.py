@@ -12,6 +12,7 @@ from typing import cast
 
 from pynori_core.base import xxh3_64_of
 from pynori_core.documents import Batch, CommandResult
+from pynori_core.writer import result_count
 
 from pynori.documents import receipts
 from pynori.embed.held import Held
@@ -43,8 +44,8 @@ class ReceiptedWrite:
     @with_our_errors
     def execute(self, batch: Batch) -> list[CommandResult]:
         """Write a batch together with its receipt, and return the results of the batch's own commands."""
-        command_count = len(batch)
+        own_count = result_count(batch)
         self._receipt.add(batch)
         record_number(self._held.store, batch, self._slot, self._number)
         receipts.drop_expired(batch)  # A folder has no periodic purge, because it keeps all tombstones.
-        return self._held.execute_in_turn(batch)[:command_count]
+        return self._held.execute_in_turn(batch)[:own_count]

@@ -2,7 +2,8 @@
 
 **Invariant:** the condition is tested on the very version that is changed. An edit is a batch of its own. Its first
 command has the *plan* (`pynori/documents/edits.py`), and each further one the id of a *candidate*, so that locks and
-transactions know which documents it may change. Only the results of matches have an etag.
+transactions know which documents it may change. It has two results, however many they are: one whose payload is an
+`EditSummary`, and that of the last match.
 
 The writer *declines* an edit if one evaluation is undecided, or if it would keep other writes waiting for long. Nothing
 is written then, and the client does the work. An edit without a match is refused too, which saves its sync.
@@ -10,7 +11,7 @@ is written then, and the client does the work. An edit without a match is refuse
 
 from libc.math cimport fabs, signbit
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memchr, memcmp, memset, strlen
+from libc.string cimport memchr, memcmp, memmove, memset, strlen
 
 from pynori_core.base cimport (
     E_INVALID, OK, ErrorDetail, Output, atomic_load_pointer, error_clear, error_set, output_append, output_byte,
@@ -36,6 +37,7 @@ from pynori_core.encoding import blittable_bytes
 
 cdef enum:
     COMMAND_EDIT = 65                  # beside the CommandKinds of documents/command.pxd; no result has this kind
+    EDIT_RESULT_COUNT = 2
     REFUSAL_DECLINED = 15              # ErrorDetail.offset of an E_INVALID; see pynori/documents/editing.py
     REFUSAL_NO_MATCH = 16
     EDIT_STEPS_MAX = 2000000           # of all evaluations, which is some tens of milliseconds
@@ -43,12 +45,18 @@ cdef enum:
     EDITED_BYTES_MAX = 1048576         # of a document that is updated
     EDIT_TXN_BYTES_MAX = 33554432      # of the pages that the transaction has changed before an update
 
+cdef packed struct EditSummary:        # Receipts store it, and pynori/documents/editing.py reads it.
+    uint32_t match_count
+    uint32_t later_count               # of the candidates after the last match
+
 cdef struct Edit:                      # while its batch is executed
     BlittableValue plan
     Evaluation evaluation
     ClaimWindow window
     uint32_t candidates_left
-    int64_t match_count
+    uint32_t match_count
+    int64_t match_count_max
+    size_t match_offset                # in the results, where that of the last match follows the summary
     bint has_changed                   # the current document
 
 
@@ -70,9 +78,15 @@ def edit_batch(bytes plan_json not None, str collection not None, list ids not N
     return batch
 
 
+def result_count(Batch batch not None):
+    """Return the number of results of a batch without guards. If it is an edit, nothing may follow the candidates."""
+    if batch.records.size and (<const CommandHeader*>batch.records.data).kind == COMMAND_EDIT:
+        return EDIT_RESULT_COUNT
+    return len(batch)
+
+
 cdef int edit_execute(Writer* writer, Edit* edit, const Command* command, Output* results,
                       CommandFailure* failure) noexcept nogil:
-    cdef ResultHeader nothing
     cdef size_t start = results.size
     cdef int code = OK
     if command.header.id_size == 0:
@@ -82,22 +96,41 @@ cdef int edit_execute(Writer* writer, Edit* edit, const Command* command, Output
         edit.candidates_left = <uint32_t>command.header.spelling
         edit.evaluation.has_class = member_of(&edit.plan, b"Type").type == BLITTABLE_ARRAY
         edit.evaluation.steps_left = EDIT_STEPS_MAX
+        edit.match_count_max = member_of(&edit.plan, b"Limit").integer
+        summary_begin(edit, results)
     elif edit.candidates_left == 0:
         return edit_refuse(failure, REFUSAL_DECLINED)
     else:
         edit.candidates_left -= 1
-        if edit.match_count < member_of(&edit.plan, b"Limit").integer:
-            code = edit_candidate(writer, edit, command, results, failure)
+        if edit.match_count < edit.match_count_max:
+            code = edit_candidate(writer, edit, command, results, failure) or results.failure
+        if code == OK and results.size > start:
+            summary_add_match(edit, results, start)
     if code == OK and edit.evaluation.is_undecided:
         return edit_refuse(failure, REFUSAL_DECLINED)
     if code == OK and edit.candidates_left == 0 and edit.match_count == 0:
         return edit_refuse(failure, REFUSAL_OUTDATED if needs_window_check(edit) else REFUSAL_NO_MATCH)
-    if results.size == start:
-        memset(&nothing, 0, sizeof(ResultHeader))
-        nothing.kind = COMMAND_CHECK
-        nothing.size = sizeof(ResultHeader)
-        output_append(results, &nothing, sizeof(ResultHeader))
     return code
+
+
+cdef void summary_begin(Edit* edit, Output* results) noexcept nogil:
+    cdef EditSummary summary = EditSummary(0, 0)
+    cdef ResultHeader header
+    memset(&header, 0, sizeof(ResultHeader))
+    header.kind = COMMAND_CHECK
+    header.size = sizeof(ResultHeader) + sizeof(EditSummary)
+    output_append(results, &header, sizeof(ResultHeader))
+    output_append(results, &summary, sizeof(EditSummary))
+    edit.match_offset = results.size
+
+
+cdef void summary_add_match(const Edit* edit, Output* results, size_t start) noexcept nogil:
+    """Let the result at `start` replace that of the match before."""
+    cdef EditSummary* summary = <EditSummary*>(results.data + edit.match_offset - sizeof(EditSummary))
+    summary.match_count = edit.match_count
+    summary.later_count = edit.candidates_left
+    memmove(results.data + edit.match_offset, results.data + start, results.size - start)
+    results.size -= start - edit.match_offset
 
 
 cdef int edit_refuse(CommandFailure* failure, int refusal) noexcept nogil:
@@ -148,7 +181,7 @@ cdef int edit_candidate(Writer* writer, Edit* edit, const Command* command, Outp
     if member_of(&edit.plan, b"Deletes").type == BLITTABLE_TRUE:
         return edit_write(writer, edit, &item, NULL, results, failure)
     code = edit_update(writer, edit, &subject, &item, results, failure)
-    if code == OK and results.size > start and member_of(&edit.plan, b"Limit").integer == 1:
+    if code == OK and results.size > start and edit.match_count_max == 1:
         code = subject_start(writer, command, &subject) or subject_row(writer, &subject, &item)
         code = code or item_write(&writer.tables, &item, FORM_FULL, results, NULL, NULL)
         (<ResultHeader*>(results.data + start)).size = <uint32_t>(results.size - start)

@@ -20,9 +20,10 @@ from pynori.http.core.response import Answer, Response
 from pynori.http.handlers import request_ids
 from pynori.http.handlers.queries import pipelines_of, plan_request, with_known_indexes
 from pynori.limits import KIB
+from pynori.queries.candidate_ids import read_candidates
 from pynori.queries.pipeline.cache import NO_FLAGS
 from pynori.queries.pipeline.planned import PlannedQuery
-from pynori.queries.serializable import read_response, request_in
+from pynori.queries.serializable import request_in
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
 
@@ -49,7 +50,7 @@ class _ServerEditor(Editor):
         else:
             planned = PlannedQuery.of_call(pipelines, outcome)
             await with_known_indexes(self._request, planned.wait)
-        response, _ = await server.query_threads.answer(planned, partial(read_response, planned))
+        response, _ = await server.query_threads.answer(planned, partial(read_candidates, planned))
         return response
 
     async def _write(self, batch: Batch) -> Sequence[CommandResult]:

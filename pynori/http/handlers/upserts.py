@@ -41,7 +41,7 @@ async def _run(request: Request, receipt: Receipt | None) -> Response:
         raise InvalidArgument(f"the body must describe an upsert: {error}") from None
     opened = request.open_database()
 
-    async def write(batch: Batch, id: str) -> Sequence[CommandResult]:
+    async def write(batch: Batch) -> Sequence[CommandResult]:
         if not opened.unique.has_one_writer:
             raise EditDeclined("the database has several writers")
         if receipt is not None:
