@@ -71,13 +71,13 @@ _FROM_ENGINE: dict[str, type[PynoriError]] = {
 }
 
 
-# By the name with which the command of an extension says why it is refused.
-REFUSALS: dict[str, type[PynoriError]] = {
-    "no_document": DocumentDoesNotExist,
-    "counter_overflow": CounterOverflow,
-    "no_attachment": AttachmentDoesNotExist,
-    "counter_moved": CounterMoved,
-    "no_revision": OperationFailed,
+# By the number with which the command of an extension says why it is refused. A test compares them with the writer's.
+REFUSALS: dict[int, type[PynoriError]] = {
+    1: DocumentDoesNotExist,
+    10: CounterOverflow,
+    11: AttachmentDoesNotExist,
+    12: CounterMoved,
+    13: OperationFailed,
 }
 
 
@@ -118,14 +118,6 @@ def _from_unique_refusal(description: bytes) -> PynoriError:
     return unique_container_error(fields, texts) or duplicate
 
 
-def _refusal_of(error: engine.EngineError) -> str:
-    if not hasattr(error, "refusal"):
-        return ""
-    from pynori_core.writer import refusal_name
-
-    return refusal_name(error)
-
-
 def from_engine(error: engine.EngineError) -> PynoriError:
     """The error that stands for one of the engine. It has the same message, and the engine's error as its cause."""
     from pynori_core import base as engine
@@ -135,7 +127,7 @@ def from_engine(error: engine.EngineError) -> PynoriError:
         ours: PynoriError = DocumentConflict(f"{str(error).rstrip('.')}. {advice}", error.document_id, error.offset)
     elif description := getattr(error, "unique_refusal", b""):
         ours = _from_unique_refusal(description)
-    elif (refusal := _refusal_of(error)) in REFUSALS:
+    elif (refusal := getattr(error, "refusal", 0)) in REFUSALS:
         ours = REFUSALS[refusal](str(error))
     elif isinstance(error, engine.ConcurrencyError):
         ours = ConcurrencyError(

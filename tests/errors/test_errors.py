@@ -1,7 +1,10 @@
 """The tree of errors: each with a wire name, a status and a code; the engine's errors all have one of ours."""
 
+from types import SimpleNamespace
+
 import pytest
 from pynori_core import base as engine
+from pynori_core.writer import refusal_name
 
 from pynori import __version__, errors, limits
 
@@ -70,3 +73,16 @@ def test_version_is_the_packages_version() -> None:
 
 def test_errors_are_pickled_and_printed_under_their_public_module() -> None:
     assert errors.DuplicateValue.__module__ == errors.UnknownFieldWarning.__module__ == "pynori.errors"
+
+
+def test_refusals_keep_the_numbers_of_0_3_0_and_of_the_writer() -> None:
+    refusals = [
+        (number, refusal_name(SimpleNamespace(refusal=number)), kind) for number, kind in errors.REFUSALS.items()
+    ]
+    assert refusals == [
+        (1, "no_document", errors.DocumentDoesNotExist),
+        (10, "counter_overflow", errors.CounterOverflow),
+        (11, "no_attachment", errors.AttachmentDoesNotExist),
+        (12, "counter_moved", errors.CounterMoved),
+        (13, "no_revision", errors.OperationFailed),
+    ]
