@@ -143,7 +143,8 @@ class Tracked:
         from pynori.api.querying.assignments import Assignments
 
         collection = self.collection
-        if collection.model.shapes:
+        # As in `Collection.increment`, the stored numbers of a dict count as decimals only if an amount is one.
+        if collection.model.shapes or not any(isinstance(amount, Decimal) for amount in amounts.values()):
             self.update(Assignments(collection.root, add_amounts(self.value, amounts)))
             return
         exact_names = {name for name in amounts if Decimal in (type(amounts[name]), type(self.value.get(name)))}

@@ -86,8 +86,22 @@ def test_an_increment_leaves_a_float_in_a_dict(memory):
     with memory.session() as session:
         part = session.get("Parts", 1)
         session.increment("Parts", 1, price=0.2)
-        assert part["price"] * 1.0 == 0.3
-    assert memory.get("parts/1") == {"price": 0.3}
+        assert part["price"] * 1.0 == 0.1 + 0.2
+    assert memory.get("parts/1") == {"price": 0.1 + 0.2}
+
+
+@pytest.mark.parametrize("is_read", [False, True])
+@pytest.mark.parametrize("amounts", [{"a": 0.2}, {"a": 1}, {"a": Decimal("0.2")}, {"a": 0.2, "b": Decimal(1)}])
+def test_an_increment_of_a_dict_does_not_differ_from_that_of_its_collection(memory, amounts, is_read):
+    parts = memory.collection("Parts")
+    for held in (0.1, 0.14, 2**60 + 1, Decimal("0.10"), None):
+        first, second = parts.put_many([{"a": held}, {"a": held}])
+        with memory.session() as session:
+            if is_read:
+                session.get("Parts", first)
+            session.increment("Parts", first, **amounts)
+        parts.increment(second, **amounts)
+        assert parts[first] == parts[second]
 
 
 def test_a_later_put_or_delete_replaces_an_update(memory):
