@@ -181,9 +181,10 @@ class Target(ABC):
 
     @abstractmethod
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
-        """Write the entries in their order, and return those that failed. Raises: PynoriError.
+        """Write the entries, and return those that failed, in their order. Raises: PynoriError.
 
-        The writing stops at the failure with the number `failures_max`.
+        A target may write an entry after later ones, as when it has to wait for a unique value. At most `failures_max`
+        failures are returned. If there are that many, the entries after the last one may or may not have been written.
         """
 
     @abstractmethod

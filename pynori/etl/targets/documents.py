@@ -185,7 +185,7 @@ class DocumentTarget(HalvingTarget):
 
         These wait for later batches. All waiting documents are retried together, and so come here again.
         """
-        handovers = Handovers(postponed)
+        handovers = Handovers(postponed)  # `write` divides a group that is too large for one request.
         for group in handovers:
             jobs.check()
             entries = list(itertools.chain.from_iterable(group))
