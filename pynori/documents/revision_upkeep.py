@@ -219,7 +219,7 @@ async def revert_all(
     async for heads in _newest_heads(database, collections, tally):
         await revert.write_each([head for head in heads if ticks_of(head) > moment])
         yield
-    handovers = Handovers(revert.postponed)
+    handovers = Handovers(revert.postponed, fits_at_once=revert.postponed_bytes <= limits.REVERT_STEP_SIZE_BYTES)
     for heads in handovers:
         await revert.write_together(heads, handovers)
         yield
@@ -235,6 +235,7 @@ class _Revert:
         self._tally = tally
         self._last_etag = database.last_etag
         self.postponed: dict[bytes, StreamItem] = {}  # The documents whose earlier unique values are still taken.
+        self.postponed_bytes = 0  # of their batches
 
     async def write_each(self, waiting: list[StreamItem]) -> None:
         while waiting:
@@ -275,12 +276,14 @@ class _Revert:
         return True
 
     async def _write(self, newest: StreamItem, batch: Batch) -> None:
+        size_bytes = batch.size_bytes
         try:
             if await self._database.submit(batch):
                 self._tally.changed += 1
         except (Conflict, SchemaViolation) as error:
             if isinstance(error, DuplicateValue) and len(self.postponed) < limits.HANDOVER_ITEMS_MAX:
                 self.postponed[key_of(newest.id)] = newest
+                self.postponed_bytes += size_bytes
             else:
                 self._warn(newest, error.message)
 
