@@ -4,7 +4,8 @@ If a transaction is refused, it is halved and tried again, until the writes that
 are left out and reported in the result, and all others are stored.
 
 A document whose unique value is taken is *postponed* instead, since a later element of the dump may free the value
-(`documents/handovers.py`). Its revisions and tombstones wait with it.
+(`documents/handovers.py`). Its revisions and tombstones wait with it. The import has not touched its id so far, so
+another client's write to it counts as coming before the import. Only a later version in the dump supersedes it.
 """
 
 from __future__ import annotations
@@ -15,12 +16,11 @@ from contextlib import contextmanager
 from functools import partial
 from typing import NamedTuple
 
-from pynori_core.documents import key_of
+from pynori_core.documents import CommandResult, key_of
 
 from pynori import limits
 from pynori.documents.contents import Content
 from pynori.documents.database import Batch, Database
-from pynori.documents.export.lookups import snapshot_with
 from pynori.documents.handovers import Handovers
 from pynori.documents.kinds import Flag
 from pynori.dumps.options import DumpOptions
@@ -68,7 +68,6 @@ class Write(NamedTuple):
 class _Postponed(NamedTuple):
     write: Write
     refusal: str
-    change_vector: str  # that its id had then
 
 
 class Writes:
@@ -86,7 +85,7 @@ class Writes:
         self.batch = Batch()
         self._writes: list[Write] = []
         self._sender = ThreadPoolExecutor(1, "dump-writes")
-        self._sent: tuple[Future[None], list[Write]] | None = None
+        self._sent: tuple[Future[list[CommandResult]], list[Write]] | None = None
         self._postponed: dict[bytes, _Postponed] = {}  # by the keys of their ids
         self._followers: list[tuple[str, str, Callable[[], None]]] = []  # the kind, the id and the work of each
         self._postponed_bytes = 0
@@ -147,7 +146,8 @@ class Writes:
     def store_postponed(self) -> None:
         """Store or leave out the postponed documents, and add the elements that have waited for them."""
         self.settle()
-        self._store_handovers()
+        while self._postponed:  # The `instead` of a write may be postponed in turn.
+            self._store_handovers()
         followers, self._followers = self._followers, []
         self._postponed_bytes = 0
         for kind, id, add in followers:
@@ -156,33 +156,41 @@ class Writes:
 
     def _store_handovers(self) -> None:
         postponed, self._postponed = self._postponed, {}
-        current = {}
-        for key, (write, refusal, change_vector) in postponed.items():
-            if self._change_vector_of(write.document_id) == change_vector:
-                current[key] = write
-            else:  # It must not replace a later version.
-                self.result.leave_out(write.kind, write.what, refusal)
-        handovers = Handovers(current)
+        size_bytes = sum(write.size_bytes for write, _ in postponed.values())
+        handovers = Handovers(
+            {key: write for key, (write, _) in postponed.items()},
+            fits_at_once=size_bytes <= limits.DUMP_COMMIT_SIZE_BYTES,
+        )
         for writes in handovers:
             try:
                 self._submit(_batch_of(writes), writes)
             except OperationCanceled:
                 raise
             except REFUSALS as error:
-                if not handovers.will_retry(error.document_id if isinstance(error, DuplicateValue) else ""):
+                if handovers.will_retry(error.document_id if isinstance(error, DuplicateValue) else ""):
+                    continue
+                if isinstance(error, DuplicateValue):
                     self._leave_out(writes[0], error)
+                else:
+                    self._refused(writes, error)
 
     def _postpone(self, write: Write, error: DuplicateValue) -> None:
-        key = key_of(write.document_id)
-        if (earlier := self._postponed.get(key)) is not None:
-            self.result.leave_out(earlier.write.kind, earlier.write.what, earlier.refusal)
-        self._postponed[key] = _Postponed(write, error.message, self._change_vector_of(write.document_id))
+        self._supersede(write.document_id)
+        self._postponed[key_of(write.document_id)] = _Postponed(write, error.message)
         self._postponed_bytes += write.size_bytes
 
-    def _change_vector_of(self, id: str) -> str:
-        with snapshot_with(self.database, id) as snapshot:
-            version = snapshot.newest(id)
-        return "" if version is None else version.change_vector
+    def _note_stored(self, results: list[CommandResult]) -> None:
+        """Let the documents that a transaction has put supersede their postponed versions."""
+        if not self._postponed:
+            return
+        for result in results:
+            if result.kind == "PUT":
+                self._supersede(result.id)
+
+    def _supersede(self, id: str) -> None:
+        """Leave out the postponed version of a document, if there is one, because the dump has a later one."""
+        if (earlier := self._postponed.pop(key_of(id), None)) is not None:
+            self.result.leave_out(earlier.write.kind, earlier.write.what, earlier.refusal)
 
     def _send(self) -> None:
         self._wait()
@@ -194,33 +202,34 @@ class Writes:
         if self._sent is not None:
             (future, writes), self._sent = self._sent, None
             try:
-                future.result()
+                self._note_stored(future.result())
             except REFUSALS as error:
                 self._refused(writes, error)
 
-    def _submit(self, batch: Batch, writes: Sequence[Write]) -> None:
-        """Store some writes, of which `batch` has the commands."""
+    def _submit(self, batch: Batch, writes: Sequence[Write]) -> list[CommandResult]:
+        """Store some writes, of which `batch` has the commands, and return the results for their documents."""
         neighbours = self.database.neighbours
         if neighbours is None or not any(write.items or write.is_content for write in writes):
-            self._submit_batch(batch)
-            return
+            return self._submit_batch(batch)
         # Other shards copy the contents that they need from this one, so those have to be stored first.
         self._submit_batch(_batch_of([write for write in writes if write.is_content]))
-        self._submit_batch(_batch_of([write for write in writes if not write.is_content and not write.items]))
+        results = self._submit_batch(_batch_of([write for write in writes if not write.is_content and not write.items]))
         plain_items = [item for write in writes if not write.contents for item in write.items]
         self.on_loop(partial(neighbours.imports.store_items, plain_items, ()))
         for write in writes:
             if write.contents:
                 self.on_loop(partial(neighbours.imports.store_items, write.items, write.contents))
+        return results
 
-    def _submit_batch(self, batch: Batch) -> None:
-        if len(batch):
-            self.on_loop(lambda: self.database.submit(batch, skips_validation=self.options.is_restore))
+    def _submit_batch(self, batch: Batch) -> list[CommandResult]:
+        if not len(batch):
+            return []
+        return self.on_loop(lambda: self.database.submit(batch, skips_validation=self.options.is_restore))
 
     def _store(self, writes: Sequence[Write]) -> None:
         try:
             if writes:
-                self._submit(_batch_of(writes), writes)
+                self._note_stored(self._submit(_batch_of(writes), writes))
         except REFUSALS as error:
             self._refused(writes, error)
 

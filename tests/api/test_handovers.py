@@ -12,8 +12,10 @@ import pynori
 from pynori import limits
 from pynori.client.http import HttpClient
 from pynori.documents import handovers
+from pynori.documents.database import Batch
 from pynori.dumps.options import TYPES, DumpOptions
 from pynori.dumps.result import DumpResult
+from pynori.dumps.writes import Writes
 from pynori.embed.dumps import import_into_folder
 from pynori.runtime.time.clock import SystemClock
 from tests.waiting import wait_until
@@ -81,8 +83,9 @@ def test_a_document_waits_for_a_tombstone_with_all_that_it_has(folder):
         assert [[revision.value["a"] for revision in seats.revisions(number)] for number in (1, 3)] == [[77], []]
 
 
-def test_a_postponed_document_does_not_replace_its_later_version(folder):
-    import_sections(folder, Docs=[seat(1, a=2), seat(1, a=50), seat(2, a=51)])
+@pytest.mark.parametrize("collections", [(), (b"seats",)])
+def test_a_postponed_document_does_not_replace_its_later_version(folder, collections):
+    import_sections(folder, collections, Docs=[seat(1, a=2), seat(1, a=50), seat(2, a=51)])
     with pynori.open(folder) as db:
         assert db.get("seats/1")["a"] == 50
 
@@ -102,6 +105,77 @@ def test_a_long_cycle_takes_one_attempt_for_each_write():
         sizes.append(len(group))
         assert len(group) == count or search.will_retry(str((group[0] + 1) % count))
     assert sizes == [1] * count + [count]
+
+
+@pytest.fixture
+def group_sizes(monkeypatch):
+    """The number of writes in each transaction that `Handovers` asks for."""
+    sizes = []
+    groups_of = handovers.Handovers.__iter__
+
+    def count_groups(search):
+        for group in groups_of(search):
+            sizes.append(len(group))
+            yield group
+
+    monkeypatch.setattr(handovers.Handovers, "__iter__", count_groups)
+    return sizes
+
+
+@pytest.mark.parametrize("shape", ["ladder", "random"])
+def test_swaps_under_two_rules_do_not_take_quadratic_work(folder, group_sizes, shape):
+    count = 300
+    with pynori.open(folder) as db, db.batch() as batch:
+        for number in range(count + 1):
+            db.collection("Seats").put({"a": number, "b": number}, id=number, batch=batch)
+    if shape == "ladder":
+        second_values = [(number + (1 if number % 2 else -1)) % count for number in range(count)]
+    else:
+        second_values = random.Random(0).sample(range(count), count)
+    documents = [seat(number, a=number ^ 1, b=b) for number, b in enumerate(second_values)]
+    assert len(import_sections(folder, Docs=[*documents, seat(999, a=count)])) == 1
+    assert sum(group_sizes) <= 7 * count
+
+
+def test_the_first_group_does_not_ignore_the_byte_limit(folder, group_sizes, monkeypatch):
+    monkeypatch.setattr(limits, "DUMP_COMMIT_SIZE_BYTES", 3_000)
+    assert not import_sections(folder, Docs=[seat(number, a=number ^ 1, text="x" * 1_000) for number in range(30)])
+    assert max(group_sizes) == 2
+
+
+@pytest.mark.parametrize("collection", ["Seats", "Others", None])
+@pytest.mark.parametrize("is_freed", [True, False])
+def test_a_client_write_does_not_part_a_postponed_document_from_its_extensions(
+    folder, monkeypatch, collection, is_freed
+):
+    """The result is that of the client's write followed by the import. Without a collection, the client deletes."""
+    postpone = Writes._postpone
+    batch = Batch()
+    batch.delete("seats/1")
+    if collection:
+        batch.put("seats/1", json.dumps(seat(1, {"@collection": collection}, a=60)).encode())
+    client_batches = [batch]
+
+    def postpone_and_write(writes, *arguments):
+        postpone(writes, *arguments)
+        if client_batches:
+            writes.on_loop(lambda: writes.database.submit(client_batches.pop()))
+
+    monkeypatch.setattr(Writes, "_postpone", postpone_and_write)
+    left_out = import_sections(
+        folder,
+        Docs=[seat(1, {"@flags": "HasRevisions"}, a=2), seat(2, a=50 if is_freed else 2)],
+        RevisionDocuments=[seat(1, OF_REVISION, a=77)],
+        Tombstones=[],
+        Counters=[{"DocId": "seats/1", "Name": "new", "Value": 5}],
+    )
+    assert len(left_out) == (0 if is_freed else 3)
+    with pynori.open(folder) as db:
+        seats = db.collection("Seats")
+        assert db.get("seats/1") == ({"a": 2} if is_freed else collection and {"a": 60})
+        if is_freed or collection == "Seats":
+            assert seats.counters(1).all() == ({"new": 5} if is_freed else {})
+            assert [revision.value["a"] for revision in seats.revisions(1)] == ([77] if is_freed else [])
 
 
 def test_a_revert_undoes_swaps(server, url):
