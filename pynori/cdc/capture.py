@@ -108,6 +108,8 @@ class Capture:
         # Undo what the stream of an earlier attempt has set in the writer.
         writer.fetch = loader.fetch
         writer.after_commit = lambda: None
+        writer.keep_alive = lambda: None
+        writer.postponed.clear()  # The stored state lists them as due for a refresh.
         writer.is_repeat = False
         slot = self.activity.slot = self._wait_for_free_slot(session)
         state, writer.expected = read_state(writer.holdings, plan.name)

@@ -118,10 +118,34 @@ class Loader:
             if keys := [key for collection, key in due_documents if collection == root.collection]:
                 for key in keys:
                     writer.failures.pop(document_id(root.collection, key), None)
+                    writer.postponed.pop((root.collection, key), None)
                 self._refresh(root, keys)
         refreshed = set(due_documents)
         writer.state.refreshing = [document for document in writer.state.refreshing if document not in refreshed]
         writer.commit()
+
+    def read_documents(self, root: MappedTable, keys: list[Key]) -> dict[Key, list[Change]]:
+        """Return for each key the changes that a refresh would apply, or none if a look-up misses its row."""
+        changes: dict[Key, list[Change]] = {key: [] for key in keys}
+        keys = valid_keys(self._session, root, keys)
+        if not keys:
+            return changes
+        # Rows may spell a key in several ways, as 1 and 1.0. Then only the source can match them, key by key.
+        is_ambiguous = root.has_free_scale or len({document_id(root.collection, key).lower() for key in keys}) < len(
+            keys
+        )
+        for table in root.walk():
+            pieces = self._read(table, among(self._session, table, keys))
+            rows = [change for piece in pieces for change in _changes(table, piece)]
+            for change in rows:
+                key = keys[0] if len(keys) == 1 else table.root_key(change.values)
+                if key not in changes or (len(keys) > 1 and is_ambiguous):
+                    return changes | {key: self.read_documents(root, [key])[key] for key in keys}
+                changes[key].append(change)
+            if table is root:
+                for key in self._without_rows(root, [key for key in keys if not changes[key]]):
+                    changes[key].append(Change(root, {}, (key,), is_delete=True, dropped=frozenset(root.walk())))
+        return {key: rows if rows and rows[0].table is root else [] for key, rows in changes.items()}
 
     def _refresh(self, root: MappedTable, keys: list[Key]) -> None:
         """Write the documents with these keys again from their rows, and delete those whose root row is gone."""
@@ -227,6 +251,7 @@ class Loader:
     def _leftovers(self, root: MappedTable, mark: Mark) -> Iterator[list[Key]]:
         """Yield pages of the keys of the documents that a load has not written since a mark."""
         failed = {id.lower() for id in self._writer.failures}
+        failed.update(document_id(*document).lower() for document in self._writer.postponed)
         for page in documents(self._writer.holdings, f"{root.collection}/", mark):
             keys = (key_of_document(root, id, body) for id, body in page if id.lower() not in failed)
             yield [key for key in keys if key]

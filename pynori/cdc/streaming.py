@@ -24,6 +24,7 @@ from pynori.cdc.fingerprints import observe
 from pynori.cdc.history import History
 from pynori.cdc.loading import Loader
 from pynori.cdc.mapping import Change, Key, Keys, MappedTable, Values
+from pynori.cdc.postponed import write_postponed
 from pynori.cdc.setup import plan_setup
 from pynori.cdc.slots import Names, Slot, format_lsn, parse_lsn, read_slot
 from pynori.cdc.stored import refresh_conflicts, truncate
@@ -119,6 +120,7 @@ class Stream:
         self._heard_ms = self._sent_ms = self._written_ms = self._checked_ms = self._now_ms()
         self._tick_ms = self._now_ms() + _BUSY_TICK_MS  # When the next tick is due.
         self._conflict_count = 0
+        self._postponed_lsn = 0  # The postponed documents wait until the stream is here. 0: it has yet to be chosen.
 
     def run(self) -> None:
         """Follow the stream until an error. Raises: SourceChanged, and what the writer and the sessions raise."""
@@ -133,6 +135,7 @@ class Stream:
         pgoutput.start(self._replication, self._names, self._end_lsn)
         self._activity.phase = "streaming"
         writer.after_commit = self._after_commit
+        writer.keep_alive = self._keep_alive
         writer.fetch = self._fetch
         writer.warn_of_unrecognized = self._warn_of_unrecognized
         self._unconfirmed.append((writer.database.last_etag, self._end_lsn))
@@ -316,7 +319,11 @@ class Stream:
             if len(self._unconfirmed) >= limits.CDC_BATCH_ROWS_MAX:
                 self._unconfirmed.pop()
             self._unconfirmed.append((self._writer.etag, lsn))
-        if self._written_ms - self._sent_ms >= _IDLE_TICK_MS:  # during long work, or the server gives up on this client
+        self._keep_alive()
+
+    def _keep_alive(self) -> None:
+        """Send a status now and then during long work, or the server gives up on this client."""
+        if self._now_ms() - self._sent_ms >= _IDLE_TICK_MS:
             self._confirm(always=True)
 
     def _confirm(self, *, always: bool) -> None:
@@ -356,6 +363,7 @@ class Stream:
             refresh_conflicts(writer, self._roots, self._loader.has_row)
         while writer.state.refreshing and self._visibility.is_complete():
             self._loader.refresh()
+        self._write_postponed()
         self._repair()
         self._confirm(always=now_ms - self._sent_ms >= limits.CDC_CHECK_PERIOD_MS)
         writer.report()
@@ -368,6 +376,19 @@ class Stream:
         if is_busy or is_check_due:
             self._read_slot_status()
         self._tick_ms = self._now_ms() + (_BUSY_TICK_MS if is_busy else _IDLE_TICK_MS)
+
+    def _write_postponed(self) -> None:
+        """Try the postponed documents once the stream has brought the changes that may free their values."""
+        if not self._writer.postponed:
+            self._postponed_lsn = 0
+            return
+        if not self._postponed_lsn:
+            self._read_slot_status()
+            self._postponed_lsn = 0 if self._activity.slot is None else self._activity.slot.end_lsn
+        if self._end_lsn >= self._postponed_lsn and self._visibility.is_complete():
+            self._postponed_lsn = 0
+            self._flush(self._whole_count)
+            write_postponed(self._writer, self._loader, self._roots)
 
     def _repair(self) -> None:
         """Read the documents that a verification names from the source again."""

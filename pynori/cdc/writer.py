@@ -10,7 +10,7 @@ import concurrent.futures
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import closing
 from dataclasses import dataclass
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeGuard, TypeVar
 
 import msgspec
 from pynori_core.documents import Batch
@@ -51,6 +51,7 @@ class FailedRow:
     collection: str
     key: Key | None  # of its document
     error: str
+    owner_id: str = ""  # The document that has its unique value. It is not stored, since each run retries all failures.
 
 
 class TooManyFailures(Exception):
@@ -88,9 +89,9 @@ class Surroundings(Protocol):
 class Writer:
     """Writes changes to the database from the capture's thread, and hands each commit to the event loop.
 
-    Every commit includes the state document, so the position is stored together with the documents. `write` turns
+    A commit includes the state document, so the position is stored together with the documents. `write` turns
     changes into commits, and lists the rows that cannot be applied in `failures`. The loader and the stream set the
-    callbacks `fetch`, `after_commit` and `warn_of_unrecognized`.
+    callbacks `fetch`, `after_commit`, `keep_alive` and `warn_of_unrecognized`.
     """
 
     def __init__(
@@ -101,12 +102,15 @@ class Writer:
         self.clock = clock
         self.surroundings = surroundings
         self.failures = failures
+        # The attempts so far, by collection and key, for the documents that wait for a unique value (`postponed.py`).
+        self.postponed: dict[tuple[str, Key], int] = {}
         self.holdings = holdings
         self.interrupt = holdings.interrupt
         self.state = State("")
         self.expected: str | None = None  # the change vector of the state document, until it is first written
         self.fetch: Fetch = lambda table, keys: None
         self.after_commit: Callable[[], None] = lambda: None
+        self.keep_alive: Callable[[], None] = lambda: None  # is called during long work that stores no state
         self.warn_of_unrecognized: Callable[[MappedTable, str], None] = lambda table, document_id: None
         self.is_repeat = False  # as in `Assembly`
         self.etag = 0  # of the last commit
@@ -149,6 +153,7 @@ class Writer:
                     self.warn_of_unrecognized(table, id)
                 advance(end)
                 self.commit(space.batch(leaves_tombstones=self.is_repeat), list(space.uploads()), changes[start:end])
+                self._retry_duplicates_of(changes[start:end])
                 self.row_count += end - start
                 start = end
                 count *= 2
@@ -166,13 +171,40 @@ class Writer:
                 count = end - start if isinstance(error, RowFailed) else (end - start) // 2
                 may_split = True
                 if count == 0:
-                    self._fail(changes[start], str(error))
+                    is_postponed = self._postpone_or_fail(changes[start], error)
                     advance(start + 1)
                     start += 1
-                    count = len(changes)
-                    if start == len(changes) or self._has_too_many_failures:
+                    # Swapped rows come in runs, and halving all remaining changes for each would take quadratic work.
+                    count = 1 if is_postponed else len(changes)
+                    may_split = not is_postponed
+                    if start == len(changes) or self.has_too_many_failures:
                         self.commit()
             self.check_failures()
+
+    def write_together(self, changes: Sequence[Change]) -> None:
+        """Apply the rows of postponed documents in one commit, or raise RowFailed or one of REFUSALS.
+
+        The state is left as it is stored. It lists all postponed documents, so a later run would only read them again.
+        """
+        for tries_left in reversed(range(limits.CDC_WHOLE_TRIES_MAX)):
+            self.keep_alive()
+            space = Workspace(self.holdings)
+            assembly = Assembly(space, self.fetch, is_repeat=self.is_repeat)
+            for change in changes:
+                self.interrupt.check()
+                assembly.apply(change)
+            batch = space.batch(leaves_tombstones=self.is_repeat)
+            try:
+                if len(batch):
+                    self.call(self._commit(batch, list(space.uploads()), None))
+            except ConcurrencyError:
+                if not tries_left:
+                    raise
+            else:
+                self._schedule_refreshes(assembly, changes)
+                self._note_contests(assembly, changes)
+                self.row_count += len(changes)
+                return
 
     def commit(
         self,
@@ -194,13 +226,15 @@ class Writer:
         """Return the state to store together with these changes.
 
         If a failover can lose a part of the commit, the state also lists the changed documents as due for a refresh, so
-        that the next run reads them from the source again.
+        that the next run reads them from the source again. It always lists the postponed documents in that way.
         """
-        if not self.holdings.can_lose_parts:
+        due = list(self.postponed)
+        if self.holdings.can_lose_parts:
+            keys = ((change.table.collection, _root_key(change)) for change in changes)
+            due += [(collection, key) for collection, key in keys if key is not None]
+        if not due:
             return self.state
-        keys = ((change.table.collection, _root_key(change)) for change in changes)
-        written = [(collection, key) for collection, key in keys if key is not None]
-        return msgspec.structs.replace(self.state, refreshing=list(dict.fromkeys([*self.state.refreshing, *written])))
+        return msgspec.structs.replace(self.state, refreshing=list(dict.fromkeys([*self.state.refreshing, *due])))
 
     def finish(self, commit: concurrent.futures.Future[int]) -> None:
         """Wait for a commit that `begin` has started, and report the progress."""
@@ -226,7 +260,7 @@ class Writer:
             self.row_count = 0
 
     def check_failures(self) -> None:
-        if self._has_too_many_failures:
+        if self.has_too_many_failures:
             raise TooManyFailures
 
     def schedule_refresh(self, root: MappedTable, key: Key) -> None:
@@ -243,7 +277,7 @@ class Writer:
         return self._wait(self._start(coroutine))
 
     @property
-    def _has_too_many_failures(self) -> bool:
+    def has_too_many_failures(self) -> bool:
         return len(self.failures) > self.surroundings.failures_max
 
     def _schedule_refreshes(self, assembly: Assembly, changes: Sequence[Change]) -> None:
@@ -267,17 +301,38 @@ class Writer:
             if len(keys) < limits.CDC_REFRESH_DOCUMENTS_MAX:
                 keys.add(key)
 
-    def _fail(self, change: Change, reason: str) -> None:
+    def _retry_duplicates_of(self, changes: Sequence[Change]) -> None:
+        """Postpone the failed documents whose unique values these changes may have freed."""
+        duplicates = [failure for failure in self.failures.values() if failure.owner_id]
+        if not duplicates:
+            return
+        changed_ids = {lower(document_id(change.table.collection, _root_key(change) or ())) for change in changes}
+        for failure in duplicates:
+            if failure.key is not None and lower(failure.owner_id) in changed_ids:
+                self.postponed.setdefault((failure.collection, failure.key), 0)
+
+    def _postpone_or_fail(self, change: Change, error: Exception) -> bool:
+        """Postpone the document of a refused row and return True, or list the row as failed if waiting cannot help."""
+        self.keep_alive()
+        key = _root_key(change)
+        if key is None or not _can_wait(error, change) or len(self.postponed) >= limits.HANDOVER_ITEMS_MAX:
+            self.fail(change, error)
+            return False
+        self.postponed[change.table.collection, key] = 0
+        return True
+
+    def fail(self, change: Change, cause: Exception) -> None:
         """List a row as failed, under the id of its document. A key that is NULL or too long is not recorded."""
         table = change.table
         key = _root_key(change)
         row_key = table.key(change.values, table.places[-1]) or (change.keys or [()])[-1]
-        error = f"row ({', '.join(row_key)[:100]}) of {table.source.title}: {reason[:_ERROR_LENGTH_MAX]}"
+        error = f"row ({', '.join(row_key)[:100]}) of {table.source.title}: {str(cause)[:_ERROR_LENGTH_MAX]}"
         is_short = key is not None and len(id := document_id(table.collection, key)) <= 2 * limits.ID_SIZE_BYTES_MAX
         if not is_short:
             id = document_id(table.collection, key or ("NULL",))[: limits.ID_SIZE_BYTES_MAX]
             key = None
-        self.failures[id] = FailedRow(table.collection, key, error)
+        owner_id = cause.document_id if _can_wait(cause, change) else ""
+        self.failures[id] = FailedRow(table.collection, key, error, owner_id)
 
     def _start(self, coroutine: Coroutine[Any, Any, Result]) -> concurrent.futures.Future[Result]:
         if self.interrupt.is_set:
@@ -292,15 +347,16 @@ class Writer:
         self.interrupt.check()
         return future.result()
 
-    async def _commit(self, batch: Batch, attachments: Sequence[tuple[str, str, Content]], state: bytes) -> int:
-        """Store the attachments, commit the batch with the state document, and return the etag of that document."""
+    async def _commit(self, batch: Batch, attachments: Sequence[tuple[str, str, Content]], state: bytes | None) -> int:
+        """Store the attachments, commit the batch with the state document if one is given, and return its etag."""
         id = state_id(self.state.configuration_name)
         with closing(Uploads(self.database.contents)) as uploads:
             for owner, name, (data, content_type) in attachments:
                 await uploads.write(data)
                 with_our_errors(put_attachment(owner, name, content_type, await uploads.finish()).add)(batch)
             await uploads.store()
-            with_our_errors(batch.put)(id, state, self.expected)
+            if state is not None:
+                with_our_errors(batch.put)(id, state, self.expected)
             await self.surroundings.confirm_responsible()
             self.interrupt.check()
             try:
@@ -334,6 +390,13 @@ def _end_of_commit(changes: Sequence[Change], start: int, count: int, may_split:
     if may_split:
         return wanted
     return next(end for end in range(wanted, len(changes) + 1) if not _splits_transaction(changes, end))
+
+
+def _can_wait(error: Exception, change: Change) -> TypeGuard[DuplicateValue]:
+    """Return whether a row lacks only a unique value, and its document can be read from the source again."""
+    return isinstance(error, DuplicateValue) and not any(
+        table.source.has_row_security for table in change.table.root.walk()
+    )
 
 
 def _root_key(change: Change) -> Key | None:
