@@ -131,9 +131,8 @@ class Loader:
         if not keys:
             return changes
         # Rows may spell a key in several ways, as 1 and 1.0. Then only the source can match them, key by key.
-        is_ambiguous = root.has_free_scale or len({document_id(root.collection, key).lower() for key in keys}) < len(
-            keys
-        )
+        ids = {document_id(root.collection, key).lower() for key in keys}
+        is_ambiguous = root.has_free_scale or len(ids) < len(keys)
         for table in root.walk():
             pieces = self._read(table, among(self._session, table, keys))
             rows = [change for piece in pieces for change in _changes(table, piece)]

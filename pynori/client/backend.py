@@ -220,9 +220,10 @@ class ServerBackend(Backend):
         if len(questions) == 1:
             return super().ask_all_stamped(questions, is_latest)
         multi_get = self._multi_get(list(map(self._call_for, questions)), {"Headers": {STAMP_FIELD: "true"}})
+        multi_get.is_optional = True
         confirming = self._confirming_for(is_latest)
         response, _ = self.router.send(multi_get, is_balanced=not (is_latest or confirming), fields=confirming)
-        if response.status == 404:
+        if response.status != 200:
             raise RouteNotFound("a proxy does not pass /multi_get")
         replies = _inner_replies(response)
         return [(_body_of(reply), reply.fields.get(STAMP_FIELD.lower(), "")) for reply in replies]

@@ -48,6 +48,7 @@ class Call:
     tells_ticket: bool = False  # the response has the node's ticket, if the node takes request ids
     document_id: str = ""  # In a sharded database, the node that has this document is tried first.
     tells_stamp: bool = False  # the response to this query says which documents it has read, if the node can
+    is_optional: bool = False  # The caller can do without it, and gets a 403 or a 405 as a response, as it gets a 404.
 
 
 @dataclass(slots=True)

@@ -30,7 +30,6 @@ from pynori.documents.wire import MSGPACK, ExpiryResult, SeriesArrays
 from pynori.errors import (
     AlreadyExists,
     BackupDoesNotExist,
-    Forbidden,
     IndexDoesNotExist,
     InvalidArgument,
     OutcomeNotKnown,
@@ -135,13 +134,15 @@ class ServerOperations:
         self._send("POST", f"/admin/{CONFIGURATION_PATHS[field]}/config", value)
 
     def expire(self, ids: list[str]) -> ExpiryResult:
+        call = self._call("POST", "/expiration/docs", {"Ids": ids})
+        call.is_optional = True
         try:
-            reply, _ = self._router.send(self._call("POST", "/expiration/docs", {"Ids": ids}))
-        except (Forbidden, RouteNotFound):  # This client may only read, or the server has version 0.3.0.
+            reply, _ = self._router.send(call)
+        except RouteNotFound:  # The server has version 0.3.0.
             return ExpiryResult([], None)
         finally:
             self._changed()
-        if reply.status == 404:  # from a proxy
+        if reply.status != 200:  # This client may only read, or a proxy does not pass the route.
             return ExpiryResult([], None)
         body = reply.json()
         return ExpiryResult(body["Kept"], body["Now"])

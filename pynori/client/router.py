@@ -145,7 +145,7 @@ class Router:
                     in_doubt.append(reasons[-1])
                 continue
             node.has_failed = reply.status in REFUSED
-            if reply.status < 400 or reply.status == 404:
+            if reply.status < 400 or reply.status == 404 or (node_call.is_optional and reply.status in (403, 405)):
                 return reply, node
             if reply.status not in REFUSED:
                 raise reply.error()
