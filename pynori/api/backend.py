@@ -408,6 +408,11 @@ class Backend(ABC):
         """Have the database carry out an upsert exactly once. Return None if it is declined, and nothing is written."""
         return None
 
+    @property
+    def is_cluster_wide(self) -> bool:
+        """Whether `write` goes through the consensus of a cluster."""
+        return False
+
     def new_write_id(self) -> str | None:
         """Return a `@write-id`, if the writes of this backend have one."""
         return None

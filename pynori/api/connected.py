@@ -246,12 +246,12 @@ class Connected(Locked):
 
         Such a transaction conflicts with its own function, so retrying it will not help.
         """
-        surrounding = [running for running in running_transactions.get() if self._is_same(running.database)]
+        surrounding = [running for running in running_transactions.get() if self.is_same(running.database)]
         written_ids = list(ids) if surrounding else []
         for running in surrounding:
             running.note_independent_write(written_ids)
 
-    def _is_same(self, other: Connected | None) -> bool:
+    def is_same(self, other: Connected | None) -> bool:
         location = self.backend.location
         is_shared = other is not None and other.backend.location == location and not location.startswith("mem:")
         return other is self or is_shared

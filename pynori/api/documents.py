@@ -159,15 +159,15 @@ class Documents(Generic[T]):
     # ---- reads
 
     def holds(self, stored: Stored, is_for_write: bool = False) -> bool:
-        """Return whether a stored document belongs to this collection and has not expired."""
+        """Return whether a stored document belongs to this collection and has not expired, by `settle_expiry`."""
         if not self.is_in_collection(stored):
             return False
-        return not (self.expired_ids([stored], is_for_write) if is_for_write else self.has_expired(stored))
+        return not (self.settle_expiry([stored], is_for_write) if is_for_write else self.has_expired(stored))
 
     def is_in_collection(self, stored: Stored) -> bool:
         return stored.collection == self.name or not self.name or folded(stored.collection) == folded(self.name)
 
-    def expired_ids(self, versions: Iterable[Stored], is_for_write: bool) -> set[str]:
+    def settle_expiry(self, versions: Iterable[Stored], is_for_write: bool) -> set[str]:
         """Return the ids of those documents that count as gone.
 
         For a write, the database deletes them now. For a transaction, it does before the commit (`expiries.py`).
@@ -235,7 +235,7 @@ class Documents(Generic[T]):
         backend = self.database.backend
         text = backend.ask_latest(load) if is_for_write else backend.ask([load])[0]
         versions = list(filter(self.is_in_collection, filter(None, map(received, read_answer(text).results))))
-        expired_ids = self.expired_ids(versions, is_for_write)
+        expired_ids = self.settle_expiry(versions, is_for_write)
         by_id = {folded(stored.id): stored for stored in versions if stored.id not in expired_ids}
         return [by_id.get(folded(ids[0])) or by_id.get(folded(ids[-1])) for ids in ids_by_key]
 

@@ -16,8 +16,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
 
-from pynori.api.backend import Backend, Command, Transaction
+from pynori.api.backend import Backend, Command, Load, Transaction
+from pynori.api.document import is_due
+from pynori.api.names import folded
 from pynori.api.records import Stored
+from pynori.api.results import read_answer, received
 from pynori.documents.wire import EXPIRED_IDS_MAX, ExpiryResult
 from pynori.errors import ConcurrencyError, InvalidArgument, TimeoutExpired
 from pynori.runtime.threadsafe.locking import Locked
@@ -44,14 +47,38 @@ class Expiries(Locked):
 
 def expire(backend: Backend, ids: Sequence[str]) -> ExpiryResult:
     """Have the database delete those of some documents that have expired by its own clock."""
-    results = []
-    for start in range(0, len(ids), EXPIRED_IDS_MAX):
-        try:
-            kept, now = backend.operations.expire(list(ids[start : start + EXPIRED_IDS_MAX]))
-        except InvalidArgument:  # The holder of the folder has version 0.3.0.
-            break
-        results.append(ExpiryResult(kept, now))
-    return ExpiryResult.of_all(results)
+    expire_some = _expire_by_consensus if backend.is_cluster_wide else _expire_in_instance
+    parts = (list(ids[start : start + EXPIRED_IDS_MAX]) for start in range(0, len(ids), EXPIRED_IDS_MAX))
+    return ExpiryResult.of_all([expire_some(backend, part) for part in parts])
+
+
+def _expire_in_instance(backend: Backend, ids: list[str]) -> ExpiryResult:
+    try:
+        return ExpiryResult(*backend.operations.expire(ids))
+    except InvalidArgument as error:
+        if "does not support 'expire'" not in error.message:  # from a folder's holder of version 0.3.0
+            raise
+        return ExpiryResult([], None)
+
+
+def _expire_by_consensus(backend: Backend, ids: list[str]) -> ExpiryResult:
+    """Ask an instance only for the time. Its own deletions could reach the others after the next cluster-wide write."""
+    if (database_time := _expire_in_instance(backend, []).now) is None:
+        return ExpiryResult([], None)
+    now = datetime.fromisoformat(database_time)
+
+    def attempt() -> ExpiryResult:
+        versions = list(filter(None, map(received, read_answer(backend.ask_latest(Load(tuple(ids)))).results)))
+        kept_keys = {folded(stored.id) for stored in versions if not is_due(stored.json, now)}
+        _delete(backend, [stored for stored in versions if folded(stored.id) not in kept_keys])
+        return ExpiryResult([id for id in ids if folded(id) in kept_keys], database_time)
+
+    return backend.retried(ids[0], attempt)
+
+
+def _delete(backend: Backend, versions: Sequence[Stored]) -> None:
+    with suppress(TimeoutExpired):  # The deletions are stored, and the write that follows waits for the replicas.
+        backend.write(Transaction([Command(stored.id, None, stored.change_vector) for stored in versions]))
 
 
 def delete_expired(backend: Backend, versions: Sequence[Stored]) -> list[Stored]:
@@ -65,8 +92,8 @@ def delete_expired(backend: Backend, versions: Sequence[Stored]) -> list[Stored]
         return [stored for stored in versions if stored.id in kept_ids]
     if not is_expiration_enabled(backend):
         return list(versions)
-    with suppress(ConcurrencyError, TimeoutExpired):  # The write that follows waits for the replicas itself.
-        backend.write(Transaction([Command(stored.id, None, stored.change_vector) for stored in versions]))
+    with suppress(ConcurrencyError):
+        _delete(backend, versions)
     return []
 
 

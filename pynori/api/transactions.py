@@ -182,7 +182,7 @@ def attempts(database: Connected, hooks: Hooks) -> Iterator[Attempt]:
     """Yield a new attempt for each try of a transaction. The caller stops when one has committed."""
     own_conflicts = 0
     precedence = Precedence(database.backend, bool(running_transactions.get()))
-    surrounding = [running for running in running_transactions.get() if running.database is not None]
+    surrounding = [running for running in running_transactions.get() if database.is_same(running.database)]
     now = surrounding[-1].expiries.now if surrounding else None
     for number in range(limits.UPDATE_TRIES_MAX):
         if now is None and number == ATTEMPTS_IN_REAL_TIME:

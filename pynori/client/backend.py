@@ -12,6 +12,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing, suppress
+from dataclasses import replace
 from functools import partial
 from itertools import islice
 from typing import Any, NoReturn, Unpack
@@ -220,7 +221,7 @@ class ServerBackend(Backend):
         if len(questions) == 1:
             return super().ask_all_stamped(questions, is_latest)
         multi_get = self._multi_get(list(map(self._call_for, questions)), {"Headers": {STAMP_FIELD: "true"}})
-        multi_get.is_optional = True
+        multi_get = replace(multi_get, is_optional=True)
         confirming = self._confirming_for(is_latest)
         response, _ = self.router.send(multi_get, is_balanced=not (is_latest or confirming), fields=confirming)
         if response.status != 200:
@@ -362,6 +363,10 @@ class ServerBackend(Backend):
             return self._edits.send_upsert(request)
         finally:
             self._cache.note_change()
+
+    @property
+    def is_cluster_wide(self) -> bool:
+        return self._options.cluster_wide
 
     def new_write_id(self) -> str:
         return writes.new_write_id()

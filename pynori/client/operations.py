@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from datetime import datetime, timedelta
 from pathlib import PurePosixPath
 from typing import Any
@@ -134,8 +135,7 @@ class ServerOperations:
         self._send("POST", f"/admin/{CONFIGURATION_PATHS[field]}/config", value)
 
     def expire(self, ids: list[str]) -> ExpiryResult:
-        call = self._call("POST", "/expiration/docs", {"Ids": ids})
-        call.is_optional = True
+        call = replace(self._call("POST", "/expiration/docs", {"Ids": ids}), is_optional=True)
         try:
             reply, _ = self._router.send(call)
         except RouteNotFound:  # The server has version 0.3.0.

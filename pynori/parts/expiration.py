@@ -68,7 +68,7 @@ class TimeRules(Part):
         now = host.clock.now()
         if host.clock_watch.doubt() and host.clock_watch.is_ahead_by(limits.CLOCK_SKEW_MS_MAX):
             return ExpiryResult([], None)
-        await Sweeper(self._database, EXPIRATION, host.expired).apply_to(ids, now)
+        await Sweeper(self._database, EXPIRATION).apply_to(ids, now)  # Atomic guards expire by themselves.
         return ExpiryResult(self._existing(ids), wire_time(now))
 
     @with_our_errors

@@ -2,7 +2,7 @@
 
 **Invariant:** the condition is tested on the very version that is changed. An edit is a batch of its own. Its first
 command has the *plan* (`pynori/documents/edits.py`), and each further one the id of a *candidate*, so that locks and
-transactions know which documents it may change. It has two results, however many they are: one whose payload is an
+transactions know which documents it may change. The whole edit has two results: one whose payload is an
 `EditSummary`, and that of the last match.
 
 The writer *declines* an edit if one evaluation is undecided, or if it would keep other writes waiting for long. Nothing

@@ -206,6 +206,7 @@ def _operation_response(owner_and_state: Sequence[Any] | None) -> Response:
 
 async def expire(orchestrator: Orchestrator) -> Response:
     groups = orchestrator.by_shard(expiration.ids_to_expire(orchestrator.request))
+    groups = groups or [(orchestrator.any_shard(), [])]  # A request without ids asks for the time.
     bodies = await together(orchestrator.json(shard, body=encode_json({"Ids": ids})) for shard, ids in groups)
     return expiration.expiry_response(ExpiryResult.of_all([ExpiryResult(body["Kept"], body["Now"]) for body in bodies]))
 
