@@ -10,6 +10,7 @@ import pynori
 from pynori.api import document
 from pynori.client.http import HttpClient
 from pynori.errors import AlreadyExists, DocumentDoesNotExist, DuplicateValue
+from tests.api.contract.conftest import create_sharded
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.usefixtures("late_first_sweep")
@@ -108,16 +109,34 @@ def test_an_upsert_under_the_id_of_an_expired_document_inherits_no_counter(db):
     assert db.backend.operations.counters(LEASE) == {}
 
 
-@pytest.mark.parametrize("options", [{"cluster_wide": True}, {}], ids=["cluster-wide", "plain"])
-def test_all_replicas_get_a_fresh_document_in_place_of_an_expired_one(nodes, options):
-    with pynori.open(f"{nodes[0]}/expiry{len(options)}", wait_for_replicas=2, **options) as db:
-        for _ in range(10):
-            leases = put_lease(db, 1)
-            leases.counters(LEASE).increment("uses")
-            put_lease(db, -1)
-            leases.insert({"holder": "bob"}, id=LEASE)
-            for url in nodes:
-                with HttpClient(url) as client:
-                    (lease,) = client.call("GET", f"/databases/{db.name}/docs?id={LEASE}")["Results"]
-                assert lease["holder"] == "bob"
-                assert "@counters" not in lease["@metadata"]
+def leases_on(nodes, name):
+    leases = []
+    for url in nodes:
+        with HttpClient(url) as client:
+            leases += client.call("GET", f"/databases/{name}/docs?startsWith={LEASE}")["Results"]
+    return [(lease["holder"], lease["@metadata"].get("@counters")) for lease in leases]
+
+
+@pytest.mark.parametrize("cluster_wide", [True, False])
+def test_lagging_replicas_get_a_fresh_document_in_place_of_an_expired_one(nodes, cluster_wide):
+    def pause_replication(value):
+        for url in nodes:
+            with HttpClient(url) as client:
+                client.call("POST", f"/databases/{db.name}/admin/replication/pause?value={value}")
+
+    with pynori.open(f"{nodes[0]}/expiry{cluster_wide}", cluster_wide=cluster_wide) as db:
+        leases = put_lease(db, 1)
+        leases.counters(LEASE).increment("uses")
+        put_lease(db, -1)
+        wait_until(lambda: leases_on(nodes, db.name) == [("ada", ["uses"])] * 3)
+        pause_replication("true")
+        leases.insert({"holder": "bob"}, id=LEASE)
+        pause_replication("false")
+        wait_until(lambda: leases_on(nodes, db.name) == [("bob", None)] * 3)
+
+
+def test_cluster_wide_writes_on_shards_go_by_the_clock_of_the_database(nodes, monkeypatch):
+    with pynori.open(create_sharded(nodes[0], "expiryOnShards"), cluster_wide=True) as db:
+        assert not renew_around(db, put_lease(db, -1), WRITES["claim"])
+        shift_client_clock(monkeypatch, 2)
+        assert WRITES["claim"](put_lease(db, 1)) == {"holder": "bob"}
