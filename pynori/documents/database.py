@@ -70,7 +70,7 @@ from pynori.runtime.system.resources import processors
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.runtime.threadsafe.locking import OwningThread
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
-from pynori.runtime.time.clock import Clock, SystemClock
+from pynori.runtime.time.clock import Clock, SystemClock, wire_ticks
 from pynori.schemas.child import SchemaChild
 from pynori.security.keys import Key
 from pynori.security.sealed_temporary import temporary_file
@@ -597,7 +597,8 @@ class Database:
     @with_our_errors
     def enable_expiration(self, is_enabled: bool) -> None:
         """Tell the writer whether a document counts as gone once its `@expires` has come."""
-        self._writer.enable_expiration(is_enabled)
+        now = self._clock.now
+        self._writer.enable_expiration((lambda: wire_ticks(now())) if is_enabled else None)
         self.may_expire = is_enabled
 
     @with_our_errors

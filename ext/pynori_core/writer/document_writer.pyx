@@ -57,6 +57,7 @@ cdef extern from *:
 
 cdef enum:
     CLOSE_LOOK_US = 50                 # how often a close looks for calls that are still leaving
+    HOST_CLOCK_STEP_TICKS = 10         # Python's timestamps have microseconds.
 
 
 cdef int sink_open(Sink* sink) except -1:
@@ -229,6 +230,15 @@ cdef object refusal(int code):
     return error_exception(&error)
 
 
+cdef int follow_host_clock(Writer* writer, object clock) except -1:
+    """Make the writer judge expiry by the time of the sweeps, also where a program's tests have replaced that clock."""
+    cdef uint64_t earliest = timestamp_now() - HOST_CLOCK_STEP_TICKS
+    cdef uint64_t host_now = clock()
+    cdef bint is_system_time = earliest <= host_now <= timestamp_now() + HOST_CLOCK_STEP_TICKS
+    atomic_store64(&writer.host_now, 0 if is_system_time else host_now)
+    return 0
+
+
 @cython.final
 @cython.no_gc_clear  # __dealloc__ needs the store, also in a reference cycle
 cdef class DocumentWriter:
@@ -270,7 +280,7 @@ cdef class DocumentWriter:
             raise refusal(E_CLOSED)
         return merger
 
-    cdef UserTxn* hand_over(self, Batch batch, bint skips_validation) except NULL:
+    cdef UserTxn* hand_over(self, Merger* merger, Batch batch, bint skips_validation) except NULL:
         """Validate a batch and move its records into a new user transaction. The batch cannot be used again."""
         cdef UserTxn* user
         if self.growth_refused is not None and batch.body_bytes != 0:
@@ -279,6 +289,8 @@ cdef class DocumentWriter:
         if self.validated is not None and not skips_validation:
             if (<CollectionFilter>self.validated).selected_size(batch):
                 self.validate(batch)
+        if self.expiry_clock is not None:
+            follow_host_clock(merger.writer, self.expiry_clock)
         user = user_create(batch.records.data, batch.records.size, <unsigned int>batch.count)
         if user == NULL:
             raise MemoryError
@@ -310,7 +322,7 @@ cdef class DocumentWriter:
         cdef Merger* merger = self.enter()
         cdef int code
         try:
-            user = self.hand_over(batch, skips_validation)
+            user = self.hand_over(merger, batch, skips_validation)
             user.answer = answer
             user.timestamp = timestamp
             user.sink = &dispatcher.sink
@@ -343,7 +355,7 @@ cdef class DocumentWriter:
         try:
             if batch.count == 0:
                 return []
-            user = self.hand_over(batch, answer == ANSWER_APPLIED)
+            user = self.hand_over(merger, batch, answer == ANSWER_APPLIED)
             user.timestamp = timestamp
             with nogil:
                 code = merger_execute(merger, user)
@@ -382,7 +394,7 @@ cdef class DocumentWriter:
             for batch in batches:
                 if batch.count == 0:
                     continue
-                user = self.hand_over(batch, False)
+                user = self.hand_over(merger, batch, False)
                 user.sink = &sink
                 if last == NULL:
                     first = user
@@ -439,10 +451,11 @@ cdef class DocumentWriter:
             pass
         atomic_add32(&self.inside, <uint32_t>-1)
 
-    def enable_expiration(self, bint is_enabled):
-        """Say whether a document counts as gone once its `@expires` has come."""
+    def enable_expiration(self, clock):
+        """Let a document count as gone once the ticks of `clock()` reach its `@expires`. None disables that."""
         cdef Merger* merger = self.enter()
-        atomic_store32(&merger.writer.expires, is_enabled)
+        self.expiry_clock = clock
+        atomic_store32(&merger.writer.expires, clock is not None)
         atomic_add32(&self.inside, <uint32_t>-1)
 
     def exempt_versions_before(self, uint64_t ticks):

@@ -88,6 +88,7 @@ cdef struct Writer:
     Output scratch                     # for the hooks of extensions
     int vector_count                   # entries of `vector` after an extension was written
     uint32_t expires                   # expiration is enabled; atomic
+    uint64_t host_now                  # ticks by which expiry is judged if the host has another clock, or 0; atomic
     UniqueState unique
 
 cdef struct Subject:                   # the item a command is about, and what is stored of it

@@ -11,7 +11,7 @@ Nothing is refused here. A write that takes a value whose hash has other entries
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset
 
-from pynori_core.base cimport E_NOT_FOUND, OK, Output, atomic_load32, hash64, load64, output_append
+from pynori_core.base cimport E_NOT_FOUND, OK, Output, atomic_load32, atomic_load64, hash64, load64, output_append
 from pynori_core.documents cimport (
     COLLECTION_NAME_SIZE_MAX, ID_KEY_SIZE_MAX, TICKS_MAX, CollectionRecord, Item, collection_read, identifier_key,
 )
@@ -129,7 +129,9 @@ cdef inline bint are_same_bytes(const Output* first, const Output* second) noexc
 
 cdef inline uint64_t expiration_now(Writer* writer) noexcept nogil:
     """Return the time for `has_expired`."""
-    return writer.now if atomic_load32(&writer.expires) else 0
+    if not atomic_load32(&writer.expires):
+        return 0
+    return atomic_load64(&writer.host_now) or writer.now
 
 
 # ---- following the writes of documents

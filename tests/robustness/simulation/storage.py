@@ -352,8 +352,8 @@ class Writer:
     def enforce_unique(self, rules_json: bytes) -> None:
         self.real.enforce_unique(rules_json)
 
-    def enable_expiration(self, is_enabled: bool) -> None:
-        self.real.enable_expiration(is_enabled)
+    def enable_expiration(self, clock: Callable[[], int] | None) -> None:
+        self.real.enable_expiration(clock)
 
     def limit_ages(self, ticks: int) -> None:
         self.real.limit_ages(ticks)
