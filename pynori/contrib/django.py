@@ -74,7 +74,11 @@ class Cache(BaseCache):  # type: ignore[misc]
         return self._id(key, version) in self._entries
 
     def set(self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
-        self._entries.put(_entry_of(value), id=self._id(key, version), ttl=self._ttl(timeout))
+        ttl = self._ttl(timeout)
+        if isinstance(ttl, int | float) and ttl <= 0:
+            self._entries.delete(self._id(key, version))
+        else:
+            self._entries.put(_entry_of(value), id=self._id(key, version), ttl=ttl)
 
     def add(self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         try:
@@ -107,7 +111,8 @@ class Cache(BaseCache):  # type: ignore[misc]
         return await sync_to_async(self.incr)(key, delta, version)
 
     def delete(self, key: str, version: int | None = None) -> bool:
-        return self.has_key(key, version) and self._entries.delete(self._id(key, version))
+        was_visible = self.has_key(key, version)  # Other hosts may see an entry that has expired by this one's clock.
+        return self._entries.delete(self._id(key, version)) and was_visible
 
     def clear(self) -> None:
         self._entries.where().delete()
