@@ -302,9 +302,9 @@ class Session:
                 return value
         return None
 
-    def _object_at(self, collection: Documents[Any], key: str) -> Any:
+    def _object_at(self, collection: Documents[Any], key: str, is_match: bool = False) -> Any:
         """Return the session's object for a lower-case id in a collection, or None. A loaded document is tracked from
-        now on.
+        now on. The match of a selection has been judged already, and must not expire in the middle of that call.
         """
         if (tracked := self._tracked.get(key)) is not None:
             if folded(tracked.collection.name) != folded(collection.name):
@@ -313,7 +313,9 @@ class Session:
                 raise InvalidArgument(f"'{tracked.id}' is already in the session as a {type(tracked.value).__name__}")
             return tracked.value
         stored = self._known.get(key)
-        if stored is None or key in self._deleted or not collection.holds(stored):
+        if stored is None or key in self._deleted or not collection.is_in_collection(stored):
+            return None
+        if not is_match and collection.has_expired(stored):
             return None
         tracked = Tracked(stored.id, collection.model.read(stored), collection, stored)
         self._deferred.move_into(tracked)
@@ -383,13 +385,13 @@ class Session:
             if version.id and version.change_vector:
                 self._guard_read(version.id, version.change_vector)
 
-    def _found(self, collection: Documents[Any], stored: Stored) -> Any:
+    def _found(self, collection: Documents[Any], stored: Stored, is_match: bool = False) -> Any:
         """Note a document that a query has returned, and return the session's object for it, if it has one.
 
         If it has none, because it has deleted the document for example, an untracked object is returned.
         """
         self._note({folded(stored.id): stored})
-        tracked = self._object_at(collection, folded(stored.id))
+        tracked = self._object_at(collection, folded(stored.id), is_match)
         return collection.model.read(stored) if tracked is None else tracked
 
     def _related(self, kind: type[Any], stored: Stored) -> Any:
@@ -660,7 +662,7 @@ class _Scope:
         return () if where is None else conditions_of(documents, [format_expression(where)], event.parameters)
 
     def track(self, documents: Documents[Any], stored: Stored) -> Any:
-        return self._session._found(documents, stored)
+        return self._session._found(documents, stored, is_match=True)
 
     def related(self, kind: type[Any], stored: Stored) -> Any:
         return self._session._related(kind, stored)

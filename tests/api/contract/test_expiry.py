@@ -10,6 +10,7 @@ import pynori
 from pynori.api import document
 from pynori.client.http import HttpClient
 from pynori.errors import AlreadyExists, DocumentDoesNotExist, DuplicateValue
+from pynori.runtime.time.clock import SystemClock
 from tests.api.contract.conftest import create_sharded
 from tests.waiting import wait_until
 
@@ -140,3 +141,25 @@ def test_cluster_wide_writes_on_shards_go_by_the_clock_of_the_database(nodes, mo
         assert not renew_around(db, put_lease(db, -1), WRITES["claim"])
         shift_client_clock(monkeypatch, 2)
         assert WRITES["claim"](put_lease(db, 1)) == {"holder": "bob"}
+
+
+def test_a_session_changes_the_matches_that_the_database_keeps(db, monkeypatch):
+    leases = put_lease(db, 1)
+    shift_client_clock(monkeypatch, 2)
+    with db.session() as session:
+        assert session.where(leases, leases.fields.holder == "ada").update(uses=1) == 1
+    assert db.get(LEASE)["uses"] == 1
+
+
+@pytest.mark.parametrize("year", [2020, 2200])
+def test_the_writer_follows_a_clock_that_a_test_has_replaced(monkeypatch, year):
+    times = [datetime(year, 1, 1, tzinfo=UTC)]
+    monkeypatch.setattr(SystemClock, "now", lambda clock: times[-1])
+    with pynori.open("mem://") as db:
+        leases = put_lease(db, 1, unique=["holder"])
+        with pytest.raises(DuplicateValue):
+            leases.put({"holder": "ada"})
+        assert leases.upsert({"holder": "ada"}, on="holder", ttl=60) == LEASE
+        times.append(times[0] + timedelta(hours=2))
+        assert WRITES["claim"](leases) is None
+        assert leases.put({"holder": "ada"}) != LEASE
