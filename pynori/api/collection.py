@@ -442,6 +442,8 @@ class Collection(Generic[T]):
             or any(isinstance(each, Decimal) for each in amounts.values()) or {"id", "Id"} & {*amounts}
             or self._database.checks_field(self.name, {field.name for field in fields.values()})
         ):  # fmt: skip
+            if kinds <= {int, float} and edits.knows_fields(self.model, amounts):
+                return self._increment_numbers(id, amounts)
             return self._increment_here(id, amounts)
         self._database.refuse_in_transaction(self.documents.ids_for(id))
         self._database.declare(self.name)
@@ -452,6 +454,15 @@ class Collection(Generic[T]):
                 raise self.documents.missing(id)
             return self.documents.object_of(edited.written, edited.json)
         return self._increment_without_class(id, numbers)
+
+    def _increment_numbers(self, id: Key, amounts: Mapping[str, Any]) -> T:
+        """Increment in a class with relatives. The writer can do that for the documents of the class itself."""
+        sums = {name: self.fields[name] + amount for name, amount in amounts.items()}
+        if (edited := self.documents.edit(id, *self.documents.divided(sums))) is None:
+            return self._increment_here(id, amounts)
+        if edited.written is None:
+            raise self.documents.missing(id)
+        return self.documents.object_of(edited.written, edited.json)
 
     def _increment_without_class(self, id: Key, amounts: Amounts) -> T:
         """Have the backend add to the stored numbers, after making sure that the class can read such a result."""

@@ -292,7 +292,7 @@ class Documents(Generic[T]):
         elif change is not None and not callable(change):
             raise InvalidArgument(f"update() expects a function or a dict of fields, got {change!r:.60}")
         assignments, fields = self.divided(fields)
-        if change is None and expected is None and (edited := self._edit(key, assignments, fields)) is not None:
+        if change is None and expected is None and (edited := self.edit(key, assignments, fields)) is not None:
             if edited.written is None:
                 raise self.missing(key)
             return edited.written, edited.json
@@ -305,7 +305,8 @@ class Documents(Generic[T]):
 
         return attempt() if expected is not None else self.database.backend.retried(self.id_of(key), attempt)
 
-    def _edit(self, key: Key, assignments: Assignments | None, fields: Mapping[str, Any]) -> Edited | None:
+    def edit(self, key: Key, assignments: Assignments | None, fields: Mapping[str, Any]) -> Edited | None:
+        """Have the writer apply a result of `divided`. Return None if that is left to the client."""
         if not edits.are_possible(self.database):
             return None
         try:

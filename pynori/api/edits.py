@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import decimal
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum
@@ -76,6 +76,16 @@ def increment(
         return None
     plan.set = {name: ("number", ("+", ("field", [name], "json", first), by)) for name, by, first in amounts}
     return send(database, collection, plan, ids=list(ids))
+
+
+def knows_fields(model: Model[Any], attributes: Iterable[str]) -> bool:
+    """Return whether the writer can do without a class, and these are fields of that class other than its id."""
+    try:
+        if type_of(model) is None:
+            return False
+    except NeedsClient:
+        return False
+    return all(name in model.shapes[0].by_attribute and name not in ID_FIELDS for name in attributes)
 
 
 def is_json_number(value: object) -> bool:

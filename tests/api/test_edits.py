@@ -385,3 +385,21 @@ if __name__ == "__main__":
     for compared in (dict, Row, RowModel):
         with pynori.open("mem://") as database:
             print(compared.__name__, compare(database, compared, range(*map(int, sys.argv[1:]))), "edits")
+
+
+def test_an_increment_in_a_class_with_a_subclass_is_one_request(url, requests_of):
+    @dataclass
+    class Meter:
+        reading: int = 0
+
+    @dataclass
+    class CappedMeter(Meter):
+        cap: int = 9
+
+    with pynori.open(url) as db:
+        meters = db.collection(Meter)
+        plain, capped = meters.put_many([Meter(), CappedMeter()])
+        sent = requests_of(db)
+        assert meters.increment(plain, reading=2) == Meter(2)
+        assert sent == ["bulk_docs/edit"]
+        assert meters.increment(capped, reading=2) == CappedMeter(2)
