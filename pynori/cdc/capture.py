@@ -291,6 +291,7 @@ class Capture:
                     self._plan_load(root, loader, lsn, is_reload=True, is_skipped=is_skipped)
                     validity.take_fingerprints(writer, root, observations)
         self._retry_failures(roots)
+        writer.inherited = set(state.refreshing)
         if state.json() != stored_json or state.refreshing:
             writer.commit()
 

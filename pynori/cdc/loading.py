@@ -16,18 +16,19 @@ from pynori.cdc import plain
 from pynori.cdc.assembly import orphans_prefix
 from pynori.cdc.catalog import SourceChanged, json_text
 from pynori.cdc.holdings import Mark
-from pynori.cdc.mapping import Change, Key, Keys, MappedTable, Values, document_id, sql_names
+from pynori.cdc.mapping import Change, Key, Keys, MappedTable, RowFailed, Values, document_id, sql_names
 from pynori.cdc.plain import Piece
 from pynori.cdc.state import CollectionState, TableState
 from pynori.cdc.stored import delete_all, documents, key_of_document, may_have_former_key
 from pynori.cdc.validity import SHARED, Sparing
-from pynori.cdc.writer import REFUSALS, Writer
-from pynori.errors import Conflict, OperationFailed, StatementFailed
+from pynori.cdc.writer import REFUSALS, TooManyFailures, Writer
+from pynori.errors import BadRequest, Conflict, DocumentConflict, OperationFailed, StatementFailed
 from pynori.sql.postgresql import Session
 
 # Row-level security would hide rows from a load that replication sends. Turned off, it makes such a read an error.
 READ_SETTINGS = "SET row_security = off; SET statement_timeout = 0"
 ROW_SECURITY_ADVICE = "Give the task's user BYPASSRLS, or connect as a user to whom no policy applies."
+ROW_GONE = "it was deleted at the source while its document waited to be written, so its last values may be missing"
 # This finds a table that was rewritten after the snapshot: `relfilenode` is read from the snapshot, while
 # pg_relation_filenode() returns the current value.
 _REWRITTEN = """
@@ -116,10 +117,12 @@ class Loader:
         due_documents = writer.state.refreshing[: limits.CDC_REFRESH_DOCUMENTS_MAX]
         for root in self._roots:
             if keys := [key for collection, key in due_documents if collection == root.collection]:
+                unwritten = {key for key in keys if self._needs_row(root, key)}
                 for key in keys:
+                    writer.inherited.discard((root.collection, key))
                     writer.failures.pop(document_id(root.collection, key), None)
                     writer.postponed.pop((root.collection, key), None)
-                self._refresh(root, keys)
+                self._refresh(root, keys, unwritten)
         refreshed = set(due_documents)
         writer.state.refreshing = [document for document in writer.state.refreshing if document not in refreshed]
         writer.commit()
@@ -146,8 +149,40 @@ class Loader:
                     changes[key].append(Change(root, {}, (key,), is_delete=True, dropped=frozenset(root.walk())))
         return {key: rows if rows and rows[0].table is root else [] for key, rows in changes.items()}
 
-    def _refresh(self, root: MappedTable, keys: list[Key]) -> None:
-        """Write the documents with these keys again from their rows, and delete those whose root row is gone."""
+    def _needs_row(self, root: MappedTable, key: Key) -> bool:
+        """Return whether a document has to outlive its row, and may still lack the row's last values."""
+        if not root.definition.on_delete.ignore_deletes:
+            return False
+        writer = self._writer
+        id = document_id(root.collection, key)
+        if id in writer.failures or (root.collection, key) in writer.postponed:
+            return True
+        if (root.collection, key) not in writer.inherited:
+            return False
+        if not writer.holdings.can_lose_parts and all(table.is_unique for table in root.walk()):
+            return True
+        # Here the state also lists the documents of ordinary deletions, so only a missing document shows a loss.
+        try:
+            return writer.holdings.get(id) is None
+        except BadRequest:  # No document can have this id.
+            return True
+        except DocumentConflict:
+            return False
+
+    def _fail_without_row(self, root: MappedTable, key: Key) -> None:
+        """List a document as failed instead of due for a refresh, so that a user can discard it."""
+        writer = self._writer
+        writer.fail(Change(root, {}, (key,)), RowFailed(ROW_GONE))
+        writer.state.refreshing.remove((root.collection, key))
+        if writer.has_too_many_failures:
+            writer.commit()
+            raise TooManyFailures
+
+    def _refresh(self, root: MappedTable, keys: list[Key], unwritten: set[Key]) -> None:
+        """Write the documents with these keys again from their rows, and delete those whose root row is gone.
+
+        unwritten: the keys of the documents that fail if their root row is gone.
+        """
         keys = valid_keys(self._session, root, keys)
         if not keys:
             return
@@ -160,9 +195,10 @@ class Loader:
             if table is root:
                 dropped = frozenset(root.walk())
                 keys_without_rows = self._without_rows(root, [key for key in keys if key not in keys_with_rows])
-                self._writer.write(
-                    [Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in keys_without_rows]
-                )
+                for key in sorted(unwritten.intersection(keys_without_rows)):
+                    self._fail_without_row(root, key)
+                deleted_keys = [key for key in keys_without_rows if key not in unwritten]
+                self._writer.write([Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in deleted_keys])
                 delete_all(self._writer, [orphans_prefix(root, key) for key in keys if root.children])
 
     def _without_rows(self, root: MappedTable, keys: list[Key]) -> list[Key]:

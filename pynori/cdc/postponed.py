@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pynori_core.documents import key_of
 
 from pynori import limits
-from pynori.cdc.loading import Loader
+from pynori.cdc.loading import ROW_GONE, Loader
 from pynori.cdc.mapping import Change, Key, MappedTable, RowFailed, document_id
 from pynori.cdc.writer import REFUSALS, Writer
 from pynori.documents.handovers import Handovers
@@ -58,16 +58,23 @@ def _read_postponed(writer: Writer, loader: Loader, roots: Sequence[MappedTable]
             writer.keep_alive()
             page = keys[start : start + limits.CDC_REFRESH_DOCUMENTS_MAX]
             for key, changes in loader.read_documents(root, page).items():
-                if not changes:
-                    del writer.postponed[root.collection, key]
-                    writer.fail(
-                        Change(root, {}, (key,)),
-                        RowFailed("its unique value was taken, and it cannot be read again by its key"),
-                    )
+                if reason := _why_unwritable(root, changes):
+                    if not writer.has_too_many_failures:
+                        del writer.postponed[root.collection, key]
+                        writer.fail(Change(root, {}, (key,)), RowFailed(reason))
                     continue
                 rows[root.collection, key] = changes
                 size_bytes += sum(len(value or "") for change in changes for value in change.values.values())
     return rows
+
+
+def _why_unwritable(root: MappedTable, changes: list[Change]) -> str:
+    """Return why the changes that were read for a postponed document cannot replace its refused row, or ""."""
+    if not changes:
+        return "its unique value was taken, and it cannot be read again by its key"
+    if changes[0].is_delete and root.definition.on_delete.ignore_deletes:
+        return ROW_GONE
+    return ""
 
 
 def _count_attempt(writer: Writer, document: _Document, root_row: Change, error: Exception) -> None:

@@ -104,6 +104,8 @@ class Writer:
         self.failures = failures
         # The attempts so far, by collection and key, for the documents that wait for a unique value (`postponed.py`).
         self.postponed: dict[tuple[str, Key], int] = {}
+        # The documents that an earlier run has left due for a refresh. They include its postponed and failed ones.
+        self.inherited: set[tuple[str, Key]] = set()
         self.holdings = holdings
         self.interrupt = holdings.interrupt
         self.state = State("")
@@ -171,12 +173,13 @@ class Writer:
                 count = end - start if isinstance(error, RowFailed) else (end - start) // 2
                 may_split = True
                 if count == 0:
-                    is_postponed = self._postpone_or_fail(changes[start], error)
+                    self._postpone_or_fail(changes[start], error)
                     advance(start + 1)
                     start += 1
                     # Swapped rows come in runs, and halving all remaining changes for each would take quadratic work.
-                    count = 1 if is_postponed else len(changes)
-                    may_split = not is_postponed
+                    is_duplicate = isinstance(error, DuplicateValue)
+                    count = 1 if is_duplicate else len(changes)
+                    may_split = not is_duplicate
                     if start == len(changes) or self.has_too_many_failures:
                         self.commit()
             self.check_failures()
@@ -311,15 +314,20 @@ class Writer:
             if failure.key is not None and lower(failure.owner_id) in changed_ids:
                 self.postponed.setdefault((failure.collection, failure.key), 0)
 
-    def _postpone_or_fail(self, change: Change, error: Exception) -> bool:
-        """Postpone the document of a refused row and return True, or list the row as failed if waiting cannot help."""
+    def _postpone_or_fail(self, change: Change, error: Exception) -> None:
+        """Postpone the document of a refused row, or list the row as failed if it cannot wait."""
         self.keep_alive()
         key = _root_key(change)
-        if key is None or not _can_wait(error, change) or len(self.postponed) >= limits.HANDOVER_ITEMS_MAX:
+        if key is None or not _can_wait(error, change) or not self._has_room_for((change.table.collection, key)):
             self.fail(change, error)
-            return False
-        self.postponed[change.table.collection, key] = 0
-        return True
+        else:
+            self.postponed[change.table.collection, key] = 0
+
+    def _has_room_for(self, document: tuple[str, Key]) -> bool:
+        """Return whether the list of postponed documents, which every commit encodes, stays small with this one."""
+        if document in self.postponed:
+            return True
+        return len(msgspec.json.encode([*self.postponed, document])) <= limits.CDC_POSTPONED_SIZE_BYTES_MAX
 
     def fail(self, change: Change, cause: Exception) -> None:
         """List a row as failed, under the id of its document. A key that is NULL or too long is not recorded."""

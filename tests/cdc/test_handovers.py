@@ -1,9 +1,12 @@
 """Rows may swap or hand over values that a unique rule of their collection covers."""
 
+import contextlib
+
 import pytest
 
 import pynori
 from pynori import limits
+from pynori.cdc.state import State
 from tests.cdc.sinks import child, root
 
 SEATS = root("seats", "id a")
@@ -111,3 +114,66 @@ def test_too_many_real_duplicates_stop_the_task_until_they_are_repaired(target):
     target.sql("update seats set a = 21 - id")
     target.ask("POST", "~/admin/etl/retry?configurationName=legacy")
     wait_for_rows(target)
+
+
+@pytest.mark.parametrize("value", ["201 - a", "case mod(id, 2) when 0 then 202 - a else -a end"])
+def test_the_state_does_not_grow_with_the_size_of_a_swap(target, monkeypatch, value):
+    """The second value makes refused and accepted rows alternate."""
+    monkeypatch.setattr(limits, "CDC_POSTPONED_SIZE_BYTES_MAX", 200)
+    monkeypatch.setattr(limits, "CDC_BATCH_ROWS_MAX", 64)
+    target.sql("insert into seats select n, n from generate_series(21, 200) n")
+    target.define(SEATS, MaxFailedDocuments=50)
+    wait_for_rows(target)
+    key_counts = []
+    encode = State.json
+
+    def count_keys(state):
+        key_counts.append(len(state.refreshing))
+        return encode(state)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(State, "json", count_keys)
+        target.sql(f"update seats set a = {value}")
+        target.becomes(lambda: len(target.failures()), 51)
+    assert 0 < max(key_counts) <= 200 // len('["Seats",["1"]],')
+    assert len(key_counts) < 250
+    with pynori.open(f"{target.url}/{target.name}") as db:
+        db.delete_index("Unique/Seats/a")
+    target.ask("POST", "~/admin/etl/retry?configurationName=legacy")
+    wait_for_rows(target)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("change", ["insert into seats values (30, 1)", "update seats set a = 1 where id = 2"])
+def test_a_postponed_row_does_not_vanish_when_deletes_are_ignored(target, monkeypatch, change, restarts):
+    target.define(SEATS | {"OnDelete": {"IgnoreDeletes": True}})
+    wait_for_rows(target)
+    with monkeypatch.context() as patch:
+        patch.setattr("pynori.cdc.streaming.write_postponed", lambda *_: None)
+        target.sql(f"{change}; delete from seats where id > 1")
+        target.becomes(lambda: len(target.state()["Refreshing"]), 1)
+        if restarts:
+            target.switch(False)
+    if restarts:
+        target.switch(True)
+    id = "Seats/30" if "insert" in change else "Seats/2"
+    target.becomes(lambda: (list(target.failures()), target.state()["Refreshing"]), ([id], []))
+    assert "deleted at the source" in target.failures()[id]
+    with target.disabled():
+        target.sql("insert into seats values (40, 40)")
+    target.becomes(lambda: "40" in target.documents("Seats/"), True)
+    target.becomes(lambda: (list(target.failures()), target.state()["Refreshing"]), ([id], []))
+    target.ask("POST", "~/admin/etl/retry?configurationName=legacy&discard=true")
+    target.becomes(target.failures, {})
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_failed_row_without_a_unique_key_does_not_vanish_when_deletes_are_ignored(target, restarts):
+    target.sql("alter table seats drop constraint seats_pkey, replica identity full")
+    target.define(SEATS | {"OnDelete": {"IgnoreDeletes": True}})
+    wait_for_rows(target)
+    target.sql("insert into seats values (30, 1)")
+    target.becomes(lambda: list(target.failures()), ["Seats/30"])
+    with target.disabled() if restarts else contextlib.nullcontext():
+        target.sql("delete from seats where id > 1")
+    target.becomes(lambda: {id: "deleted" in error for id, error in target.failures().items()}, {"Seats/30": True})
