@@ -368,7 +368,7 @@ class Collection(Generic[T]):
     def duplicates(self) -> list[Duplicates]:
         """Return the groups of documents that share a unique value, such as those from before the declaration.
 
-        With shards, or more than 20,000 duplicates, this reads the whole collection.
+        With shards, a unique field that has a default, or more than 20,000 duplicates, this reads the whole collection.
         """
         return find_duplicates(self.documents)
 

@@ -118,6 +118,8 @@ class Running:
 
 
 class WriteCheck(Protocol):
+    defaults: dict[str, Any]
+
     def __call__(self, database: Connected, commands: Sequence[Command]) -> None: ...
     def concerns(self, command: Command) -> bool: ...
 
@@ -364,6 +366,10 @@ class Connected(Locked):
     def checks_field(self, collection: str, names: set[str]) -> bool:
         """Return whether a check that `note_check` has added concerns one of these fields."""
         return any(folded(rule.collection) == folded(collection) and names & {*rule.fields} for rule in self._checks)
+
+    def defaults_under(self, rule: UniqueRule) -> dict[str, Any]:
+        """Return the values that this program's class gives to those fields of a rule that a document lacks."""
+        return next((check.defaults for declared, check in self._checks.items() if declared.name == rule.name), {})
 
     def note_check(self, declaration: UniqueRule, check: WriteCheck) -> None:
         """Add a check of a unique field that only this program can make."""

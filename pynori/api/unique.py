@@ -20,6 +20,7 @@ from pynori.api.mapping import shapes
 from pynori.api.names import folded
 from pynori.api.results import read_answer, received
 from pynori.api.unique_values import quick_value_of
+from pynori.api.values import to_json
 from pynori.documents.unique_rules import Path, UniqueRule, rules_of
 from pynori.errors import Forbidden, InvalidArgument, OperationFailed
 
@@ -131,6 +132,7 @@ def find_duplicates(documents: Documents[Any]) -> list[Duplicates]:
         return []
     first_ids: list[dict[Hashable, str]] = [{} for _ in rules]  # by value
     groups: dict[tuple[int, Hashable], list[str]] = {}  # by the position of the rule, and the value
+    defaults = [members_of(to_json(database.defaults_under(rule))) for rule in rules]
     database.guard_scan(documents.name)
     with closing(_read_suspects(documents, rules)) as suspects:
         for stored in suspects:
@@ -139,7 +141,7 @@ def find_duplicates(documents: Documents[Any]) -> list[Duplicates]:
             id = stored.id
             members = members_of(stored.json)
             for position, rule in enumerate(rules):
-                value = quick_value_of(rule, members)
+                value = quick_value_of(rule, defaults[position] | members)
                 if value is not None and (first_id := first_ids[position].setdefault(value, id)) != id:
                     groups.setdefault((position, value), [first_id]).append(id)
     return sorted(Duplicates(rules[position].name, sorted(ids)) for (position, _), ids in groups.items())
@@ -149,7 +151,7 @@ def _read_suspects(documents: Documents[Any], rules: list[UniqueRule]) -> Genera
     """Yield each document that may be a duplicate once. Unless the writer knows them, that is the whole collection."""
     backend = documents.database.backend
     ids_by_rule = [backend.suspected_duplicates(rule.name) for rule in rules]
-    if None in ids_by_rule:
+    if None in ids_by_rule or any(map(documents.database.defaults_under, rules)):
         with backend.scan(None, documents.name, "", 0, None, False) as scan:
             yield from scan.of(lambda stored: stored)
         return

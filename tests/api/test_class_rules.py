@@ -376,3 +376,33 @@ def test_a_database_closes_after_a_scan_was_collected_in_a_cycle() -> None:
     closing.start()
     closing.join(60)
     assert not closing.is_alive()
+
+
+def test_a_delete_through_a_subclass_spares_the_objects_of_its_base_class(db):
+    @dataclass
+    class Visitor:
+        name: str
+
+    @dataclass
+    class Guest(Visitor):
+        nights: int = 1
+
+    visitors = db.collection(Visitor)
+    guests = db.collection(Guest, "Visitors")
+    visitors.put(Visitor("ada"))
+    assert guests.where().delete() == 1  # Without marks, the subclass is only a view.
+    visitors.put_many([Guest("bob"), Visitor("ada")])
+    with pytest.raises(pynori.errors.InvalidArgument, match="base class"):
+        guests.where().delete()
+    assert guests.where(guests.fields.name == "bob").delete() == 1
+    assert list(visitors) == [Visitor("ada")]
+
+
+def test_duplicates_count_a_missing_field_as_its_default(db):
+    @dataclass
+    class Shelf:
+        label: str = "a"
+
+    ids = db.collection("Shelves").put_many([{"label": "a"}, {}, {"label": "b"}])
+    (duplicates,) = db.collection(Shelf, "Shelves", unique=["label"]).duplicates()
+    assert duplicates.ids == ids[:2]
