@@ -117,7 +117,8 @@ class Loader:
         due_documents = writer.state.refreshing[: limits.CDC_REFRESH_DOCUMENTS_MAX]
         for root in self._roots:
             if keys := [key for collection, key in due_documents if collection == root.collection]:
-                unwritten = {key for key in keys if self._needs_row(root, key)}
+                may_lose_rows = root.definition.on_delete.ignore_deletes and writer.has_unique_rule(root.collection)
+                unwritten = {key for key in keys if may_lose_rows and self._needs_row(root, key)}
                 for key in keys:
                     writer.inherited.discard((root.collection, key))
                     writer.failures.pop(document_id(root.collection, key), None)
@@ -150,9 +151,7 @@ class Loader:
         return {key: rows if rows and rows[0].table is root else [] for key, rows in changes.items()}
 
     def _needs_row(self, root: MappedTable, key: Key) -> bool:
-        """Return whether a document has to outlive its row, and may still lack the row's last values."""
-        if not root.definition.on_delete.ignore_deletes:
-            return False
+        """Return whether a document may still lack the last values of its row."""
         writer = self._writer
         id = document_id(root.collection, key)
         if id in writer.failures or (root.collection, key) in writer.postponed:

@@ -262,6 +262,12 @@ class Writer:
             self._reported_ms = self.clock.monotonic_ms()
             self.row_count = 0
 
+    def has_unique_rule(self, collection: str) -> bool:
+        async def look_up() -> bool:
+            return any(lower(rule.collection) == lower(collection) for rule in self.database.unique_rules)
+
+        return self.call(look_up())
+
     def check_failures(self) -> None:
         if self.has_too_many_failures:
             raise TooManyFailures

@@ -141,6 +141,7 @@ class Database:
         self.report_child = SchemaChild()  # reports have their own, so that writes do not wait for them
         self.query_memory = QueryMemory()
         self.claim_windows: LruCache[bytes, Window] = LruCache(WINDOWS_SIZE_BYTES)
+        self.unique_rules: tuple[UniqueRule, ...] = ()  # that the writer enforces
         self.may_expire = True  # until the host says that expiration is disabled
         self._loop = asyncio.get_running_loop()
         self.owner = OwningThread(f"database {name}")  # other threads may only read, through snapshots
@@ -593,12 +594,13 @@ class Database:
     def enforce_unique(self, rules: Sequence[UniqueRule]) -> None:
         """Check all later batches against these rules. The next one waits until a new rule's documents are read."""
         self._writer.enforce_unique(encode_rules(rules))
+        self.unique_rules = tuple(rules)
 
     @with_our_errors
     def enable_expiration(self, is_enabled: bool) -> None:
         """Tell the writer whether a document counts as gone once its `@expires` has come."""
-        now = self._clock.now
-        self._writer.enable_expiration((lambda: wire_ticks(now())) if is_enabled else None)
+        clock = self._clock
+        self._writer.enable_expiration((lambda: wire_ticks(clock.now())) if is_enabled else None)
         self.may_expire = is_enabled
 
     @with_our_errors

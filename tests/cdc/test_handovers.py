@@ -177,3 +177,12 @@ def test_a_failed_row_without_a_unique_key_does_not_vanish_when_deletes_are_igno
     with target.disabled() if restarts else contextlib.nullcontext():
         target.sql("delete from seats where id > 1")
     target.becomes(lambda: {id: "deleted" in error for id, error in target.failures().items()}, {"Seats/30": True})
+
+
+def test_without_a_rule_deleting_a_bad_row_clears_its_failure(target):
+    target.sql("create table rooms (id int primary key, a int)")
+    target.define(root("rooms", "id a") | {"OnDelete": {"IgnoreDeletes": True}, "Patch": "if (this.a < 0) throw 'bad'"})
+    target.sql("insert into rooms values (1, -1)")
+    target.becomes(lambda: len(target.failures()), 1)
+    target.sql("delete from rooms")
+    target.becomes(target.failures, {})
