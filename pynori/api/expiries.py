@@ -16,13 +16,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
 
-from pynori.api.backend import Backend, Command, Load, Transaction
+from pynori.api.backend import Backend, Command, Transaction
 from pynori.api.document import is_due
-from pynori.api.names import folded
 from pynori.api.records import Stored
-from pynori.api.results import read_answer, received
-from pynori.documents.wire import EXPIRED_IDS_MAX, ExpiryResult
+from pynori.documents.wire import ExpiryResult
 from pynori.errors import ConcurrencyError, InvalidArgument, TimeoutExpired
+from pynori.limits import EXPIRED_IDS_MAX
 from pynori.runtime.threadsafe.locking import Locked
 
 
@@ -47,12 +46,11 @@ class Expiries(Locked):
 
 def expire(backend: Backend, ids: Sequence[str]) -> ExpiryResult:
     """Have the database delete those of some documents that have expired by its own clock."""
-    expire_some = _expire_by_consensus if backend.is_cluster_wide else _expire_in_instance
     parts = (list(ids[start : start + EXPIRED_IDS_MAX]) for start in range(0, len(ids), EXPIRED_IDS_MAX))
-    return ExpiryResult.of_all([expire_some(backend, part) for part in parts])
+    return ExpiryResult.of_all([_expire_part(backend, part) for part in parts])
 
 
-def _expire_in_instance(backend: Backend, ids: list[str]) -> ExpiryResult:
+def _expire_part(backend: Backend, ids: list[str]) -> ExpiryResult:
     try:
         return ExpiryResult(*backend.operations.expire(ids))
     except InvalidArgument as error:
@@ -61,40 +59,31 @@ def _expire_in_instance(backend: Backend, ids: list[str]) -> ExpiryResult:
         return ExpiryResult([], None)
 
 
-def _expire_by_consensus(backend: Backend, ids: list[str]) -> ExpiryResult:
-    """Ask an instance only for the time. Its own deletions could reach the others after the next cluster-wide write."""
-    if (database_time := _expire_in_instance(backend, []).now) is None:
-        return ExpiryResult([], None)
-    now = datetime.fromisoformat(database_time)
-
-    def attempt() -> ExpiryResult:
-        versions = list(filter(None, map(received, read_answer(backend.ask_latest(Load(tuple(ids)))).results)))
-        kept_keys = {folded(stored.id) for stored in versions if not is_due(stored.json, now)}
-        _delete(backend, [stored for stored in versions if folded(stored.id) not in kept_keys])
-        return ExpiryResult([id for id in ids if folded(id) in kept_keys], database_time)
-
-    return backend.retried(ids[0], attempt)
-
-
-def _delete(backend: Backend, versions: Sequence[Stored]) -> None:
-    with suppress(TimeoutExpired):  # The deletions are stored, and the write that follows waits for the replicas.
-        backend.write(Transaction([Command(stored.id, None, stored.change_vector) for stored in versions]))
-
-
 def delete_expired(backend: Backend, versions: Sequence[Stored]) -> list[Stored]:
     """Delete documents that are due and in the way of a write, and return those that the database keeps.
 
-    If it does not decide, they are deleted as in version 0.3.0: all or, if one has changed, none.
+    A cluster-wide write could reach a replica before an instance's deletion, so its client asks only for the time and
+    deletes them itself. So it does if the database does not decide. It then deletes all or, if one has changed, none.
     """
-    result = expire(backend, [stored.id for stored in versions])
-    if result.now is not None:
+    ids = [stored.id for stored in versions]
+    result = _expire_part(backend, []) if backend.is_cluster_wide else expire(backend, ids)
+    if result.now is None:
+        kept_ids = set() if is_expiration_enabled(backend) else set(ids)
+    elif backend.is_cluster_wide:
+        now = datetime.fromisoformat(result.now)
+        kept_ids = {stored.id for stored in versions if not is_due(stored.json, now)}
+    else:
         kept_ids = set(result.kept)
-        return [stored for stored in versions if stored.id in kept_ids]
-    if not is_expiration_enabled(backend):
-        return list(versions)
-    with suppress(ConcurrencyError):
-        _delete(backend, versions)
-    return []
+    if result.now is None or backend.is_cluster_wide:
+        _delete(backend, [stored for stored in versions if stored.id not in kept_ids])
+    return [stored for stored in versions if stored.id in kept_ids]
+
+
+def _delete(backend: Backend, versions: Sequence[Stored]) -> None:
+    if not versions:
+        return
+    with suppress(ConcurrencyError, TimeoutExpired):  # The write that follows waits for the replicas itself.
+        backend.write(Transaction([Command(stored.id, None, stored.change_vector) for stored in versions]))
 
 
 def is_expiration_enabled(backend: Backend) -> bool:

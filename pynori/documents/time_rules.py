@@ -115,28 +115,29 @@ class Sweeper:
                 step = min(2 * step, limits.TIME_RULE_DOCUMENTS_STEP)
         return done
 
-    async def apply_to(self, ids: Sequence[str], now: datetime) -> None:
-        """Apply the rule ahead of the next sweep to those of some documents that are due. Their notes stay."""
+    async def apply_to(self, ids: Sequence[str], now: datetime) -> list[StoredDocument]:
+        """Apply the rule ahead of the next sweep to those of some documents that are due, and return them."""
         for conflicts_left in reversed(range(_CONFLICTS_MAX)):
-            batch = self._batch_for(ids, wire_ticks(now))
-            if not len(batch):
-                return
+            batch, documents = self._batch_for(ids, wire_ticks(now))
             try:
-                await self._database.submit(batch, skips_validation=True)
-                return
+                if documents:
+                    await self._database.submit(batch, skips_validation=True)
+                break
             except Conflict:
                 if not conflicts_left:
                     raise
+        return documents
 
     @with_our_errors
-    def _batch_for(self, ids: Sequence[str], now_ticks: int) -> Batch:
+    def _batch_for(self, ids: Sequence[str], now_ticks: int) -> tuple[Batch, list[StoredDocument]]:
         batch = Batch()
+        documents = []
         with closing(self._database.snapshot()) as snapshot:
             for id in {key_of(id): id for id in ids}.values():
                 ticks = due_ticks(snapshot, id, self._rule)
                 if ticks is not None and ticks <= now_ticks:
-                    self._apply(batch, snapshot, id)
-        return batch
+                    documents.append(self._apply(batch, snapshot, id))
+        return batch, documents
 
     def _new_notes(self, snapshot: DocumentSnapshot, etag: int) -> tuple[Batch, int]:
         """The notes for the next documents of the item stream, and the etag up to which they reach."""

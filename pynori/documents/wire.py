@@ -36,7 +36,6 @@ WRITER_MARK = "w"  # among those marks: the client needs to know no rule that on
 RESERVED_MARK = "r"  # among those marks: the batch writes values that the client has reserved
 # The states that a node reports for a request id. ELSEWHERE: it is stored, but not yet replicated to this node.
 STORED, ELSEWHERE, NOT_STORED, UNKNOWN = "Stored", "StoredElsewhere", "NotStored", "Unknown"
-EXPIRED_IDS_MAX = 1_000  # in one request to expire documents, whose batch an event loop builds
 MSGPACK = "application/msgpack"
 Kind = Literal["put", "delete", "conflict"]
 Counts = dict[str, int]  # a change vector, by the id of each instance

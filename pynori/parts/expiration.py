@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any
 
 from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.time_rules import EXPIRATION, TIME_RULES, Sweeper, TimeRule
 from pynori.documents.wire import ExpiryResult
-from pynori.errors import InvalidArgument, with_our_errors
+from pynori.errors import InvalidArgument, PynoriError, with_our_errors
 from pynori.parts.fields import NUMBER, SWITCH, typed
 from pynori.parts.part import Part, Record
 from pynori.parts.runner import Host, Task, TaskRunner
@@ -68,7 +68,9 @@ class TimeRules(Part):
         now = host.clock.now()
         if host.clock_watch.doubt() and host.clock_watch.is_ahead_by(limits.CLOCK_SKEW_MS_MAX):
             return ExpiryResult([], None)
-        await Sweeper(self._database, EXPIRATION).apply_to(ids, now)  # Atomic guards expire by themselves.
+        deleted = await Sweeper(self._database, EXPIRATION).apply_to(ids, now)
+        with suppress(PynoriError):  # This needs a majority, and the caller's write does not.
+            await host.expired(deleted)
         return ExpiryResult(self._existing(ids), wire_time(now))
 
     @with_our_errors

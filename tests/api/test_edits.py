@@ -381,12 +381,6 @@ def test_a_malformed_body_is_refused(server, url, route, body):
     assert refusal.value.status == 400
 
 
-if __name__ == "__main__":
-    for compared in (dict, Row, RowModel):
-        with pynori.open("mem://") as database:
-            print(compared.__name__, compare(database, compared, range(*map(int, sys.argv[1:]))), "edits")
-
-
 def test_an_increment_in_a_class_with_a_subclass_is_one_request(url, requests_of):
     @dataclass
     class Meter:
@@ -403,3 +397,9 @@ def test_an_increment_in_a_class_with_a_subclass_is_one_request(url, requests_of
         assert meters.increment(plain, reading=2) == Meter(2)
         assert sent == ["bulk_docs/edit"]
         assert meters.increment(capped, reading=2) == CappedMeter(2)
+
+
+if __name__ == "__main__":
+    for compared in (dict, Row, RowModel):
+        with pynori.open("mem://") as database:
+            print(compared.__name__, compare(database, compared, range(*map(int, sys.argv[1:]))), "edits")

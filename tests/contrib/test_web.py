@@ -76,12 +76,14 @@ def test_the_cache_of_django(page: dict[str, Any]) -> None:
 
 
 def test_a_host_whose_clock_is_ahead_deletes_from_the_cache(page: dict[str, Any]) -> None:
+    cache.clear()
     cache.set_many({"deleted": 1, "cleared": 1}, 3_600)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(connected, "is_due", lambda text, now: True)
         cache.delete("deleted")
         cache.set("cleared", 2, 0)
     assert cache.get_many(["deleted", "cleared"]) == {}
+    assert not list(cache._entries)
 
 
 def test_the_sessions_of_django(page: dict[str, Any]) -> None:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from pynori.documents.time_rules import TIME_RULES, TimeRule
-from pynori.documents.wire import EXPIRED_IDS_MAX, ExpiryResult
+from pynori.documents.wire import ExpiryResult
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.router import segments
 from pynori.http.handlers.databases import setting
 from pynori.http.handlers.documents import posted_ids
+from pynori.limits import EXPIRED_IDS_MAX
 from pynori.parts.expiration import checked_configuration
 
 
@@ -39,7 +40,7 @@ async def expire(request: Request) -> Response:
 def ids_to_expire(request: Request) -> list[str]:
     ids = posted_ids(request)
     if len(ids) > EXPIRED_IDS_MAX:
-        raise LimitExceeded(f"'Ids' must have at most {EXPIRED_IDS_MAX} ids, got {len(ids)}")
+        raise LimitExceeded(f"'Ids' must have at most {EXPIRED_IDS_MAX} ids (EXPIRED_IDS_MAX), got {len(ids)}")
     return ids
 
 

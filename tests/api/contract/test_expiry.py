@@ -1,7 +1,7 @@
 """A write or a transaction treats a document as expired only once the database has deleted it."""
 
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -118,22 +118,51 @@ def leases_on(nodes, name):
     return [(lease["holder"], lease["@metadata"].get("@counters")) for lease in leases]
 
 
-@pytest.mark.parametrize("cluster_wide", [True, False])
-def test_lagging_replicas_get_a_fresh_document_in_place_of_an_expired_one(nodes, cluster_wide):
-    def pause_replication(value):
+@contextmanager
+def paused_replication(nodes, name):
+    def pause(value):
         for url in nodes:
             with HttpClient(url) as client:
-                client.call("POST", f"/databases/{db.name}/admin/replication/pause?value={value}")
+                client.call("POST", f"/databases/{name}/admin/replication/pause?value={value}")
 
+    pause("true")
+    yield
+    pause("false")
+
+
+@pytest.mark.parametrize("cluster_wide", [True, False])
+def test_lagging_replicas_get_a_fresh_document_in_place_of_an_expired_one(nodes, cluster_wide):
     with pynori.open(f"{nodes[0]}/expiry{cluster_wide}", cluster_wide=cluster_wide) as db:
         leases = put_lease(db, 1)
         leases.counters(LEASE).increment("uses")
-        put_lease(db, -1)
-        wait_until(lambda: leases_on(nodes, db.name) == [("ada", ["uses"])] * 3)
-        pause_replication("true")
-        leases.insert({"holder": "bob"}, id=LEASE)
-        pause_replication("false")
+        leases.put({"holder": "eve"}, id=LEASE, ttl=-60)
+        wait_until(lambda: leases_on(nodes, db.name) == [("eve", ["uses"])] * 3)
+        with paused_replication(nodes, db.name):
+            leases.insert({"holder": "bob"}, id=LEASE)
         wait_until(lambda: leases_on(nodes, db.name) == [("bob", None)] * 3)
+
+
+@pytest.mark.parametrize("renewer", range(3))
+def test_a_cluster_wide_read_does_not_undo_a_renewal_on_another_node(nodes, renewer):
+    with pynori.open(f"{nodes[0]}/renewal{renewer}", cluster_wide=True) as db, HttpClient(nodes[renewer]) as client:
+        leases = put_lease(db, -1)
+        wait_until(lambda: leases_on(nodes, db.name) == [("ada", None)] * 3)
+        with paused_replication(nodes, db.name):
+            renewed = {"holder": "bob", "@metadata": {"@collection": "Leases"}}
+            client.call("PUT", f"/databases/{db.name}/docs?id={LEASE}", renewed)
+            db.transaction(lambda session: session.get(leases, LEASE))
+        wait_until(lambda: leases_on(nodes, db.name) == [("bob", None)] * 3)
+
+
+def test_an_early_expiry_frees_the_atomic_guard(server, url):
+    create = {"Type": "PUT", "Id": LEASE, "Document": {"@metadata": {"@collection": "Leases"}}}
+    batch = {"Commands": [create], "TransactionMode": "ClusterWide"}
+    with pynori.open(url) as db, HttpClient(server.url) as client:
+        client.call("POST", f"/databases/{db.name}/bulk_docs", batch)
+        leases = put_lease(db, -1)
+        assert WRITES["claim"](leases) is None
+        client.call("POST", f"/databases/{db.name}/bulk_docs", batch)
+        assert leases[LEASE] == {}
 
 
 def test_cluster_wide_writes_on_shards_go_by_the_clock_of_the_database(nodes, monkeypatch):
@@ -141,6 +170,8 @@ def test_cluster_wide_writes_on_shards_go_by_the_clock_of_the_database(nodes, mo
         assert not renew_around(db, put_lease(db, -1), WRITES["claim"])
         shift_client_clock(monkeypatch, 2)
         assert WRITES["claim"](put_lease(db, 1)) == {"holder": "bob"}
+        with pytest.raises(AlreadyExists):
+            db.collection("Leases").insert({}, id=LEASE)
 
 
 def test_a_session_changes_the_matches_that_the_database_keeps(db, monkeypatch):
