@@ -687,6 +687,8 @@ def collection_of(
 def _note_defaults(collection: Collection[Any], rule: UniqueRule) -> None:
     """Let writes check a unique field against the documents that lack it, if it has a default."""
     model = collection.model
+    for path in rule.paths:
+        model.always_store(path)
     with_defaults = {field.name for shape in model.shapes for field in shape.fields if field.default is not None}
     if rule.is_plain and with_defaults.intersection(rule.fields):
         from pynori.api.unique_defaults import DefaultsCheck

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import attrs
+import msgspec
 import pydantic
 import pytest
 
@@ -378,7 +379,7 @@ def test_a_database_closes_after_a_scan_was_collected_in_a_cycle() -> None:
     assert not closing.is_alive()
 
 
-def test_a_delete_through_a_subclass_spares_the_objects_of_its_base_class(db):
+def test_a_delete_through_a_subclass_spares_the_base_objects_of_a_union(db):
     @dataclass
     class Visitor:
         name: str
@@ -387,14 +388,9 @@ def test_a_delete_through_a_subclass_spares_the_objects_of_its_base_class(db):
     class Guest(Visitor):
         nights: int = 1
 
-    visitors = db.collection(Visitor)
-    guests = db.collection(Guest, "Visitors")
-    visitors.put(Visitor("ada"))
-    assert guests.where().delete() == 1  # Without marks, the subclass is only a view.
+    visitors = db.collection(Visitor | Guest, "Visitors")
     visitors.put_many([Guest("bob"), Visitor("ada")])
-    with pytest.raises(pynori.errors.InvalidArgument, match="base class"):
-        guests.where().delete()
-    assert guests.where(guests.fields.name == "bob").delete() == 1
+    assert db.collection(Guest, "Visitors").where().delete() == 1
     assert list(visitors) == [Visitor("ada")]
 
 
@@ -406,3 +402,29 @@ def test_duplicates_count_a_missing_field_as_its_default(db):
     ids = db.collection("Shelves").put_many([{"label": "a"}, {}, {"label": "b"}])
     (duplicates,) = db.collection(Shelf, "Shelves", unique=["label"]).duplicates()
     assert duplicates.ids == ids[:2]
+
+
+@pytest.mark.parametrize("field", ["tenant", "office.floor"])
+def test_the_database_checks_a_default_that_the_class_would_omit(db, field):
+    class Office(msgspec.Struct, omit_defaults=True, frozen=True):
+        floor: int = 0
+
+    class Clerk(msgspec.Struct, omit_defaults=True):
+        name: str
+        tenant: int = 0
+        office: Office = Office()
+        age: int = 0
+
+    clerks = db.collection(Clerk, unique=[pynori.Unique(field, "name", ignore_case=True)])
+    first, second = clerks.put_many([Clerk("ada"), Clerk("ada", 1, Office(1))])
+    for write in (
+        lambda: clerks.put(Clerk("Ada")),
+        lambda: clerks.put_many([Clerk("Ada")]),
+        lambda: clerks.update(second, lambda clerk: Clerk("ada")),
+        lambda: clerks.update(second, tenant=0, office=Office()),
+        lambda: db.transaction(lambda session: session.put(Clerk("ada"))),
+    ):
+        with pytest.raises(pynori.errors.DuplicateValue):
+            write()
+    assert clerks.upsert(Clerk("ADA"), on=(field, "name")) == first
+    assert "age" not in db.get(first)

@@ -21,7 +21,6 @@ from contextlib import suppress
 from typing import Any, Literal, get_args, get_origin
 
 from pynori.api.mapping.shapes import Shape, bare, options_of, shape_of
-from pynori.api.names import folded, plural
 
 _lock = threading.Lock()
 _partners: dict[type, frozenset[type]] = {}  # For each class, the members of all known unions that contain it.
@@ -79,14 +78,6 @@ def is_view_of(view: Shape, relative: str) -> bool:
         return False
     siblings = (shape for shape in _families_of(ancestors) if shape.of.__name__ == relative)
     return any(view.by_name.keys() <= sibling.by_name.keys() for sibling in siblings)
-
-
-def names_beyond_base(subclass: Shape, collection: str) -> set[str]:
-    """Return the stored names that a class adds to the base after which a collection is named, if there is one."""
-    for ancestor in subclass.of.__mro__:
-        if folded(plural(ancestor.__name__)) == folded(collection) and (base := _shape_or_none(ancestor)) is not None:
-            return {field.name for field in subclass.fields if field.is_stored} - base.by_name.keys()
-    return set()
 
 
 def _partners_of(classes: set[type]) -> set[type]:

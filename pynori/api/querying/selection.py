@@ -25,12 +25,10 @@ import msgspec
 
 from pynori import limits
 from pynori.api import queries
-from pynori.api.document import Document, members_of
+from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.edit_types import type_of
 from pynori.api.mapping import shapes
-from pynori.api.mapping.codec import CLASS
-from pynori.api.mapping.relatives import names_beyond_base
 from pynori.api.names import folded, quoted
 from pynori.api.query_guards import QueryGuards
 from pynori.api.querying import bounds, ordering, writing
@@ -469,15 +467,11 @@ class Selection(Generic[T]):
         a whole is not atomic: it writes in transactions of up to about 1,000 documents.
         """
         model = self._documents.model
-        added_names = names_beyond_base(model.shapes[0], self._documents.name) if len(model.shapes) == 1 else set()
-        needs_client = self._query.is_paged or added_names
-        edit = None if needs_client else self._edit(lambda: Plan(type=type_of(model), deletes=True))
+        edit = None if self._query.is_paged else self._edit(lambda: Plan(type=type_of(model), deletes=True))
         if edit is not None and (edited := edit.run()) is not None:
             return edited.match_count
         matching, database = self._matching(writes=True), self._documents.database
         self._check_classes(matching)
-        if added_names:
-            self._check_no_base_objects(matching, added_names)
         if self._query.is_paged:
             refuse_doubtful_order(matching, self._query.order, self._query.offset, self._query.limit)
         if self._scope is not None:
@@ -511,20 +505,6 @@ class Selection(Generic[T]):
         rows = self._page(matching) if self._query.is_paged else matching.stream(matching.marked_as_others(), wanted=1)
         for row in rows:
             self._refuse_sibling(row)
-
-    def _check_no_base_objects(self, matching: Matching[T], added_names: set[str]) -> None:
-        """Refuse a delete through a subclass that would reach an object of its base class, which has no mark.
-
-        In a collection without any mark, the subclass is only another way to read all documents.
-        """
-        if not matching.ask(Lookup(Clause(f"exists('{CLASS}')"), take=0)).total_results:
-            return
-        for row in self._page(matching) if self._query.is_paged else matching.stream():
-            if members_of(row.stored.json).keys().isdisjoint({CLASS, *added_names}):
-                raise InvalidArgument(
-                    f"a delete by condition must match only objects of its own class, but document '{row.stored.id}' "
-                    "belongs to the base class. Delete through that class, or narrow the condition."
-                )
 
     def _refuse_sibling(self, row: Row[T]) -> None:
         """Raise InvalidArgument if a match belongs to another class. Its result None tells `_write` to delete."""
