@@ -13,7 +13,7 @@ Whoever takes a frame in trusts nothing of it: `frame_read` checks every size, t
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
-from pynori_core.base cimport ErrorDetail
+from pynori_core.base cimport ErrorDetail, Output
 
 cdef enum:
     FRAME_VERSION = 1                  # documents and deletions with ITEM_FLAGS_PLAIN
@@ -41,6 +41,9 @@ cdef packed struct FrameItem:          # 32 bytes
     uint32_t name_size
     uint64_t last_modified             # ticks
 
+# Replace `frame` by one with all items after the etag `since`, as the transaction of `tables` sees them, which may be a
+# flushed write transaction. E_TOO_LARGE: one frame cannot hold them.
+cdef int frame_of_changes(const DocumentTables* tables, uint64_t since, Output* frame) noexcept nogil
 # The header of a frame, checked; OK, or E_INVALID, E_VERSION with the place in `error`.
 cdef int frame_open(const uint8_t* frame, size_t size, uint32_t* items, ErrorDetail* error) noexcept nogil
 # The item at `position`, checked, which moves behind it. Its pointers point into the frame; the body

@@ -17,8 +17,8 @@ from libc.stdint cimport UINT16_MAX, int64_t
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CORRUPT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, E_VERSION, OK, Output, error_clear, error_set, min64, output_append,
-    output_init, output_release, raise_error,
+    E_CORRUPT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, E_VERSION, OK, Output, error_clear, error_set, min64,
+    output_append, output_clear, output_init, output_release, raise_error,
 )
 from pynori_core.encoding cimport (
     BLITTABLE_OBJECT, BLITTABLE_STRING, BlittableValue, Builder, blittable_count, blittable_get, blittable_root,
@@ -351,6 +351,28 @@ cdef int send(Sender* sender, VectorEntry* vector, int* vector_count) noexcept n
     memcpy(sender.output.data, &header, sizeof(FrameHeader))
     vector_count[0] = tables_vector(&sender.snapshot.tables, vector)
     return OK if vector_count[0] >= 0 else -vector_count[0]
+
+
+cdef int frame_of_changes(const DocumentTables* tables, uint64_t since, Output* frame) noexcept nogil:
+    cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
+    cdef int vector_count = 0
+    cdef Snapshot view
+    cdef Sender sender
+    memset(&view, 0, sizeof(Snapshot))
+    view.txn = tables.items.txn[0]
+    tables_bind(tables, &view.txn, &view.tables)
+    output_clear(frame)
+    memset(&sender, 0, sizeof(Sender))
+    sender.snapshot = &view
+    sender.output = frame[0]
+    sender.since = since
+    sender.version = FRAME_VERSION
+    sender.version_max = FRAME_VERSION_CONTENT
+    sender.items_max = FRAME_ITEMS_MAX
+    sender.bytes_max = FRAME_BYTES_MAX
+    cdef int code = send(&sender, vector, &vector_count)
+    frame[0] = sender.output
+    return E_TOO_LARGE if code == OK and not sender.ended else code
 
 
 cdef bytes frame_contents(const Output* frame):

@@ -28,10 +28,12 @@ cdef class DocumentWriter:
     cdef object validate               # None, or a function that gets a batch, and raises to refuse it
     cdef object validated              # None, or the CollectionFilter that says which batches it gets
     cdef object expiry_clock           # None while expiration is disabled, or a function that returns the host's ticks
+    cdef object gate                   # None, or the Gate into which the merger points
     cdef dict filter_keys              # all bytes that the Writer was given a pointer to, since it may still read them
     cdef uint32_t inside               # calls under way, atomic; the merger is destroyed when there are none
     cdef Merger* enter(self) except NULL
     cdef UserTxn* hand_over(self, Merger* merger, Batch batch, bint skips_validation) except NULL
     cdef object execute_for(self, Batch batch, UserAnswer answer, uint64_t timestamp)
     cdef int submit_for(self, Batch batch, object owner, Dispatcher dispatcher, UserAnswer answer,
-                        bint skips_validation, uint64_t timestamp) except -1
+                        bint skips_validation, uint64_t timestamp, uint64_t sequence=*,
+                        uint64_t etag_floor=*) except -1

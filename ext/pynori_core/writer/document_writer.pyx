@@ -26,35 +26,6 @@ from pynori_core.documents cimport (
     timestamp_now,
 )
 
-cdef extern from *:
-    """
-    #include <poll.h>
-    #include <stdint.h>
-    #include <unistd.h>
-    #include <sys/eventfd.h>
-
-    /* A descriptor that is readable after it was written to; -1 when none can be had. */
-    static int pyn_wake_open(void) { return eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC); }
-    static void pyn_wake_clear(int wake) {
-        uint64_t count;
-        if (read(wake, &count, sizeof count) < 0) return;  /* it was clear */
-    }
-    static void pyn_wake_up(int wake) {
-        uint64_t one = 1;
-        if (write(wake, &one, sizeof one) < 0) return;  /* full: it is readable already */
-    }
-    static void pyn_wake_wait(int wake) {
-        struct pollfd one = { wake, POLLIN, 0 };
-        poll(&one, 1, -1);
-    }
-    """
-    int wake_open "pyn_wake_open"() noexcept nogil
-    void wake_close "close"(int wake) noexcept nogil
-    void wake_clear "pyn_wake_clear"(int wake) noexcept nogil
-    void wake_up "pyn_wake_up"(int wake) noexcept nogil
-    void wake_wait "pyn_wake_wait"(int wake) noexcept nogil
-
-
 cdef enum:
     CLOSE_LOOK_US = 50                 # how often a close looks for calls that are still leaving
     HOST_CLOCK_STEP_TICKS = 10         # Python's timestamps have microseconds.
@@ -263,6 +234,8 @@ cdef class DocumentWriter:
             return  # after a fork: its thread is the parent's
         if not compare_swap_pointer(<void**>&self.merger, merger, NULL):
             return
+        if self.gate is not None:
+            self.gate.close()
         with nogil:
             merger_close(merger)
             while atomic_load32(&self.inside):
@@ -315,8 +288,28 @@ cdef class DocumentWriter:
         """As submit, of a batch that a frame was added to; the future gets an Applied."""
         self.submit_for(batch, future, dispatcher, ANSWER_APPLIED, True, 0)
 
+    def open_gate(self):
+        """Make every later commit wait for a verdict, and return the Gate that gives them. Blocks during a write."""
+        if self.gate is not None:
+            raise RuntimeError("the writer has a gate already")
+        cdef Gate gate = Gate()
+        cdef Merger* merger = self.enter()
+        self.gate = gate
+        with nogil:
+            merger_use_gate(merger, &gate.state)
+        atomic_add32(&self.inside, <uint32_t>-1)
+        return gate
+
+    def submit_agreed(self, Batch batch not None, future not None, Dispatcher dispatcher not None, uint64_t sequence,
+                      uint64_t etag_floor):
+        """As `submit_frame`, for the agreed commit with this number. Its rows get etags above `etag_floor`."""
+        if self.gate is None or sequence == 0 or batch.count == 0:
+            raise ValueError("an agreed commit needs a gate, a number and a command")
+        self.submit_for(batch, future, dispatcher, ANSWER_APPLIED, True, 0, sequence, etag_floor)
+
     cdef int submit_for(self, Batch batch, object owner, Dispatcher dispatcher, UserAnswer answer,
-                        bint skips_validation, uint64_t timestamp) except -1:
+                        bint skips_validation, uint64_t timestamp, uint64_t sequence=0,
+                        uint64_t etag_floor=0) except -1:
         """Queue a batch for a future."""
         cdef UserTxn* user
         cdef Merger* merger = self.enter()
@@ -325,6 +318,8 @@ cdef class DocumentWriter:
             user = self.hand_over(merger, batch, skips_validation)
             user.answer = answer
             user.timestamp = timestamp
+            user.sequence = sequence
+            user.etag_floor = etag_floor
             user.sink = &dispatcher.sink
             user.owner = <void*>owner
             Py_INCREF(owner)

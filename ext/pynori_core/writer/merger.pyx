@@ -14,10 +14,11 @@ is true while either has it. The lock guards the queue and the role, and is neve
 from libc.stdlib cimport calloc, free
 
 from pynori_core.base cimport (
-    E_BUSY, E_CLOSED, E_IO, E_NO_MEMORY, OK, Condition, ErrorDetail, Mutex, Thread, atomic_add64, atomic_load64,
-    atomic_load_pointer, compare_swap_pointer, condition_broadcast, condition_destroy, condition_init, condition_wait,
-    condition_wait_ms, error_clear, error_set, max64, mutex_destroy, mutex_init, mutex_lock, mutex_unlock, output_clear,
-    output_expect, output_init, output_release, slice_shorten, thread_join, thread_start,
+    E_BUSY, E_CLOSED, E_INVALID, E_IO, E_NO_MEMORY, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex, Thread,
+    atomic_add64, atomic_load64, atomic_load_pointer, compare_swap_pointer, condition_broadcast, condition_destroy,
+    condition_init, condition_wait, condition_wait_ms, error_clear, error_set, max64, mutex_destroy, mutex_init,
+    mutex_lock, mutex_unlock, output_clear, output_expect, output_init, output_release, slice_shorten, thread_join,
+    thread_start,
 )
 from pynori_core.documents cimport (
     COMMAND_DELETE_PREFIX, COMMAND_EXTEND, INDEX_ID, Command, ExtensionOrder, command_decode, command_failure_release,
@@ -42,7 +43,6 @@ cdef enum:
     SEALED_BYTES_MIN = 262144
     SEALED_COMMANDS_MIN = 32           # fewer are executed sooner than they are handed to the journal's thread
     CROWD_MIN = 8                      # user transactions a commit, from which the writer lets them gather
-    RUN_AGAIN = -1                     # in place of an ErrorCode: the transaction has ended, and nobody is answered yet
 
 
 cdef struct Waiter:
@@ -76,6 +76,7 @@ cdef struct Merger:
     uint64_t sealed                    # transactions handed to the journal's thread and not reported yet; atomic
     # Of the role, without the lock:
     Writer* writer
+    GateState* gate                    # NULL unless the database is strong
     uint64_t next_user_txn
     bint began_settled                 # no sealed transaction was pending when the open one began
     Cleaner cleaner
@@ -143,6 +144,20 @@ cdef void list_without(UserList* users, UserTxn* unwanted) noexcept nogil:
         if user != unwanted:
             list_add(users, user)
         user = next
+
+
+cdef uint64_t list_move_agreed(UserList* users, UserList* agreed) noexcept nogil:
+    """Move the agreed commits to another list, and return their number."""
+    cdef UserTxn* user = users.first
+    cdef UserTxn* next
+    cdef uint64_t count = 0
+    list_clear(users)
+    while user != NULL:
+        next = user.next
+        list_add(agreed if user.sequence else users, user)
+        count += user.sequence != 0
+        user = next
+    return count
 
 
 # ---- completion
@@ -254,7 +269,7 @@ cdef inline bint refuses_late(const UserTxn* user) noexcept nogil:
 cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
     """Execute one user transaction. A refusal is stored in it. Any code but OK means the whole merge is lost."""
     cdef Writer* writer = merger.writer
-    cdef bint several = user.command_count > 1 or refuses_late(user) or writer.unique.rules.size != 0
+    cdef bint several = user.command_count > 1 or refuses_late(user) or writer.unique.rules.size != 0 or user.sequence
     cdef uint64_t etag = writer.state.last_etag
     cdef int code = OK
     output_clear(&user.results)
@@ -271,7 +286,12 @@ cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
             code = txn_savepoint(txn)
         if code != OK:
             return code
-    code = writes_execute(writer, user.commands, user.commands_size, &user.results, &user.failure)
+    if merger.gate == NULL:
+        code = writes_execute(writer, user.commands, user.commands_size, &user.results, &user.failure)
+    elif user.sequence:
+        code = execute_agreed(writer, user)
+    else:
+        code = execute_for_offer(writer, user)
     if code == OK:
         merger.next_user_txn += 1
         if several:
@@ -288,6 +308,29 @@ cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
         code = txn_rollback(txn)
         return writer_reload(writer) if code == OK else code
     return OK
+
+
+cdef int execute_for_offer(Writer* writer, UserTxn* user) noexcept nogil:
+    cdef size_t receipts_size = writer.new_receipts.size
+    cdef int code = writes_execute(writer, user.commands, user.commands_size, &user.results, &user.failure)
+    if code != OK:
+        writer.new_receipts.size = receipts_size
+    return code
+
+
+cdef int execute_agreed(Writer* writer, UserTxn* user) noexcept nogil:
+    """Write an agreed commit if it is the next one. Ignore one that is stored, and refuse one after a gap."""
+    cdef uint64_t position = 0
+    cdef int code = strong_position_read(writer, &position)
+    if code != OK or user.sequence <= position:
+        return code
+    if user.sequence > position + 1:
+        user.failure.code = E_INVALID
+        error_set(&user.failure.detail, E_INVALID, b"an agreed commit has come before the one that precedes it")
+        return E_INVALID
+    writer.state.last_etag = max64(writer.state.last_etag, user.etag_floor)
+    code = writes_execute(writer, user.commands, user.commands_size, &user.results, &user.failure)
+    return code or strong_position_write(writer, user.sequence)
 
 
 cdef UserTxn* look_ahead(Ahead* ahead, UserTxn* user) noexcept nogil:
@@ -366,40 +409,60 @@ cdef int adoption_commit(Merger* merger, Txn* txn, ErrorDetail* error) noexcept 
 
 cdef void merger_run(Merger* merger, UserList* users, bint may_seal) noexcept nogil:
     """Execute and commit a list; each is answered, now or by the journal's thread. The caller has the role."""
+    cdef UserList agreed
+    if merger.gate == NULL:
+        while run_attempt(merger, users, may_seal) == RUN_AGAIN:
+            pass
+        return
+    while True:
+        # Agreed commits overtake the other batches, whose offer would be outdated without them.
+        list_clear(&agreed)
+        list_move_agreed(users, &agreed)
+        mutex_lock(&merger.lock)
+        merger.queue_count -= list_move_agreed(&merger.queue, &agreed)
+        mutex_unlock(&merger.lock)
+        while run_attempt(merger, &agreed, False) == RUN_AGAIN:
+            pass
+        if run_attempt(merger, users, False) != RUN_AGAIN:
+            return
+
+
+cdef int run_attempt(Merger* merger, UserList* users, bint may_seal) noexcept nogil:
+    """Run one transaction for a list. Return OK if all are or will be answered, or RUN_AGAIN for what is left of it."""
     cdef Txn txn
     cdef UserList broken_alone
     cdef UserTxn* broke
     cdef ErrorDetail error
     cdef int code
-    while users.first != NULL:
-        error_clear(&error)
-        if adopt_unique_rules(merger, &error) != OK:
-            complete(merger, users, &error)
-            return
-        merger.began_settled = atomic_load64(&merger.sealed) == 0
-        txn.error.code = OK
-        code = env_begin_write(merger.env, &txn)
-        if code != OK:
-            error_take(&error, &txn, code)
-            complete(merger, users, &error)
-            return
-        broke = NULL
-        code = run_transaction(merger, &txn, users, may_seal, &broke)
-        if code == OK:
-            return
-        if code == RUN_AGAIN:
-            continue
+    if users.first == NULL:
+        return OK
+    error_clear(&error)
+    if adopt_unique_rules(merger, &error) != OK:
+        complete(merger, users, &error)
+        return OK
+    merger.began_settled = atomic_load64(&merger.sealed) == 0
+    txn.error.code = OK
+    code = env_begin_write(merger.env, &txn)
+    if code != OK:
         error_take(&error, &txn, code)
-        env_abort(&txn)
-        if broke == NULL:
-            complete(merger, users, &error)
-            return
-        # One of them broke the transaction: it is answered alone, and the others are executed again without it.
-        atomic_add64(&merger.counters.repeated, 1)
-        list_without(users, broke)
-        list_clear(&broken_alone)
-        list_add(&broken_alone, broke)
-        complete(merger, &broken_alone, &error)
+        complete(merger, users, &error)
+        return OK
+    broke = NULL
+    code = run_transaction(merger, &txn, users, may_seal, &broke)
+    if code == OK or code == RUN_AGAIN:
+        return code
+    error_take(&error, &txn, code)
+    env_abort(&txn)
+    if broke == NULL:
+        complete(merger, users, &error)
+        return OK
+    # One of them broke the transaction: it is answered alone, and the others are executed again without it.
+    atomic_add64(&merger.counters.repeated, 1)
+    list_without(users, broke)
+    list_clear(&broken_alone)
+    list_add(&broken_alone, broke)
+    complete(merger, &broken_alone, &error)
+    return RUN_AGAIN
 
 
 cdef inline void error_take(ErrorDetail* error, Txn* txn, int code) noexcept nogil:
@@ -416,6 +479,9 @@ cdef int run_transaction(Merger* merger, Txn* txn, UserList* users, bint may_sea
         merger.next_user_txn = env_user_txn(merger.env) + 1
     first = merger.next_user_txn
     code = writer_begin(merger.writer, txn, &merger.tables)
+    cdef uint64_t etag_before = merger.writer.state.last_etag
+    if merger.gate != NULL:
+        output_clear(&merger.gate.receipts)
     if code == OK:
         code = execute_list(merger, txn, users.first, broke)
     while code == OK and may_seal and not env_journal_idle(merger.env):
@@ -429,6 +495,8 @@ cdef int run_transaction(Merger* merger, Txn* txn, UserList* users, bint may_sea
     if code != OK:
         merger.next_user_txn = first
         return code
+    if merger.gate != NULL and users.first.sequence == 0:
+        return run_gated(merger, txn, users, first, etag_before)
     if merger.next_user_txn == first:
         # All were refused, each for its own reason: nothing to write.
         env_abort(txn)
@@ -446,6 +514,29 @@ cdef int run_transaction(Merger* merger, Txn* txn, UserList* users, bint may_sea
     txn.user_txn_first = first
     txn.user_txn_last = merger.next_user_txn - 1
     run_end(merger, txn, users, may_seal)
+    return OK
+
+
+cdef int run_gated(Merger* merger, Txn* txn, UserList* users, uint64_t first, uint64_t etag_before) noexcept nogil:
+    """End a transaction as its verdict says. Refusals wait for one too, since they tell of what is stored."""
+    cdef ErrorDetail error
+    cdef bint has_writes = merger.next_user_txn != first
+    cdef int code = cleaner_press(&merger.cleaner, &merger.writer.tables.items, &merger.writer.state, users.commands)
+    if code != OK:
+        return code
+    error_clear(&error)
+    code = gate_pass(merger.gate, merger.writer, etag_before, &error)
+    if code != OK or not has_writes:
+        env_abort(txn)
+        if code == RUN_AGAIN:
+            return code
+    else:
+        txn.user_txn_first = first
+        txn.user_txn_last = merger.next_user_txn - 1
+        atomic_add64(&merger.counters.commits, 1)
+        if env_commit(txn, &error) != OK:
+            error.code = E_UNKNOWN_OUTCOME  # The other members have it.
+    complete(merger, users, &error)
     return OK
 
 
@@ -722,6 +813,17 @@ cdef void execute_inline(Merger* merger, UserTxn* user) noexcept nogil:
         if merger.queue.first != NULL and not thread_wake(merger):
             queue_take(merger, &users)
     role_return(merger)
+
+
+cdef void merger_use_gate(Merger* merger, GateState* gate) noexcept nogil:
+    """Wait until no transaction is open, and make all later ones pass a gate."""
+    mutex_lock(&merger.lock)
+    while merger.writing or merger.sealed:
+        condition_wait(&merger.settled, &merger.lock)
+    merger.gate = gate
+    merger.writer.is_strong = True
+    merger.writer.new_receipts = &gate.receipts
+    mutex_unlock(&merger.lock)
 
 
 cdef void merger_close(Merger* merger) noexcept nogil:

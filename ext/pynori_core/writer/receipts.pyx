@@ -13,7 +13,9 @@ from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset
 
-from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, Output, error_set, load64_be, max64, min64, store64_be
+from pynori_core.base cimport (
+    E_INVALID, E_NOT_FOUND, OK, Output, error_set, load64_be, max64, min64, output_append, store64_be,
+)
 from pynori_core.documents cimport COMMAND_RECEIPT, Batch, Command, CommandFailure, CommandHeader, ResultHeader
 from pynori_core.trees cimport (
     PUT_INSERT, PUT_UPSERT, Cursor, Tree, Value, cursor_init, cursor_seek, cursor_value, tree_delete, tree_get,
@@ -128,6 +130,13 @@ cdef int receipt_own(Writer* writer, const ReceiptEntry* entry, const Output* re
     return code
 
 
+cdef void receipt_collect(Output* receipts, ReceiptEntry entry, const uint8_t* body, size_t size) noexcept nogil:
+    """Append a receipt in the form in which it arrives at another instance."""
+    entry.size = <uint32_t>size
+    output_append(receipts, &entry, sizeof(ReceiptEntry))
+    output_append(receipts, body, size)
+
+
 cdef int receipt_put(Writer* writer, const ReceiptEntry* entry, const uint8_t* results, size_t results_size,
                      bint is_own, ReceiptTotals* totals) noexcept nogil:
     """E_INVALID: there is one of this name, and nothing was changed."""
@@ -143,6 +152,8 @@ cdef int receipt_put(Writer* writer, const ReceiptEntry* entry, const uint8_t* r
     memcpy(body, <const uint8_t*>entry + sizeof(ReceiptEntry), entry.size)
     if results_size:
         memcpy(body + entry.size, results, results_size)
+    if is_own and writer.is_strong:
+        receipt_collect(writer.new_receipts, entry[0], body, size)
     order.ticks = writer.now
     order.size = <uint32_t>(RECEIPT_KEY_SIZE + size + RECEIPT_ORDER_KEY_SIZE + sizeof(ReceiptOrder))
     order.is_own = is_own

@@ -5,7 +5,7 @@ whichever instance it is made, and all instances order a document's revisions in
 
 A *rule* says how many revisions a collection keeps and for how long. Revisions of conflicts have a rule of their
 own. Each instance applies the limits by itself and erases the excess without a trace. Only an intentional deletion
-leaves a marker that *travels*, that is, replicates to other instances.
+leaves a marker that *travels*, that is, replicates to other instances. In a strong database, every removal does.
 
 A *former* is a version that is about to be replaced and needs a revision. It is copied into `writer.former` first,
 and `formers_write` stores it after its successor was written.
@@ -98,7 +98,7 @@ cdef int rule_of_arrival(Writer* writer, uint32_t collection, uint64_t time, Rev
     cdef uint64_t exempt_before = atomic_load64(&writer.exempt_before)
     cdef uint64_t delay = writer.now - min64(writer.now, time)
     cdef int code
-    if time < exempt_before:
+    if time < exempt_before or writer.is_strong:
         memset(rule, 0, sizeof(RevisionRule))  # it keeps no new revision
         rule.removals_max = 0
         rule.enabled = True            # or the rule of conflicts would apply
@@ -392,7 +392,7 @@ cdef int revision_remove(Writer* writer, Owner* owner, const Item* item, bint tr
     code = revision_retain(writer, item.header.flags, item.body, item.body_size, -1)
     if code != OK:
         return code
-    if travels:
+    if travels or writer.is_strong:
         return extension_put(writer, owner, ITEM_REVISION, name, REVISION_NAME_SIZE, NULL, 0)
     return extension_erase(writer, owner, ITEM_REVISION, name, REVISION_NAME_SIZE)
 

@@ -89,6 +89,8 @@ cdef struct Writer:
     int vector_count                   # entries of `vector` after an extension was written
     uint32_t expires                   # expiration is enabled; atomic
     uint64_t host_now                  # ticks by which expiry is judged if the host has another clock, or 0; atomic
+    bint is_strong                     # Commits pass a gate, so only their author applies the rules of revisions.
+    Output* new_receipts               # where that gate collects the receipts of the transaction
     UniqueState unique
 
 cdef struct Subject:                   # the item a command is about, and what is stored of it
