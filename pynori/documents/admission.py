@@ -18,7 +18,7 @@ from typing import Any, Protocol, TypeVar
 
 from pynori_core.base import EngineError
 from pynori_core.documents import Applied, Batch, CommandResult, StoredDocument
-from pynori_core.writer import Dispatcher, DocumentWriter, first_patched_id
+from pynori_core.writer import Dispatcher, DocumentWriter, Gate, first_patched_id
 
 from pynori.documents.edits import EditDeclined
 from pynori.documents.guards import NOT_ON_SHARDS
@@ -361,6 +361,20 @@ class WriteAdmission:
                 self._writer.submit_frame(batch, future, self._dispatcher)
         except EngineError as error:
             raise from_engine(error) from error
+        return future
+
+    # ---- the commits of a strong database (`pynori/strong/`)
+
+    @with_our_errors
+    def open_gate(self) -> Gate:
+        return self._writer.open_gate()
+
+    @with_our_errors
+    def submit_agreed(self, batch: Batch, number: int, etag_floor: int) -> asyncio.Future[Applied]:
+        """Write a commit on which the members have agreed. Nothing holds it back, since it has happened already."""
+        future: asyncio.Future[Applied] = self._loop.create_future()
+        with self._beyond_size_limit():
+            self._writer.submit_agreed(batch, future, self._dispatcher, number, etag_floor)
         return future
 
 

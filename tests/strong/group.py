@@ -1,0 +1,94 @@
+"""Three members of a strong database on one event loop, with real files and a network that can be cut."""
+
+import asyncio
+from contextlib import asynccontextmanager, closing
+
+from pynori_core.tools import check, digest_row
+
+from pynori.documents.database import Database, DatabaseOptions
+from pynori.keyvalue.disk import LsmDisk
+from pynori.keyvalue.host import Host
+from pynori.keyvalue.types import HostOptions, Placement
+from pynori.replication.rows import item_key
+from pynori.runtime.system.rand import SystemRand
+from pynori.strong.member import Member
+from pynori.strong.sequence import CommitSequence, SequenceMachine
+
+VOTERS = (1, 2, 3)
+PLACEMENT = Placement([VOTERS], [VOTERS], frozenset(VOTERS))
+
+
+class Node:
+    def __init__(self, group, id, folder):
+        self.group = group
+        self.id = id
+        self.folder = folder
+        self.host = None
+        self.is_cut_off = False
+
+    async def start(self, timeout_s=60):
+        open_database = Database.open if self.folder.exists() else Database.create
+        self.folder.mkdir(exist_ok=True)
+        self.database = await open_database(self.folder / "db", "db", DatabaseOptions(node_tag="ABC"[self.id - 1]))
+        self.disk = LsmDisk.open(self.folder / "log")
+        machine = SequenceMachine()
+        loop = asyncio.get_running_loop()
+        options = HostOptions(election_ms=300)
+        self.host = Host(self.id, PLACEMENT, self.disk, self, loop, SystemRand(), lambda: 0, options, machine)
+        self.sequence = CommitSequence(machine, 0, timeout_s)
+        self.member = Member(self.database, self.sequence)
+        self.connect()
+
+    async def stop(self):
+        await self.member.close()
+        await self.database.close()
+        self.host.close()
+        self.host = None
+        await self.disk.close()
+
+    def connect(self):
+        self.is_cut_off = False
+        for other in self.group:
+            if other.host is not None:
+                self.host.link_made(other.id)
+                other.host.link_made(self.id)
+
+    def send(self, node_id, frame):
+        if not self.is_cut_off:
+            asyncio.get_running_loop().call_soon(self.group[node_id - 1].receive, self.id, frame)
+
+    def receive(self, node_id, frame):
+        if self.host is not None and not self.is_cut_off:
+            self.host.receive(node_id, frame)
+
+    def rows(self):
+        """Return the change vector and the hash of each replicated row, including deletions."""
+        with closing(self.database.snapshot()) as snapshot:
+            heads = (head for head in snapshot.heads_since(0, 100_000, True) if head.kind not in ("CONTENT", "NOTE"))
+            return {item_key(head).folded: (head.change_vector, digest_row(snapshot, head.etag)) for head in heads}
+
+
+@asynccontextmanager
+async def running_group(folder):
+    group = []
+    group += [Node(group, id, folder / str(id)) for id in VOTERS]
+    try:
+        for node in group:
+            await node.start()
+        yield group
+    finally:
+        for node in group:
+            if node.host is not None:
+                await node.stop()
+    for node in group:
+        assert check(node.folder / "db") == []
+
+
+async def assert_equal(group):
+    for node in group:
+        await node.member.read_barrier()
+        assert node.database.conflict_count == 0
+    rows = [node.rows() for node in group]
+    for key in set().union(*rows):
+        versions = [member_rows.get(key) for member_rows in rows]
+        assert len(set(versions)) == 1, (key, versions)
