@@ -30,8 +30,10 @@ inline report(result, reported_before) {
 /* The writer gets agreed commits in any order, and any number of times. */
 inline write_agreed(me, number) {
     if
-#ifdef BUG_NO_GAP_CHECK
+#if defined(BUG_NO_GAP_CHECK)
     :: number > files[me].position ->
+#elif defined(BUG_WRITTEN_TWICE)
+    :: number <= files[me].position + 1 ->
 #else
     :: number == files[me].position + 1 ->
 #endif
@@ -40,7 +42,8 @@ inline write_agreed(me, number) {
         files[me].value = sequence[number].value;
 #ifndef BUG_NO_ETAG_FLOOR
         if
-        :: sequence[number].author == me -> files[me].etag = sequence[number].etag
+        :: sequence[number].author == me && sequence[number].etag > files[me].etag ->
+            files[me].etag = sequence[number].etag
         :: else
         fi;
 #endif

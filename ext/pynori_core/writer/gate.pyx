@@ -12,9 +12,9 @@ cimport cython
 from libc.stdint cimport uint8_t, uint64_t
 
 from pynori_core.base cimport (
-    E_BUSY, E_CLOSED, E_NOT_FOUND, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex, Output, condition_broadcast,
-    condition_destroy, condition_init, condition_wait, error_set, mutex_destroy, mutex_init, mutex_lock, mutex_unlock,
-    output_init, output_release,
+    E_BUSY, E_CLOSED, E_NOT_FOUND, E_TOO_LARGE, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex, Output,
+    condition_broadcast, condition_destroy, condition_init, condition_wait, error_set, mutex_destroy, mutex_init,
+    mutex_lock, mutex_unlock, output_init, output_release,
 )
 from pynori_core.documents cimport (
     VECTOR_ENTRIES_MAX, VECTOR_TEXT_MAX, FrameHeader, VectorEntry, frame_of_changes, position_read, position_write,
@@ -64,8 +64,10 @@ cdef int strong_position_write(Writer* writer, uint64_t position) noexcept nogil
 cdef int gate_pass(GateState* gate, Writer* writer, uint64_t since, ErrorDetail* error) noexcept nogil:
     """Offer the rows after the etag `since`, and return OK if the transaction may commit and its callers be told."""
     cdef int code = writer_flush(writer) or gate_prepare(gate, writer, since)
+    if code == E_TOO_LARGE:
+        error_set(error, code, b"a commit of a strong database must have at most 8 MB")
     if code != OK:
-        error_set(error, code, b"the changes cannot be offered to the other members, who take 8 MB at most")
+        error_set(error, code, b"the changes of the transaction cannot be read")
         return code
     code = gate_await_verdict(gate)
     if code == OK and gate.has_changes and strong_position_write(writer, gate.position + 1) != OK:

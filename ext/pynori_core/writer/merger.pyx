@@ -6,6 +6,7 @@ savepoint if necessary. If a batch breaks the whole transaction, the others are 
 
 A small transaction is committed in the writing thread. A large one is *sealed*: it is handed to the journal's
 thread, so that the next one can be executed meanwhile. In idle time the writer cleans dead rows (`cleaner.pyx`).
+In a strong database nothing is sealed, and a transaction passes a gate before its commit (`gate.pyx`).
 
 Only the holder of the *role* may write. That is the writer's thread or a caller of `merger_execute`, and `writing`
 is true while either has it. The lock guards the queue and the role, and is never held across a transaction.
@@ -311,6 +312,7 @@ cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
 
 
 cdef int execute_for_offer(Writer* writer, UserTxn* user) noexcept nogil:
+    """Execute a batch, and take its receipt out of the offer if it is refused."""
     cdef size_t receipts_size = writer.new_receipts.size
     cdef int code = writes_execute(writer, user.commands, user.commands_size, &user.results, &user.failure)
     if code != OK:
@@ -745,7 +747,7 @@ cdef int queue_refusal(Merger* merger, const UserTxn* user) noexcept nogil:
     """OK, or why the queue takes nothing more. The lock is held."""
     if merger.closing:
         return E_CLOSED
-    if merger.queue.first == NULL:
+    if merger.queue.first == NULL or user.sequence:  # The waiting batches may need an agreed commit to go on.
         return OK
     if merger.queue.bytes + user.commands_size > QUEUE_BYTES_MAX or (
             user.queued_ns > merger.queue.first.queued_ns + <uint64_t>QUEUE_WAIT_MS_MAX * 1000000):
