@@ -62,8 +62,8 @@ def _expire_part(backend: Backend, ids: list[str]) -> ExpiryResult:
 def delete_expired(backend: Backend, versions: Sequence[Stored]) -> list[Stored]:
     """Delete documents that are due and in the way of a write, and return those that the database keeps.
 
-    A cluster-wide write could reach a replica before an instance's deletion, so its client asks only for the time and
-    deletes them itself. So it does if the database does not decide. It then deletes all or, if one has changed, none.
+    The client deletes them itself if the database does not decide. It also does for a cluster-wide write, which could
+    reach a replica before an instance's deletion, and then asks only for the time. If one has changed, it deletes none.
     """
     ids = [stored.id for stored in versions]
     result = _expire_part(backend, []) if backend.is_cluster_wide else expire(backend, ids)

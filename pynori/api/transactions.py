@@ -154,10 +154,18 @@ class Attempt:
         # The deletions would wait for the precedence of this transaction, or of one around it.
         self.precedence.end()
         self._database.note_independent_write(())
+        if self._database.backend.is_cluster_wide:
+            self._sweep_replaced(ids)
         kept_ids, database_time = expire(self._database.backend, ids)
         if kept_ids and database_time:
             self.next_time = min(datetime.fromisoformat(database_time), self.next_time or SystemClock().now())
             raise ConcurrencyError(f"document '{kept_ids[0]}' has not expired", document_id=kept_ids[0])
+
+    def _sweep_replaced(self, expired_ids: list[str]) -> None:
+        """Delete the expired documents that the attempt puts again as any write does that needs their ids."""
+        replaced_ids = [id for id in expired_ids if folded(id) in self.session._tracked]
+        versions = filter(None, map(self._database.backend.read_latest, replaced_ids))
+        self._database.sweep(*versions)
 
     def has_read_consistently(self, error: Exception) -> bool:
         """After the function has raised `error`, return whether all that it read is still unchanged.

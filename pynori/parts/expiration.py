@@ -69,8 +69,9 @@ class TimeRules(Part):
         if host.clock_watch.doubt() and host.clock_watch.is_ahead_by(limits.CLOCK_SKEW_MS_MAX):
             return ExpiryResult([], None)
         deleted = await Sweeper(self._database, EXPIRATION).apply_to(ids, now)
-        with suppress(PynoriError):  # This needs a majority, and the caller's write does not.
-            await host.expired(deleted)
+        if host.has_majority():
+            with suppress(PynoriError):  # The caller's write does not need one.
+                await host.expired(deleted)
         return ExpiryResult(self._existing(ids), wire_time(now))
 
     @with_our_errors

@@ -126,19 +126,30 @@ def paused_replication(nodes, name):
                 client.call("POST", f"/databases/{name}/admin/replication/pause?value={value}")
 
     pause("true")
-    yield
-    pause("false")
+    try:
+        yield
+    finally:
+        pause("false")
 
 
+def insert_lease(db, leases):
+    leases.insert({"holder": "bob"}, id=LEASE)
+
+
+def take_free_lease(db, leases):
+    db.transaction(lambda session: session.get(leases, LEASE) or session.put({"holder": "bob"}, id=LEASE))
+
+
+@pytest.mark.parametrize("replace", [insert_lease, take_free_lease])
 @pytest.mark.parametrize("cluster_wide", [True, False])
-def test_lagging_replicas_get_a_fresh_document_in_place_of_an_expired_one(nodes, cluster_wide):
-    with pynori.open(f"{nodes[0]}/expiry{cluster_wide}", cluster_wide=cluster_wide) as db:
+def test_lagging_replicas_get_a_fresh_document_in_place_of_an_expired_one(nodes, cluster_wide, replace):
+    with pynori.open(f"{nodes[0]}/{replace.__name__}{cluster_wide}", cluster_wide=cluster_wide) as db:
         leases = put_lease(db, 1)
         leases.counters(LEASE).increment("uses")
         leases.put({"holder": "eve"}, id=LEASE, ttl=-60)
         wait_until(lambda: leases_on(nodes, db.name) == [("eve", ["uses"])] * 3)
         with paused_replication(nodes, db.name):
-            leases.insert({"holder": "bob"}, id=LEASE)
+            replace(db, leases)
         wait_until(lambda: leases_on(nodes, db.name) == [("bob", None)] * 3)
 
 
