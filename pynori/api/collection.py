@@ -685,16 +685,16 @@ def collection_of(
 
 
 def _note_defaults(collection: Collection[Any], rule: UniqueRule) -> None:
-    """Let writes check a unique field against the documents that lack it, if it has a default."""
+    """If a unique field has a default, let writes store it, and check it against the documents that lack the field."""
     model = collection.model
-    for path in rule.paths:
-        model.always_store(path)
-    with_defaults = {field.name for shape in model.shapes for field in shape.fields if field.default is not None}
-    if rule.is_plain and with_defaults.intersection(rule.fields):
+    if not model.shapes:
+        return
+    from pynori.api.unique_completion import has_default
+
+    if any(has_default(model.kind, path) for path in rule.paths):
         from pynori.api.unique_defaults import DefaultsCheck
 
-        if (check := DefaultsCheck(rule, model)).defaults:
-            collection.documents.database.note_check(rule, check)
+        collection.documents.database.note_check(rule, DefaultsCheck(rule, model))
 
 
 def several(ids: Iterable[Key]) -> Iterable[Key]:

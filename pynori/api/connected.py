@@ -122,6 +122,7 @@ class WriteCheck(Protocol):
 
     def __call__(self, database: Connected, commands: Sequence[Command]) -> None: ...
     def concerns(self, command: Command) -> bool: ...
+    def complete(self, database: Connected, command: Command) -> Command: ...
 
 
 class Closable(Protocol):
@@ -268,6 +269,7 @@ class Connected(Locked):
         if not self._has_declared:
             self.declare_for(transaction.commands)
         if self._checks:
+            transaction = self._complete(transaction)
             self._check(transaction)
         try:
             return self.backend.write(transaction)
@@ -296,6 +298,7 @@ class Connected(Locked):
         if not self._has_declared:
             self.declare_for([command])
         if self._checks:
+            (command,) = self._complete(Transaction([command])).commands
             self._check(Transaction([command]))
         try:
             return self.backend.put(command)
@@ -349,6 +352,15 @@ class Connected(Locked):
             self._look_up_expiration()  # It may have been disabled, and reads then show these documents too.
         return set(ids).difference(kept_ids)
 
+    def _complete(self, transaction: Transaction) -> Transaction:
+        """Return a transaction whose puts have the defaults of their unique fields."""
+        commands = transaction.commands
+        for check in self._checks.values():
+            commands = [check.complete(self, command) for command in commands]
+        if commands == transaction.commands:
+            return transaction
+        return Transaction(commands, transaction.checks, guards=transaction.guards)
+
     def _check(self, transaction: Transaction) -> None:
         for rule, check in self._checks.items():
             try:
@@ -365,7 +377,8 @@ class Connected(Locked):
 
     def checks_field(self, collection: str, names: set[str]) -> bool:
         """Return whether a check that `note_check` has added concerns one of these fields."""
-        return any(folded(rule.collection) == folded(collection) and names & {*rule.fields} for rule in self._checks)
+        rules = (rule for rule in self._checks if folded(rule.collection) == folded(collection))
+        return any(path[0] in names for rule in rules for path in rule.paths)
 
     def defaults_under(self, rule: UniqueRule) -> dict[str, Any]:
         """Return the values that this program's class gives to those fields of a rule that a document lacks."""

@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import contextlib
 import sys
-import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import date, datetime
 from decimal import Decimal
@@ -31,7 +30,6 @@ from pynori.api.document import METADATA, Document, Members, body_of, decode, me
 from pynori.api.mapping import codec, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.merging import Baseline, with_renewed
-from pynori.api.mapping.omitted_defaults import add_omitted, may_omit_defaults
 from pynori.api.mapping.reading_back import Reading, read_back
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.mapping.survival import loss_of
@@ -221,12 +219,6 @@ class Model(Generic[T]):
     def forget_id(self, value: Any) -> None:
         """Take a generated id out of a value that was not stored."""
 
-    def always_store(self, path: tuple[str, ...]) -> None:
-        """From now on, store the field at this path of stored names even where it has its default."""
-
-
-_always_stored_lock = threading.Lock()
-
 
 class ClassModel(Model[T]):
     """The model of a collection whose documents are the objects of a class, or of a union of classes."""
@@ -251,7 +243,6 @@ class ClassModel(Model[T]):
         self._is_tagged = all(map(relatives.tag_of, self.shapes))
         self._title = " | ".join(shape.of.__name__ for shape in self.shapes)  # for error messages
         self._classes = tuple(shape.of for shape in self.shapes if shape.library != "typed dict")
-        self._always_stored: tuple[tuple[str, ...], ...] = ()  # replaced, never changed
         self._has_good_aliases = False  # Checked at the first write, because a class with bad aliases may still read.
         self.collection = "And".join(sorted(plural(shape.of.__name__) for shape in self.shapes))
         self.is_passive = all(shape.is_passive for shape in self.shapes)
@@ -372,15 +363,7 @@ class ClassModel(Model[T]):
         if not self._has_good_aliases:
             _check_aliases(self.kind)
             self._has_good_aliases = True
-        members = members_of(_object_text(value, self._dump, type(value) is self._self_serializing_class))
-        for path in self._always_stored:
-            add_omitted(members, value, path)
-        return members
-
-    def always_store(self, path: tuple[str, ...]) -> None:
-        if may_omit_defaults(self.kind):
-            with _always_stored_lock:
-                self._always_stored = tuple(sorted({*self._always_stored, path}))
+        return members_of(_object_text(value, self._dump, type(value) is self._self_serializing_class))
 
     def members(self, value: Any) -> Members:
         """Return the properties to store, after checking that they are read back as the value. Raises
@@ -418,7 +401,7 @@ class ClassModel(Model[T]):
 
     def usual_text(self, value: Any) -> bytes | None:
         """Return the JSON of an object of exactly this class if it is read back equal, and otherwise None."""
-        if type(value) is not self._reads_whole or not self._has_good_aliases or self._always_stored:
+        if type(value) is not self._reads_whole or not self._has_good_aliases:
             return None
         text = _object_text(value, self._dump, type(value) is self._self_serializing_class)
         try:
@@ -429,10 +412,10 @@ class ClassModel(Model[T]):
         return text if is_usual and loss_of(value, read_value, self.kind) is None else None
 
     def usual_texts(self, values: Sequence[Any]) -> list[bytes] | None:
-        return None if self._vector_batch is None or self._always_stored else self._vector_batch.texts(values)
+        return None if self._vector_batch is None else self._vector_batch.texts(values)
 
     def usual_bodies(self, values: Sequence[Any], collection: str) -> list[bytes] | None:
-        if self._vector_batch is None or self.has_id or self._always_stored:
+        if self._vector_batch is None or self.has_id:
             return None
         return self._vector_batch.texts(values, members_of(body_of({}, collection))[METADATA])
 

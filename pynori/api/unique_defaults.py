@@ -26,6 +26,7 @@ from pynori.api.querying.matching import Matching
 from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rql import any_of
 from pynori.api.records import ReceivedDocument, Stored
+from pynori.api.unique_completion import complete, lacks_field
 from pynori.api.values import to_json
 from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import DocumentDoesNotFit, DuplicateValue
@@ -34,7 +35,8 @@ from pynori.errors import DocumentDoesNotFit, DuplicateValue
 class DefaultsCheck:
     """The check for one rule.
 
-    `defaults` has the JSON value of each field that has a default other than None. If it is empty, no check is needed.
+    `defaults` has the JSON value of each field that has a default other than None. It is empty for a nested or
+    case-insensitive rule, whose puts are only completed.
     """
 
     def __init__(self, rule: UniqueRule, model: Model[Any]) -> None:
@@ -46,7 +48,8 @@ class DefaultsCheck:
         self._attributes = {name: shape.by_name[name].attribute for name, shape in declaring_shapes.items()}
         defaults = {name: codec.default_of(shape, shape.by_name[name]) for name, shape in declaring_shapes.items()}
         self.defaults = {name: value for name, value in defaults.items() if value not in (None, msgspec.UNSET)}
-        if len(declaring_shapes) < len(fields):  # a field of a subclass, which the other documents do not have
+        # The documents of other classes do not have the field of a subclass.
+        if len(declaring_shapes) < len(fields) or not rule.is_plain:
             self.defaults = {}
 
     def __call__(self, database: Connected, commands: Sequence[Command]) -> None:
@@ -80,12 +83,15 @@ class DefaultsCheck:
                 raise DuplicateValue.of(self._rule.name, self._fields, list(map(to_json, values)), owner)
 
     def concerns(self, command: Command) -> bool:
-        return next(self._with_defaults([command]), None) is not None
+        return lacks_field(self._rule, command) or next(self._with_defaults([command]), None) is not None
+
+    def complete(self, database: Connected, command: Command) -> Command:
+        return complete(database.backend, self._rule, self._model, command)
 
     def _with_defaults(self, commands: Sequence[Command]) -> Iterator[Stored]:
         """Yield the documents of those puts in which one of the fields is missing, or has its default."""
         for command in commands:
-            if command.body is None:
+            if command.body is None or not self.defaults:
                 continue
             version, members = ReceivedDocument.of(command.body), members_of(command.body)
             if folded(version.collection) == folded(self._collection) and any(

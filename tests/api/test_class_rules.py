@@ -428,3 +428,28 @@ def test_the_database_checks_a_default_that_the_class_would_omit(db, field):
             write()
     assert clerks.upsert(Clerk("ADA"), on=(field, "name")) == first
     assert "age" not in db.get(first)
+
+
+def test_two_old_documents_cannot_take_one_name_between_the_check_and_the_write(db, monkeypatch):
+    @dataclass
+    class Aisle:
+        name: str
+        shop: str = "main"
+        length: int = 0
+
+    first, second, duplicate, _ = db.collection("Aisles").put_many(
+        [{"name": "a"}, {"name": "b"}, {"name": "old"}, {"name": "old", "shop": "main"}]
+    )
+    aisles = db.collection(Aisle, unique=[("shop", "name")])
+    put = db.backend.put
+
+    def put_after_rival(command):
+        monkeypatch.setattr(db.backend, "put", put)
+        aisles.update(second, name="c")
+        return put(command)
+
+    monkeypatch.setattr(db.backend, "put", put_after_rival)
+    with pytest.raises(pynori.errors.DuplicateValue):
+        aisles.update(first, name="c")
+    aisles.update(duplicate, lambda aisle: setattr(aisle, "length", 2))
+    assert db.get(duplicate) == {"name": "old", "length": 2}
