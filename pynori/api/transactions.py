@@ -135,7 +135,7 @@ class Attempt:
             self._database.note_independent_write(changes)  # A commit with queries may wait like a write.
         self.session._make_room_for_writes(self._running.outside_ids)
         try:
-            self._confirm_expiries()
+            self._confirm_expiries(commits=True)
             _call_within((), self.session.save)  # a transaction within another one is independent of it
         except ConcurrencyError as conflict:
             if self._gives_up(conflict):
@@ -147,14 +147,14 @@ class Attempt:
             return False
         return True
 
-    def _confirm_expiries(self) -> None:
+    def _confirm_expiries(self, commits: bool) -> None:
         """Have the database delete what the attempt has taken for expired. Raise ConcurrencyError if it keeps any."""
         if not (ids := self._running.expiries.take_ids()):
             return
         # The deletions would wait for the precedence of this transaction, or of one around it.
         self.precedence.end()
         self._database.note_independent_write(())
-        if self._database.backend.is_cluster_wide:
+        if commits and self._database.backend.is_cluster_wide:
             self._sweep_replaced(ids)
         kept_ids, database_time = expire(self._database.backend, ids)
         if kept_ids and database_time:
@@ -162,7 +162,7 @@ class Attempt:
             raise ConcurrencyError(f"document '{kept_ids[0]}' has not expired", document_id=kept_ids[0])
 
     def _sweep_replaced(self, expired_ids: list[str]) -> None:
-        """Delete the expired documents that the attempt puts again as any write does that needs their ids."""
+        """Delete by consensus those expired documents under whose ids the attempt is about to put new ones."""
         replaced_ids = [id for id in expired_ids if folded(id) in self.session._tracked]
         versions = filter(None, map(self._database.backend.read_latest, replaced_ids))
         self._database.sweep(*versions)
@@ -174,7 +174,7 @@ class Attempt:
         run again. On the last attempt, ConcurrencyError is raised instead.
         """
         try:
-            self._confirm_expiries()
+            self._confirm_expiries(commits=False)
             self.session._make_room_for_writes(self._running.outside_ids)
             self.session._check_reads()
         except ConcurrencyError as conflict:

@@ -70,7 +70,7 @@ class TimeRules(Part):
             return ExpiryResult([], None)
         deleted = await Sweeper(self._database, EXPIRATION).apply_to(ids, now)
         if host.has_majority():
-            with suppress(PynoriError):  # The caller's write does not need one.
+            with suppress(PynoriError):  # The caller's write does not need a majority.
                 await host.expired(deleted)
         return ExpiryResult(self._existing(ids), wire_time(now))
 

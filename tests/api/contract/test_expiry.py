@@ -153,15 +153,21 @@ def test_lagging_replicas_get_a_fresh_document_in_place_of_an_expired_one(nodes,
         wait_until(lambda: leases_on(nodes, db.name) == [("bob", None)] * 3)
 
 
-@pytest.mark.parametrize("renewer", range(3))
-def test_a_cluster_wide_read_does_not_undo_a_renewal_on_another_node(nodes, renewer):
-    with pynori.open(f"{nodes[0]}/renewal{renewer}", cluster_wide=True) as db, HttpClient(nodes[renewer]) as client:
+def test_a_cluster_wide_transaction_that_writes_nothing_does_not_undo_a_renewal_on_another_node(nodes):
+    def give_up(session):
+        assert session.get(leases, LEASE) is None
+        session.put({"holder": "eve"}, id=LEASE)
+        raise LookupError
+
+    with pynori.open(f"{nodes[0]}/renewal", cluster_wide=True) as db:
         leases = put_lease(db, -1)
         wait_until(lambda: leases_on(nodes, db.name) == [("ada", None)] * 3)
-        with paused_replication(nodes, db.name):
+        other_url = next(url for url in nodes if url != db.backend.router.nodes[0].url)
+        with paused_replication(nodes, db.name), HttpClient(other_url) as client:
             renewed = {"holder": "bob", "@metadata": {"@collection": "Leases"}}
             client.call("PUT", f"/databases/{db.name}/docs?id={LEASE}", renewed)
-            db.transaction(lambda session: session.get(leases, LEASE))
+            with pytest.raises(LookupError):
+                db.transaction(give_up)
         wait_until(lambda: leases_on(nodes, db.name) == [("bob", None)] * 3)
 
 
