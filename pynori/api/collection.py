@@ -685,16 +685,14 @@ def collection_of(
 
 
 def _note_defaults(collection: Collection[Any], rule: UniqueRule) -> None:
-    """If a unique field has a default, let writes store it, and check it against the documents that lack the field."""
+    """Let writes check a unique field against the documents that lack it, if it has a default."""
     model = collection.model
-    if not model.shapes:
-        return
-    from pynori.api.unique_completion import has_default
-
-    if any(has_default(model.kind, path) for path in rule.paths):
+    with_defaults = {field.name for shape in model.shapes for field in shape.fields if field.default is not None}
+    if all(len(path) == 1 for path in rule.paths) and with_defaults.intersection(rule.fields):
         from pynori.api.unique_defaults import DefaultsCheck
 
-        collection.documents.database.note_check(rule, DefaultsCheck(rule, model))
+        if (check := DefaultsCheck(rule, model)).defaults:
+            collection.documents.database.note_check(rule, check)
 
 
 def several(ids: Iterable[Key]) -> Iterable[Key]:

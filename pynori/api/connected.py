@@ -120,9 +120,8 @@ class Running:
 class WriteCheck(Protocol):
     defaults: dict[str, Any]
 
-    def __call__(self, database: Connected, commands: Sequence[Command]) -> None: ...
+    def __call__(self, database: Connected, commands: Sequence[Command], guards: QueryGuards) -> None: ...
     def concerns(self, command: Command) -> bool: ...
-    def complete(self, database: Connected, command: Command) -> Command: ...
 
 
 class Closable(Protocol):
@@ -269,8 +268,15 @@ class Connected(Locked):
         if not self._has_declared:
             self.declare_for(transaction.commands)
         if self._checks:
-            transaction = self._complete(transaction)
-            self._check(transaction)
+            return self._write_checked(transaction)
+        return self._write(transaction)
+
+    def _write_checked(self, transaction: Transaction) -> Sequence[Written]:
+        from pynori.api.checked_writes import write_checked
+
+        return write_checked(self.backend, self.options, transaction, self._check, self._write)
+
+    def _write(self, transaction: Transaction) -> Sequence[Written]:
         try:
             return self.backend.write(transaction)
         except ConcurrencyError:
@@ -297,9 +303,8 @@ class Connected(Locked):
             self.refuse_in_transaction([command.id])
         if not self._has_declared:
             self.declare_for([command])
-        if self._checks:
-            (command,) = self._complete(Transaction([command])).commands
-            self._check(Transaction([command]))
+        if self._checks and self.needs_check(command):
+            return self._write_checked(Transaction([command]))[0]
         try:
             return self.backend.put(command)
         except ConcurrencyError:
@@ -352,19 +357,10 @@ class Connected(Locked):
             self._look_up_expiration()  # It may have been disabled, and reads then show these documents too.
         return set(ids).difference(kept_ids)
 
-    def _complete(self, transaction: Transaction) -> Transaction:
-        """Return a transaction whose puts have the defaults of their unique fields."""
-        commands = transaction.commands
-        for check in self._checks.values():
-            commands = [check.complete(self, command) for command in commands]
-        if commands == transaction.commands:
-            return transaction
-        return Transaction(commands, transaction.checks, guards=transaction.guards)
-
-    def _check(self, transaction: Transaction) -> None:
+    def _check(self, transaction: Transaction, guards: QueryGuards) -> None:
         for rule, check in self._checks.items():
             try:
-                check(self, transaction.commands)
+                check(self, transaction.commands, guards)
             except DuplicateValue:
                 # Otherwise the declaration has been deleted, and duplicates are allowed.
                 if any(stored.paths == rule.paths for stored in self.unique_rules(rule.collection)):
@@ -376,9 +372,9 @@ class Connected(Locked):
         return any(check.concerns(command) for check in self._checks.values())
 
     def checks_field(self, collection: str, names: set[str]) -> bool:
-        """Return whether a check that `note_check` has added concerns one of these fields."""
-        rules = (rule for rule in self._checks if folded(rule.collection) == folded(collection))
-        return any(path[0] in names for rule in rules for path in rule.paths)
+        """Return whether a check that `note_check` has added concerns one of these fields. "" is any collection."""
+        rules = (rule for rule in self._checks if folded(collection) in ("", folded(rule.collection)))
+        return any(names.intersection(rule.fields) for rule in rules)
 
     def defaults_under(self, rule: UniqueRule) -> dict[str, Any]:
         """Return the values that this program's class gives to those fields of a rule that a document lacks."""

@@ -2,7 +2,8 @@
 
 Such a document is read with the default, so it effectively has that value. But the field's index has only stored
 values, and only the class knows the default. So the writing program makes an extra check before each write that has the
-default, or lacks the field itself: it looks for another document whose object has the same value.
+default, or lacks the field itself: it looks for another document whose object has the same value. The write
+guards those queries (`checked_writes.py`).
 """
 
 from __future__ import annotations
@@ -20,13 +21,13 @@ from pynori.api.documents import Documents
 from pynori.api.mapping import codec
 from pynori.api.models import Model
 from pynori.api.names import folded
+from pynori.api.query_guards import QueryGuards
 from pynori.api.querying import bounds
-from pynori.api.querying.conditions import AllOf, Among
+from pynori.api.querying.conditions import AllOf, Among, Condition, EqualsIgnoringCase
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rql import any_of
 from pynori.api.records import ReceivedDocument, Stored
-from pynori.api.unique_completion import complete, lacks_field
 from pynori.api.values import to_json
 from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import DocumentDoesNotFit, DuplicateValue
@@ -35,8 +36,7 @@ from pynori.errors import DocumentDoesNotFit, DuplicateValue
 class DefaultsCheck:
     """The check for one rule.
 
-    `defaults` has the JSON value of each field that has a default other than None. It is empty for a nested or
-    case-insensitive rule, whose puts are only completed.
+    `defaults` has the JSON value of each field that has a default other than None. If it is empty, no check is needed.
     """
 
     def __init__(self, rule: UniqueRule, model: Model[Any]) -> None:
@@ -48,11 +48,10 @@ class DefaultsCheck:
         self._attributes = {name: shape.by_name[name].attribute for name, shape in declaring_shapes.items()}
         defaults = {name: codec.default_of(shape, shape.by_name[name]) for name, shape in declaring_shapes.items()}
         self.defaults = {name: value for name, value in defaults.items() if value not in (None, msgspec.UNSET)}
-        # The documents of other classes do not have the field of a subclass.
-        if len(declaring_shapes) < len(fields) or not rule.is_plain:
+        if len(declaring_shapes) < len(fields):  # a field of a subclass, which the other documents do not have
             self.defaults = {}
 
-    def __call__(self, database: Connected, commands: Sequence[Command]) -> None:
+    def __call__(self, database: Connected, commands: Sequence[Command], guards: QueryGuards) -> None:
         """Raise DuplicateValue if a put would give its object the same values as another document's object."""
         versions = list(self._with_defaults(commands))
         if not versions:
@@ -71,31 +70,35 @@ class DefaultsCheck:
             values = self._values_of(version, paths)
             if values is None:
                 continue
-            owner = owners.setdefault(to_json(values), version.id)
+            owner = owners.setdefault(to_json(list(map(self._normalize, values))), version.id)
             before = database.backend.read_latest(version.id) if version.id and version.id[-1] not in "/|" else None
             if before is not None and self._values_of(before, paths) == values:
                 continue  # The put does not change the values.
             if owner == version.id:  # No earlier put has them, so look among the stored documents.
-                tests = [Among(path, [value]) for path, value in zip(paths.values(), values, strict=True)]
-                ids = (row.stored.id for row in matching(AllOf(tests)).stream(wanted=2))
+                tests = list(map(self._equals, paths.values(), values))
+                ids = (row.stored.id for row in matching(AllOf(tests), guards=guards).stream(wanted=2))
                 owner = next((id for id in ids if folded(id) not in rewritten), owner)
             if owner != version.id:
                 raise DuplicateValue.of(self._rule.name, self._fields, list(map(to_json, values)), owner)
 
-    def concerns(self, command: Command) -> bool:
-        return lacks_field(self._rule, command) or next(self._with_defaults([command]), None) is not None
+    def _normalize(self, value: Any) -> Any:
+        return folded(value) if self._rule.ignores_case and type(value) is str else value
 
-    def complete(self, database: Connected, command: Command) -> Command:
-        return complete(database.backend, self._rule, self._model, command)
+    def _equals(self, path: FieldPath, value: Any) -> Condition:
+        ignores_case = self._rule.ignores_case and type(value) is str
+        return EqualsIgnoringCase(path, [value]) if ignores_case else Among(path, [value])
+
+    def concerns(self, command: Command) -> bool:
+        return next(self._with_defaults([command]), None) is not None
 
     def _with_defaults(self, commands: Sequence[Command]) -> Iterator[Stored]:
         """Yield the documents of those puts in which one of the fields is missing, or has its default."""
         for command in commands:
-            if command.body is None or not self.defaults:
+            if command.body is None:
                 continue
             version, members = ReceivedDocument.of(command.body), members_of(command.body)
             if folded(version.collection) == folded(self._collection) and any(
-                name not in members or decode(bytes(members[name])) == default
+                name not in members or self._normalize(decode(bytes(members[name]))) == self._normalize(default)
                 for name, default in self.defaults.items()
             ):
                 yield msgspec.structs.replace(version, id=command.id)

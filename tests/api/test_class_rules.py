@@ -404,52 +404,50 @@ def test_duplicates_count_a_missing_field_as_its_default(db):
     assert duplicates.ids == ids[:2]
 
 
-@pytest.mark.parametrize("field", ["tenant", "office.floor"])
-def test_the_database_checks_a_default_that_the_class_would_omit(db, field):
-    class Office(msgspec.Struct, omit_defaults=True, frozen=True):
-        floor: int = 0
-
+def test_a_case_insensitive_rule_covers_a_default_that_the_class_omits(db):
     class Clerk(msgspec.Struct, omit_defaults=True):
         name: str
         tenant: int = 0
-        office: Office = Office()
-        age: int = 0
 
-    clerks = db.collection(Clerk, unique=[pynori.Unique(field, "name", ignore_case=True)])
-    first, second = clerks.put_many([Clerk("ada"), Clerk("ada", 1, Office(1))])
+    clerks = db.collection(Clerk, unique=[pynori.Unique("tenant", "name", ignore_case=True)])
+    first, second = clerks.put_many([Clerk("ada"), Clerk("ada", 1)])
     for write in (
         lambda: clerks.put(Clerk("Ada")),
-        lambda: clerks.put_many([Clerk("Ada")]),
+        lambda: clerks.put_many([Clerk("bob"), Clerk("Bob")]),
         lambda: clerks.update(second, lambda clerk: Clerk("ada")),
-        lambda: clerks.update(second, tenant=0, office=Office()),
+        lambda: clerks.update(second, tenant=0),
+        lambda: db.update(second, tenant=0),
         lambda: db.transaction(lambda session: session.put(Clerk("ada"))),
     ):
         with pytest.raises(pynori.errors.DuplicateValue):
             write()
-    assert clerks.upsert(Clerk("ADA"), on=(field, "name")) == first
-    assert "age" not in db.get(first)
+    assert clerks.upsert(Clerk("ADA"), on=("tenant", "name")) == first
+    assert db.get(first) == {"name": "ADA"}
 
 
-def test_two_old_documents_cannot_take_one_name_between_the_check_and_the_write(db, monkeypatch):
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_two_old_documents_cannot_take_one_name_between_the_check_and_the_write(db, monkeypatch, in_transaction):
     @dataclass
     class Aisle:
         name: str
         shop: str = "main"
-        length: int = 0
 
-    first, second, duplicate, _ = db.collection("Aisles").put_many(
-        [{"name": "a"}, {"name": "b"}, {"name": "old"}, {"name": "old", "shop": "main"}]
-    )
+    first, second = db.collection("Aisles").put_many([{"name": "a"}, {"name": "b"}])
     aisles = db.collection(Aisle, unique=[("shop", "name")])
-    put = db.backend.put
+    write = db.backend.write
 
-    def put_after_rival(command):
-        monkeypatch.setattr(db.backend, "put", put)
+    def write_after_rival(transaction):
+        monkeypatch.setattr(db.backend, "write", write)
         aisles.update(second, name="c")
-        return put(command)
+        return write(transaction)
 
-    monkeypatch.setattr(db.backend, "put", put_after_rival)
+    def rename():
+        if in_transaction:
+            db.transaction(lambda session: setattr(session.get(aisles, first), "name", "c"))
+        else:
+            aisles.update(first, name="c")
+
+    monkeypatch.setattr(db.backend, "write", write_after_rival)
     with pytest.raises(pynori.errors.DuplicateValue):
-        aisles.update(first, name="c")
-    aisles.update(duplicate, lambda aisle: setattr(aisle, "length", 2))
-    assert db.get(duplicate) == {"name": "old", "length": 2}
+        rename()
+    assert [db.get(first), db.get(second)] == [{"name": "a"}, {"name": "c"}]

@@ -153,21 +153,23 @@ def test_lagging_replicas_get_a_fresh_document_in_place_of_an_expired_one(nodes,
         wait_until(lambda: leases_on(nodes, db.name) == [("bob", None)] * 3)
 
 
-def test_a_cluster_wide_transaction_that_writes_nothing_does_not_undo_a_renewal_on_another_node(nodes):
-    def give_up(session):
+@pytest.mark.parametrize("gives_up", [False, True])
+def test_a_cluster_wide_transaction_that_writes_nothing_does_not_undo_a_renewal_on_another_node(nodes, gives_up):
+    def find_free(session):
         assert session.get(leases, LEASE) is None
-        session.put({"holder": "eve"}, id=LEASE)
-        raise LookupError
+        if gives_up:
+            session.put({"holder": "eve"}, id=LEASE)
+            raise LookupError
 
-    with pynori.open(f"{nodes[0]}/renewal", cluster_wide=True) as db:
+    with pynori.open(f"{nodes[0]}/renewal{gives_up}", cluster_wide=True) as db:
         leases = put_lease(db, -1)
         wait_until(lambda: leases_on(nodes, db.name) == [("ada", None)] * 3)
         other_url = next(url for url in nodes if url != db.backend.router.nodes[0].url)
         with paused_replication(nodes, db.name), HttpClient(other_url) as client:
             renewed = {"holder": "bob", "@metadata": {"@collection": "Leases"}}
             client.call("PUT", f"/databases/{db.name}/docs?id={LEASE}", renewed)
-            with pytest.raises(LookupError):
-                db.transaction(give_up)
+            with suppress(LookupError):
+                db.transaction(find_free)
         wait_until(lambda: leases_on(nodes, db.name) == [("bob", None)] * 3)
 
 
