@@ -25,11 +25,11 @@ _now_ms = SystemClock().monotonic_ms
 
 
 def write_checked(
-    backend: Backend, options: Options, transaction: Transaction, check: Check, write: Write
+    backend: Backend, options: Options, transaction: Transaction, check: Check, write: Write, is_nested: bool
 ) -> Sequence[Written]:
-    """Check and write a transaction. One with guards of its own is tried once, since its caller repeats it."""
+    """Check and write a transaction. One that guards reads of its own is tried once, and its caller repeats it."""
     own_guards = transaction.guards or Guards()
-    precedence = Precedence(backend, is_nested=False)
+    precedence = Precedence(backend, is_nested)
     for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
         queries = QueryGuards(backend, options)
         began_ms = _now_ms()
@@ -42,9 +42,12 @@ def write_checked(
                 queries=own_guards.queries + queries.for_commit().queries,
                 precedence=precedence.id or own_guards.precedence,
             )
-            return write(Transaction(transaction.commands, transaction.checks, guards=guards))
+            results = write(Transaction(transaction.commands, transaction.checks, guards=guards))
+            precedence.id = ""  # The commit has ended it.
+            return results
         except ConcurrencyError as conflict:
-            if conflict.document_id or own_guards.queries or own_guards.ids or not (queries and tries_left):
+            may_concern_caller = conflict.document_id or own_guards.queries or own_guards.ids
+            if may_concern_caller or not queries or not tries_left:
                 raise
         finally:
             precedence.end()

@@ -274,7 +274,8 @@ class Connected(Locked):
     def _write_checked(self, transaction: Transaction) -> Sequence[Written]:
         from pynori.api.checked_writes import write_checked
 
-        return write_checked(self.backend, self.options, transaction, self._check, self._write)
+        is_nested = bool(running_transactions.get())
+        return write_checked(self.backend, self.options, transaction, self._check, self._write, is_nested)
 
     def _write(self, transaction: Transaction) -> Sequence[Written]:
         try:

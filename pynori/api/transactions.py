@@ -148,7 +148,10 @@ class Attempt:
         return True
 
     def _confirm_expiries(self, commits: bool) -> None:
-        """Have the database delete what the attempt has taken for expired. Raise ConcurrencyError if it keeps any."""
+        """Have the database delete what the attempt has taken for expired. Raise ConcurrencyError if it keeps any.
+
+        `commits` is false for an attempt that has raised an error, and will write nothing.
+        """
         if not (ids := self._running.expiries.take_ids()):
             return
         # The deletions would wait for the precedence of this transaction, or of one around it.

@@ -23,14 +23,16 @@ from pynori.api.models import Model
 from pynori.api.names import folded
 from pynori.api.query_guards import QueryGuards
 from pynori.api.querying import bounds
-from pynori.api.querying.conditions import AllOf, Among, Condition, EqualsIgnoringCase
+from pynori.api.querying.conditions import AllOf, Among, AnyOf, Condition, EqualsIgnoringCase
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.paths import FieldPath
-from pynori.api.querying.rql import any_of
+from pynori.api.querying.rql import Clause, any_of
 from pynori.api.records import ReceivedDocument, Stored
 from pynori.api.values import to_json
 from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import DocumentDoesNotFit, DuplicateValue
+
+_VALUES_PER_QUERY = 64  # The commit may have to run each query again, while other writes wait.
 
 
 class DefaultsCheck:
@@ -58,43 +60,68 @@ class DefaultsCheck:
             return
         documents = Documents(database, self._collection, self._model)
         paths = {name: documents.root.child(self._attributes[name]) for name in self._fields}
-        matching = partial(Matching, documents, options=database.options, is_for_write=True)
+        matching = partial(Matching, documents, options=database.options, guards=guards)
         lacking = any_of(*(bounds.missing(paths[name]) for name in self.defaults))
         is_complete = all(self.defaults.keys() <= members_of(version.json).keys() for version in versions)
         # If neither the puts nor any stored document lacks a field, the ordinary check of the index is enough.
-        if is_complete and not matching(AllOf([])).count_in(lacking):
+        if is_complete and not matching(AllOf([])).has_candidate_in(lacking):
             return
+        new_values = self._new_values(versions, _stored_by_id(matching(AllOf([])), versions), paths)
         rewritten = {folded(command.id) for command in commands}
-        owners: dict[bytes, str] = {}  # For the JSON of some values, the first of these puts that has them.
+        for start in range(0, len(new_values), _VALUES_PER_QUERY):
+            wanted = new_values[start : start + _VALUES_PER_QUERY]
+            normalized = [self._normalize_all(values) for values in wanted]
+            tests = list(map(self._is_among, paths.values(), zip(*wanted, strict=True)))
+            for row in matching(AllOf(tests)).stream(wanted=len(wanted) + 1):
+                values = [path.value_of(row.record) for path in paths.values()]
+                if folded(row.stored.id) not in rewritten and self._normalize_all(values) in normalized:
+                    raise self._duplicate(values, row.stored.id)
+
+    def _new_values(
+        self, versions: Sequence[Stored], stored: dict[str, Stored], paths: dict[str, FieldPath]
+    ) -> list[list[Any]]:
+        """Return the values that some puts change. Raise DuplicateValue if another of them has the same."""
+        owners: dict[bytes, str] = {}  # for the JSON of some values, the id of a put that has them
+        changes = []
         for version in versions:
-            values = self._values_of(version, paths)
-            if values is None:
+            if (values := self._values_of(version, paths)) is None:
                 continue
-            owner = owners.setdefault(to_json(list(map(self._normalize, values))), version.id)
-            before = database.backend.read_latest(version.id) if version.id and version.id[-1] not in "/|" else None
-            if before is not None and self._values_of(before, paths) == values:
-                continue  # The put does not change the values.
-            if owner == version.id:  # No earlier put has them, so look among the stored documents.
-                tests = list(map(self._equals, paths.values(), values))
-                ids = (row.stored.id for row in matching(AllOf(tests), guards=guards).stream(wanted=2))
-                owner = next((id for id in ids if folded(id) not in rewritten), owner)
-            if owner != version.id:
-                raise DuplicateValue.of(self._rule.name, self._fields, list(map(to_json, values)), owner)
+            before = stored.get(folded(version.id))
+            values_before = None if before is None else self._values_of(before, paths)
+            if values_before is not None and self._normalize_all(values_before) == self._normalize_all(values):
+                owners[to_json(self._normalize_all(values))] = version.id
+            else:
+                changes.append((version.id, values))
+        for id, values in changes:
+            key = to_json(self._normalize_all(values))
+            if key in owners and not (_is_whole(id) and folded(owners[key]) == folded(id)):
+                raise self._duplicate(values, owners[key])
+            owners[key] = id
+        return [values for _, values in changes]
+
+    def _duplicate(self, values: list[Any], owner: str) -> DuplicateValue:
+        return DuplicateValue.of(self._rule.name, self._fields, list(map(to_json, values)), owner)
 
     def _normalize(self, value: Any) -> Any:
         return folded(value) if self._rule.ignores_case and type(value) is str else value
 
-    def _equals(self, path: FieldPath, value: Any) -> Condition:
-        ignores_case = self._rule.ignores_case and type(value) is str
-        return EqualsIgnoringCase(path, [value]) if ignores_case else Among(path, [value])
+    def _normalize_all(self, values: list[Any]) -> list[Any]:
+        return list(map(self._normalize, values))
+
+    def _is_among(self, path: FieldPath, values: Sequence[Any]) -> Condition:
+        distinct = list({to_json(value): value for value in values}.values())
+        if not self._rule.ignores_case:
+            return Among(path, distinct)
+        return AnyOf.of(*((EqualsIgnoringCase if type(value) is str else Among)(path, [value]) for value in distinct))
 
     def concerns(self, command: Command) -> bool:
         return next(self._with_defaults([command]), None) is not None
 
     def _with_defaults(self, commands: Sequence[Command]) -> Iterator[Stored]:
         """Yield the documents of those puts in which one of the fields is missing, or has its default."""
+        last_commands = {folded(command.id): command for command in commands if _is_whole(command.id)}
         for command in commands:
-            if command.body is None:
+            if command.body is None or last_commands.get(folded(command.id), command) is not command:
                 continue
             version, members = ReceivedDocument.of(command.body), members_of(command.body)
             if folded(version.collection) == folded(self._collection) and any(
@@ -115,3 +142,14 @@ class DefaultsCheck:
             return None
         values = [path.value_of(record) for path in paths.values()]
         return None if any(value is None for value in values) else values
+
+
+def _is_whole(id: str) -> bool:
+    return id[-1:] not in ("", "/", "|")
+
+
+def _stored_by_id(everything: Matching[Any], versions: Sequence[Stored]) -> dict[str, Stored]:
+    """Return the documents that some puts replace, by lower-case id. Unlike a load, this query is guarded."""
+    ids = [version.id for version in versions if _is_whole(version.id)]
+    rows = everything.rows_in(Clause("id() in ({})", (ids,))) if ids else []
+    return {folded(row.stored.id): row.stored for row in rows}

@@ -451,3 +451,50 @@ def test_two_old_documents_cannot_take_one_name_between_the_check_and_the_write(
     with pytest.raises(pynori.errors.DuplicateValue):
         rename()
     assert [db.get(first), db.get(second)] == [{"name": "a"}, {"name": "c"}]
+
+
+class Desk(msgspec.Struct, omit_defaults=True):
+    name: str
+    floor: int = 0
+
+
+def give_name_away(desks):
+    desks.delete("desks/mine")
+    desks.put(Desk("a"))
+
+
+@pytest.mark.parametrize(
+    ("stored", "write"),
+    [
+        (Desk("b"), lambda desks: desks.put(Desk("a"))),
+        (Desk("a"), lambda desks: desks.put(Desk("a"), id="desks/mine")),
+        (Desk("b", 1), lambda desks: desks.update("desks/other", floor=0)),
+        (Desk("b"), lambda desks: desks.put_many([*map(Desk, map(str, range(100))), Desk("a")])),
+    ],
+    ids=["new", "unchanged", "with its default stored", "many"],
+)
+def test_a_write_is_checked_again_after_a_rival_that_omits_the_default(db, monkeypatch, stored, write):
+    desks = db.collection(Desk, unique=[("floor", "name")])
+    desks.put(stored, id="desks/mine")
+    desks.put(Desk("a", 2), id="desks/other")
+    backend_write = db.backend.write
+
+    def write_after_rival(transaction):
+        monkeypatch.setattr(db.backend, "write", backend_write)
+        give_name_away(desks)
+        return backend_write(transaction)
+
+    monkeypatch.setattr(db.backend, "write", write_after_rival)
+    with pytest.raises(pynori.errors.DuplicateValue):
+        write(desks)
+    assert not desks.duplicates()
+
+
+@pytest.mark.parametrize(("name", "ids"), [("a", ["desks/2", "desks/1"]), ("b", ["desks/", "desks/"])])
+def test_one_batch_cannot_store_an_omitted_default_twice(db, name, ids):
+    db.collection(Desk, unique=[("floor", "name")]).put(Desk("a"), id="desks/1")
+    batch = db.batch()
+    for id in ids:
+        batch.put(id, {"name": name, "@metadata": {"@collection": "Desks"}})
+    with pytest.raises(pynori.errors.DuplicateValue):
+        batch.commit()

@@ -159,7 +159,7 @@ def test_a_cluster_wide_transaction_that_writes_nothing_does_not_undo_a_renewal_
         assert session.get(leases, LEASE) is None
         if gives_up:
             session.put({"holder": "eve"}, id=LEASE)
-            raise LookupError
+            raise InterruptedError
 
     with pynori.open(f"{nodes[0]}/renewal{gives_up}", cluster_wide=True) as db:
         leases = put_lease(db, -1)
@@ -168,7 +168,7 @@ def test_a_cluster_wide_transaction_that_writes_nothing_does_not_undo_a_renewal_
         with paused_replication(nodes, db.name), HttpClient(other_url) as client:
             renewed = {"holder": "bob", "@metadata": {"@collection": "Leases"}}
             client.call("PUT", f"/databases/{db.name}/docs?id={LEASE}", renewed)
-            with suppress(LookupError):
+            with suppress(InterruptedError):
                 db.transaction(find_free)
         wait_until(lambda: leases_on(nodes, db.name) == [("bob", None)] * 3)
 
