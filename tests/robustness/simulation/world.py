@@ -193,6 +193,9 @@ class World:
         self._until("all is well", lambda: not judge.not_well(self), QUIET_S, lambda: judge.not_well(self))
         self.result.healed_s = self.time.now - began
         self.note("", f"all is well after {self.result.healed_s:.2f} s")
+        has_one_instance = sum(node.find(DB) is not None for node in self.nodes) == 1
+        if has_one_instance and "hang" in self.plan.armed:  # Its channel to the leader may have yet to time out.
+            self._go_on(self.time.now + 1.5 * limits.CHANNEL_SILENCE_MS / 1_000)
         tasks = [
             (f"{name} at {node.name}", self.clients.start(node, name, DB))
             for node in self.nodes
