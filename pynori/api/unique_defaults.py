@@ -8,7 +8,7 @@ guards those queries (`checked_writes.py`).
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
@@ -16,7 +16,7 @@ import msgspec
 
 from pynori.api.backend import Command
 from pynori.api.connected import Connected
-from pynori.api.document import decode, members_of
+from pynori.api.document import members_of
 from pynori.api.documents import Documents
 from pynori.api.mapping import codec
 from pynori.api.models import Model
@@ -25,9 +25,10 @@ from pynori.api.query_guards import QueryGuards
 from pynori.api.querying import bounds
 from pynori.api.querying.conditions import AllOf, Among, AnyOf, Condition, EqualsIgnoringCase
 from pynori.api.querying.matching import Matching
-from pynori.api.querying.paths import FieldPath
+from pynori.api.querying.paths import FieldPath, validates_default
 from pynori.api.querying.rql import Clause, any_of
 from pynori.api.records import ReceivedDocument, Stored
+from pynori.api.unique_values import quick_value_of
 from pynori.api.values import to_json
 from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import DocumentDoesNotFit, DuplicateValue
@@ -52,6 +53,10 @@ class DefaultsCheck:
         self.defaults = {name: value for name, value in defaults.items() if value not in (None, msgspec.UNSET)}
         if len(declaring_shapes) < len(fields):  # a field of a subclass, which the other documents do not have
             self.defaults = {}
+        # pydantic may turn the defaults of these fields into any value.
+        self._converted_names = {
+            name for name, shape in declaring_shapes.items() if validates_default(shape, self._attributes[name])
+        }
 
     def __call__(self, database: Connected, commands: Sequence[Command], guards: QueryGuards) -> None:
         """Raise DuplicateValue if a put would give its object the same values as another document's object."""
@@ -70,31 +75,31 @@ class DefaultsCheck:
         rewritten = {folded(command.id) for command in commands}
         for start in range(0, len(new_values), _VALUES_PER_QUERY):
             wanted = new_values[start : start + _VALUES_PER_QUERY]
-            normalized = [self._normalize_all(values) for values in wanted]
-            tests = list(map(self._is_among, paths.values(), zip(*wanted, strict=True)))
+            wanted_keys = set(map(self._key_of, wanted))
+            tests = list(map(self._condition_for, paths.values(), zip(*wanted, strict=True)))
             for row in matching(AllOf(tests)).stream(wanted=len(wanted) + 1):
                 values = [path.value_of(row.record) for path in paths.values()]
-                if folded(row.stored.id) not in rewritten and self._normalize_all(values) in normalized:
+                if folded(row.stored.id) not in rewritten and self._key_of(values) in wanted_keys:
                     raise self._duplicate(values, row.stored.id)
 
     def _new_values(
         self, versions: Sequence[Stored], stored: dict[str, Stored], paths: dict[str, FieldPath]
     ) -> list[list[Any]]:
         """Return the values that some puts change. Raise DuplicateValue if another of them has the same."""
-        owners: dict[bytes, str] = {}  # for the JSON of some values, the id of a put that has them
+        owners: dict[Hashable, str] = {}  # for the key of some values, the id of a put that has them
         changes = []
         for version in versions:
             if (values := self._values_of(version, paths)) is None:
                 continue
             before = stored.get(folded(version.id))
             values_before = None if before is None else self._values_of(before, paths)
-            if values_before is not None and self._normalize_all(values_before) == self._normalize_all(values):
-                owners[to_json(self._normalize_all(values))] = version.id
+            if values_before is not None and self._key_of(values_before) == self._key_of(values):
+                owners[self._key_of(values)] = version.id
             else:
                 changes.append((version.id, values))
         for id, values in changes:
-            key = to_json(self._normalize_all(values))
-            if key in owners and not (_is_whole(id) and folded(owners[key]) == folded(id)):
+            key = self._key_of(values)
+            if key in owners:
                 raise self._duplicate(values, owners[key])
             owners[key] = id
         return [values for _, values in changes]
@@ -102,13 +107,15 @@ class DefaultsCheck:
     def _duplicate(self, values: list[Any], owner: str) -> DuplicateValue:
         return DuplicateValue.of(self._rule.name, self._fields, list(map(to_json, values)), owner)
 
-    def _normalize(self, value: Any) -> Any:
-        return folded(value) if self._rule.ignores_case and type(value) is str else value
+    def _key_of(self, values: Sequence[Any]) -> Hashable:
+        """Return a key that is equal for the values that are equal under the rule."""
+        return tuple(map(self._field_key, self._fields, map(to_json, values)))
 
-    def _normalize_all(self, values: list[Any]) -> list[Any]:
-        return list(map(self._normalize, values))
+    def _field_key(self, name: str, text: bytes) -> Hashable:
+        key = quick_value_of(msgspec.structs.replace(self._rule, paths=((name,),)), {name: msgspec.Raw(text)})
+        return text if key is None else key
 
-    def _is_among(self, path: FieldPath, values: Sequence[Any]) -> Condition:
+    def _condition_for(self, path: FieldPath, values: Sequence[Any]) -> Condition:
         distinct = list({to_json(value): value for value in values}.values())
         if not self._rule.ignores_case:
             return Among(path, distinct)
@@ -118,14 +125,16 @@ class DefaultsCheck:
         return next(self._with_defaults([command]), None) is not None
 
     def _with_defaults(self, commands: Sequence[Command]) -> Iterator[Stored]:
-        """Yield the documents of those puts in which one of the fields is missing, or has its default."""
+        """Yield the documents of those puts in which one of the fields is missing, or may have its default."""
         last_commands = {folded(command.id): command for command in commands if _is_whole(command.id)}
         for command in commands:
             if command.body is None or last_commands.get(folded(command.id), command) is not command:
                 continue
             version, members = ReceivedDocument.of(command.body), members_of(command.body)
             if folded(version.collection) == folded(self._collection) and any(
-                name not in members or self._normalize(decode(bytes(members[name]))) == self._normalize(default)
+                name not in members
+                or name in self._converted_names
+                or self._field_key(name, bytes(members[name])) == self._field_key(name, to_json(default))
                 for name, default in self.defaults.items()
             ):
                 yield msgspec.structs.replace(version, id=command.id)
@@ -145,6 +154,7 @@ class DefaultsCheck:
 
 
 def _is_whole(id: str) -> bool:
+    """Return whether an id names a document, and is not a prefix that the database completes."""
     return id[-1:] not in ("", "/", "|")
 
 
@@ -152,4 +162,4 @@ def _stored_by_id(everything: Matching[Any], versions: Sequence[Stored]) -> dict
     """Return the documents that some puts replace, by lower-case id. Unlike a load, this query is guarded."""
     ids = [version.id for version in versions if _is_whole(version.id)]
     rows = everything.rows_in(Clause("id() in ({})", (ids,))) if ids else []
-    return {folded(row.stored.id): row.stored for row in rows}
+    return {folded(row.stored.id): row.stored for row in rows if everything.documents.holds(row.stored)}

@@ -6,6 +6,8 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from datetime import datetime
+from decimal import Decimal
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -498,3 +500,26 @@ def test_one_batch_cannot_store_an_omitted_default_twice(db, name, ids):
         batch.put(id, {"name": name, "@metadata": {"@collection": "Desks"}})
     with pytest.raises(pynori.errors.DuplicateValue):
         batch.commit()
+
+
+def test_a_missing_default_equals_the_same_instant_in_another_zone(db):
+    noon = datetime.fromisoformat("2030-01-01T12:00:00+00:00")
+
+    @dataclass
+    class Slot:
+        at: datetime = noon
+
+    db.collection("Slots").put({})
+    with pytest.raises(pynori.errors.DuplicateValue):
+        db.collection(Slot, unique=["at"]).put(Slot(datetime.fromisoformat("2030-01-01T14:00:00+02:00")))
+
+
+def test_a_missing_default_counts_as_pydantic_converts_it(db):
+    class Fee(pydantic.BaseModel):
+        amount: Decimal = pydantic.Field("1.5", validate_default=True)
+
+    db.collection("Fees").put({})
+    fees = db.collection(Fee, unique=["amount"])
+    fees.put(Fee(amount=2))
+    with pytest.raises(pynori.errors.DuplicateValue):
+        fees.put(Fee())
