@@ -15,14 +15,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from pynori.api.backend import Backend, Load
-from pynori.api.document import members_of
+from pynori.api.document import Members, members_of
 from pynori.api.mapping import shapes
 from pynori.api.names import folded
 from pynori.api.results import read_answer, received
 from pynori.api.unique_values import quick_value_of
 from pynori.api.values import to_json
 from pynori.documents.unique_rules import Path, UniqueRule, rules_of
-from pynori.errors import Forbidden, InvalidArgument, OperationFailed
+from pynori.errors import DocumentDoesNotFit, Forbidden, InvalidArgument, OperationFailed
 
 if TYPE_CHECKING:
     from pynori.api.documents import Documents
@@ -141,10 +141,21 @@ def find_duplicates(documents: Documents[Any]) -> list[Duplicates]:
             id = stored.id
             members = members_of(stored.json)
             for position, rule in enumerate(rules):
-                value = quick_value_of(rule, defaults[position] | members)
+                value = quick_value_of(rule, _with_defaults(documents, stored, members, defaults[position]))
                 if value is not None and (first_id := first_ids[position].setdefault(value, id)) != id:
                     groups.setdefault((position, value), [first_id]).append(id)
     return sorted(Duplicates(rules[position].name, sorted(ids)) for (position, _), ids in groups.items())
+
+
+def _with_defaults(documents: Documents[Any], stored: Stored, members: Members, defaults: Members) -> Members:
+    """Add the missing defaults to the properties of a document, in the form in which its class would store them."""
+    if defaults.keys() <= members.keys():
+        return members
+    try:
+        written = documents.model.dump(documents.model.read(stored))
+    except DocumentDoesNotFit:
+        written = {}
+    return {name: written.get(name, text) for name, text in defaults.items()} | members
 
 
 def _read_suspects(documents: Documents[Any], rules: list[UniqueRule]) -> Generator[Stored, None, None]:

@@ -16,7 +16,7 @@ import msgspec
 
 from pynori.api.backend import Command
 from pynori.api.connected import Connected
-from pynori.api.document import members_of
+from pynori.api.document import Members, members_of
 from pynori.api.documents import Documents
 from pynori.api.mapping import codec
 from pynori.api.models import Model
@@ -25,7 +25,7 @@ from pynori.api.query_guards import QueryGuards
 from pynori.api.querying import bounds
 from pynori.api.querying.conditions import AllOf, Among, AnyOf, Condition, EqualsIgnoringCase
 from pynori.api.querying.matching import Matching
-from pynori.api.querying.paths import FieldPath, validates_default
+from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rql import Clause, any_of
 from pynori.api.records import ReceivedDocument, Stored
 from pynori.api.unique_values import quick_value_of
@@ -53,10 +53,6 @@ class DefaultsCheck:
         self.defaults = {name: value for name, value in defaults.items() if value not in (None, msgspec.UNSET)}
         if len(declaring_shapes) < len(fields):  # a field of a subclass, which the other documents do not have
             self.defaults = {}
-        # pydantic may turn the defaults of these fields into any value.
-        self._converted_names = {
-            name for name, shape in declaring_shapes.items() if validates_default(shape, self._attributes[name])
-        }
 
     def __call__(self, database: Connected, commands: Sequence[Command], guards: QueryGuards) -> None:
         """Raise DuplicateValue if a put would give its object the same values as another document's object."""
@@ -125,19 +121,32 @@ class DefaultsCheck:
         return next(self._with_defaults([command]), None) is not None
 
     def _with_defaults(self, commands: Sequence[Command]) -> Iterator[Stored]:
-        """Yield the documents of those puts in which one of the fields is missing, or may have its default."""
+        """Yield the documents of those puts in which one of the fields is missing, or has its default."""
         last_commands = {folded(command.id): command for command in commands if _is_whole(command.id)}
         for command in commands:
             if command.body is None or last_commands.get(folded(command.id), command) is not command:
                 continue
             version, members = ReceivedDocument.of(command.body), members_of(command.body)
-            if folded(version.collection) == folded(self._collection) and any(
-                name not in members
-                or name in self._converted_names
-                or self._field_key(name, bytes(members[name])) == self._field_key(name, to_json(default))
-                for name, default in self.defaults.items()
-            ):
-                yield msgspec.structs.replace(version, id=command.id)
+            if folded(version.collection) != folded(self._collection):
+                continue
+            version = msgspec.structs.replace(version, id=command.id)
+            if any(name not in members or self._has_default(version, members, name) for name in self.defaults):
+                yield version
+
+    def _has_default(self, version: ReceivedDocument, members: Members, name: str) -> bool:
+        """Return whether a document would have the same value without a field.
+
+        The objects are compared, because a class may convert its default, or store it in a form of its own.
+        """
+        others = {other: text for other, text in members.items() if other != name}
+        versions = version, msgspec.structs.replace(version, json=to_json(others))
+        try:
+            value, default = (getattr(self._model.read(stored), self._attributes[name], None) for stored in versions)
+        except Exception:  # A validator may fail in any way on a document that nobody has written.
+            return False
+        if self._rule.ignores_case and isinstance(value, str) and isinstance(default, str):
+            return folded(value) == folded(default)
+        return (value == default) is True
 
     def _values_of(self, version: Stored, paths: dict[str, FieldPath]) -> list[Any] | None:
         """Return the values of the fields in a document's object.

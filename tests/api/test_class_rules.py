@@ -6,11 +6,11 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import datetime, timedelta
 from decimal import Decimal
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 import attrs
 import msgspec
@@ -514,12 +514,22 @@ def test_a_missing_default_equals_the_same_instant_in_another_zone(db):
         db.collection(Slot, unique=["at"]).put(Slot(datetime.fromisoformat("2030-01-01T14:00:00+02:00")))
 
 
-def test_a_missing_default_counts_as_pydantic_converts_it(db):
-    class Fee(pydantic.BaseModel):
-        amount: Decimal = pydantic.Field("1.5", validate_default=True)
-
+@pytest.mark.parametrize(
+    "field",
+    [
+        (Decimal, pydantic.Field("1.5", validate_default=True)),
+        (timedelta, timedelta(hours=1)),
+        (Annotated[int, pydantic.PlainSerializer(str)], 5),
+    ],
+    ids=["validated", "duration", "serialized"],
+)
+def test_a_missing_default_counts_as_pydantic_converts_it(db, field):
+    kind = pydantic.create_model("Fee", amount=field)
     db.collection("Fees").put({})
-    fees = db.collection(Fee, unique=["amount"])
-    fees.put(Fee(amount=2))
+    duplicate = db.collection(kind).put(kind())
+    fees = db.collection(kind, unique=["amount"])
+    assert len(fees.duplicates()) == 1
+    fees.delete(duplicate)
+    fees.put(kind(amount=2))
     with pytest.raises(pynori.errors.DuplicateValue):
-        fees.put(Fee())
+        fees.put(kind())

@@ -559,7 +559,7 @@ def _fallbacks_of(shape: Shape, attribute: str) -> list[list[Any] | Unforeseen]:
     first, second = field.default(), field.default()
     if shapes.is_array(type(first)) or first != second:
         return [Unforeseen.RENEWED]
-    is_derived = isinstance(first, date) or _has_object_code(shape) or validates_default(shape, attribute)
+    is_derived = isinstance(first, date) or _has_object_code(shape) or _validates_default(shape, attribute)
     return [Unforeseen.DERIVED] if is_derived else [[first]]
 
 
@@ -570,7 +570,7 @@ def _may_be_absent(shape: Shape, field: FieldShape) -> bool:
     return shape.library == "pydantic" or msgspec.UnsetType in shapes.options_of(field.kind)
 
 
-def validates_default(shape: Shape, attribute: str) -> bool:
+def _validates_default(shape: Shape, attribute: str) -> bool:
     if shape.library != "pydantic":
         return False
     return bool(shape.of.model_fields[attribute].validate_default or shape.of.model_config.get("validate_default"))
