@@ -134,10 +134,12 @@ class DefaultsCheck:
                 yield version
 
     def _has_default(self, version: ReceivedDocument, members: Members, name: str) -> bool:
-        """Return whether a document would have the same value without a field.
+        """Return whether a field has the declared default, or the document would have the same value without it.
 
-        The objects are compared, because a class may convert its default, or store it in a form of its own.
+        The second test is for a class that converts its default, or stores it in a form of its own.
         """
+        if self._field_key(name, bytes(members[name])) == self._field_key(name, to_json(self.defaults[name])):
+            return True
         others = {other: text for other, text in members.items() if other != name}
         versions = version, msgspec.structs.replace(version, json=to_json(others))
         try:

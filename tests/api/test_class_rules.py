@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from decimal import Decimal
+from enum import Enum
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
@@ -533,3 +534,20 @@ def test_a_missing_default_counts_as_pydantic_converts_it(db, field):
     fees.put(kind(amount=2))
     with pytest.raises(pynori.errors.DuplicateValue):
         fees.put(kind())
+
+
+def test_the_declared_default_counts_also_where_an_object_would_get_another(memory):
+    class Size(Enum):
+        SMALL = "s"
+
+    class Box(pydantic.BaseModel, use_enum_values=True):
+        size: Size = Size.SMALL
+
+    class Crate(Box):
+        size: Size | None = None
+
+    memory.collection("Boxes").put({})
+    boxes = memory.collection(Box, "Boxes", unique=["size"])
+    for kind in (Box, Crate):
+        with pytest.raises(pynori.errors.DuplicateValue):
+            boxes.put(kind(size=Size.SMALL))
