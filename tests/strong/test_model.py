@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-MODEL = Path(__file__).parents[2] / "pynori" / "strong" / "gate.pml"
+MODEL = Path(__file__).with_name("gate.pml")
 BUGS = sorted(set(re.findall(r"BUG_[A-Z_]+", MODEL.read_text())))
 
 

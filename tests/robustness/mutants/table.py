@@ -672,8 +672,8 @@ REST = (
     one(
         "refused batch leaves its first commands",
         "writer/merger",
-        "    cdef bint several = user.command_count > 1 or refuses_late(user) or writer.unique.rules.size != 0\n",
-        "    cdef bint several = False\n",
+        "user.command_count > 1 or refuses_late(user) or writer.unique.rules.size != 0 or user.sequence\n",
+        "False\n",
     ),
     one(
         "counters not written with the commit",

@@ -1,4 +1,4 @@
-/* A model of the gate's protocol (DESIGN.md) for the Spin model checker. tests/strong/test_model.py runs it.
+/* A model of the gate's protocol (pynori/strong/DESIGN.md) for the Spin model checker. test_model.py runs it.
  *
  * The database is one counter, so commit n must have the value n. Raft is taken as given: it applies each proposal at
  * most once and at any later time, and its reads are linearizable. Each BUG_ macro removes one rule.
