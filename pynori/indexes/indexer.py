@@ -359,10 +359,17 @@ class Indexer:
             self.batch_count += 1
 
     def _fails_too_often(self, outcome: BatchOutcome) -> bool:
-        """Return whether the index must stop. In a shard, the documents of all shards decide that: see `give_up`."""
+        """Return whether the index must stop. Among several shards, all documents decide that: see `give_up`."""
         progress = outcome.progress
         has_errors = progress.map_errors or progress.reduce_errors
-        return bool(has_errors) and self._database.options.buckets is None and progress.fails_too_often(outcome.more)
+        return bool(has_errors) and progress.fails_too_often(outcome.more) and self._sees_all_documents()
+
+    def _sees_all_documents(self) -> bool:
+        buckets = self._database.options.buckets
+        if buckets is None:
+            return True
+        has_all_buckets = buckets.count(0xFF) == len(buckets)
+        return has_all_buckets and not self._index.is_being_filled
 
     def _note_failure(self, counts: IndexProgress, errors: list[IndexingError]) -> None:
         last_error = errors[-1].error if errors else "unknown"

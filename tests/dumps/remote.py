@@ -32,13 +32,14 @@ def document(id: str, collection: str = "Things", metadata: dict[str, Any] | Non
 
 
 class Remote:
-    """A new database."""
+    """A new database. In a cluster, `node` must be the tag of the node at `url`."""
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, node: str = "") -> None:
         self.url, self.name = url, f"dumps-{uuid.uuid4().hex[:12]}"
         self.http = requests.Session()
         self.http.trust_env = False
-        self.http.put(f"{url}/admin/databases", json={"DatabaseName": self.name}).raise_for_status()
+        record = {"DatabaseName": self.name, "Topology": {"Members": [node]}} if node else {"DatabaseName": self.name}
+        self.http.put(f"{url}/admin/databases", json=record).raise_for_status()
 
     def close(self) -> None:
         with self.http:

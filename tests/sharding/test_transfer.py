@@ -58,7 +58,7 @@ def load_form(db, file, **options):
 @pytest.fixture(scope="module")
 def filled(cluster):
     """An unsharded database and a sharded one that have imported the same dump of every kind, and that dump."""
-    with closing(Remote(cluster.nodes[0].url)) as origin:
+    with closing(Remote(cluster.nodes[0].url, "A")) as origin:
         every_kind.fill(origin, 5)
         file, _ = dump(Db(origin.url, origin.name))
     with cluster.database() as plain, cluster.database(3) as sharded:

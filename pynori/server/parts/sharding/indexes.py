@@ -129,18 +129,8 @@ class ShardIndexes:
             return
         if not _has_many_errors(index.progress):
             return
-        if self._is_only_shard() and index.progress.fails_too_often(index.is_stale()):
-            give_up(index, index.progress)  # before a waiting query goes on, since it may run here as without shards
-            return
         self._in_check.add(index)
         self._tasks.start(f"counting the errors of {index.name}", self._count_errors(index, give_up))
-
-    def _is_only_shard(self) -> bool:
-        instance = self._instance
-        try:
-            return instance is not None and instance.shard.is_current and len(instance.shards.map.all_shards()) == 1
-        except PynoriError:
-            return False
 
     async def _count_errors(self, index: Index, give_up: GiveUp) -> None:
         """Add up the errors of all shards, and stop the index if there are too many.
