@@ -4,13 +4,16 @@ Such a document is read with the default, so it effectively has that value. But 
 values, and only the class knows the default. So the writing program makes an extra check before each write that has the
 default, or lacks the field itself: it looks for another document whose object has the same value. The write
 guards those queries (`checked_writes.py`).
+
+The class is run only on documents that are stored or being stored, because its code may have side effects.
 """
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Hashable, Iterator, Sequence
-from functools import partial
-from typing import Any
+from functools import cached_property, partial
+from typing import Annotated, Any
 
 import msgspec
 
@@ -19,6 +22,7 @@ from pynori.api.connected import Connected
 from pynori.api.document import Members, members_of
 from pynori.api.documents import Documents
 from pynori.api.mapping import codec
+from pynori.api.mapping.shapes import Shape
 from pynori.api.models import Model
 from pynori.api.names import folded
 from pynori.api.query_guards import QueryGuards
@@ -29,7 +33,7 @@ from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rql import Clause, any_of
 from pynori.api.records import ReceivedDocument, Stored
 from pynori.api.unique_values import quick_value_of
-from pynori.api.values import to_json
+from pynori.api.values import adapted_value, to_json
 from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import DocumentDoesNotFit, DuplicateValue
 
@@ -48,6 +52,7 @@ class DefaultsCheck:
         self._model = model
         self._fields = fields = rule.fields
         declaring_shapes = {name: shape for shape in reversed(model.shapes) for name in fields if name in shape.by_name}
+        self._shapes = declaring_shapes
         self._attributes = {name: shape.by_name[name].attribute for name, shape in declaring_shapes.items()}
         defaults = {name: codec.default_of(shape, shape.by_name[name]) for name, shape in declaring_shapes.items()}
         self.defaults = {name: value for name, value in defaults.items() if value not in (None, msgspec.UNSET)}
@@ -72,7 +77,7 @@ class DefaultsCheck:
         for start in range(0, len(new_values), _VALUES_PER_QUERY):
             wanted = new_values[start : start + _VALUES_PER_QUERY]
             wanted_keys = set(map(self._key_of, wanted))
-            tests = list(map(self._condition_for, paths.values(), zip(*wanted, strict=True)))
+            tests = list(map(self._condition_for, paths, paths.values(), zip(*wanted, strict=True)))
             for row in matching(AllOf(tests)).stream(wanted=len(wanted) + 1):
                 values = [path.value_of(row.record) for path in paths.values()]
                 if folded(row.stored.id) not in rewritten and self._key_of(values) in wanted_keys:
@@ -101,18 +106,22 @@ class DefaultsCheck:
         return [values for _, values in changes]
 
     def _duplicate(self, values: list[Any], owner: str) -> DuplicateValue:
-        return DuplicateValue.of(self._rule.name, self._fields, list(map(to_json, values)), owner)
+        return DuplicateValue.of(self._rule.name, self._fields, list(map(self._text_of, self._fields, values)), owner)
 
     def _key_of(self, values: Sequence[Any]) -> Hashable:
         """Return a key that is equal for the values that are equal under the rule."""
-        return tuple(map(self._field_key, self._fields, map(to_json, values)))
+        return tuple(map(self._field_key, self._fields, map(self._text_of, self._fields, values)))
+
+    def _text_of(self, name: str, value: Any) -> bytes:
+        shape = self._shapes[name]
+        return codec.field_text(shape, shape.by_name[name], value)
 
     def _field_key(self, name: str, text: bytes) -> Hashable:
         key = quick_value_of(msgspec.structs.replace(self._rule, paths=((name,),)), {name: msgspec.Raw(text)})
         return text if key is None else key
 
-    def _condition_for(self, path: FieldPath, values: Sequence[Any]) -> Condition:
-        distinct = list({to_json(value): value for value in values}.values())
+    def _condition_for(self, name: str, path: FieldPath, values: Sequence[Any]) -> Condition:
+        distinct = list({self._text_of(name, value): value for value in values}.values())
         if not self._rule.ignores_case:
             return Among(path, distinct)
         return AnyOf.of(*((EqualsIgnoringCase if type(value) is str else Among)(path, [value]) for value in distinct))
@@ -130,25 +139,21 @@ class DefaultsCheck:
             if folded(version.collection) != folded(self._collection):
                 continue
             version = msgspec.structs.replace(version, id=command.id)
-            if any(name not in members or self._has_default(version, members, name) for name in self.defaults):
+            if any(self._may_have_default(members, name) for name in self.defaults):
                 yield version
 
-    def _has_default(self, version: ReceivedDocument, members: Members, name: str) -> bool:
-        """Return whether a field has the declared default, or the document would have the same value without it.
+    def _may_have_default(self, members: Members, name: str) -> bool:
+        keys = self._default_keys[name]
+        return name not in members or keys is None or self._field_key(name, bytes(members[name])) in keys
 
-        The second test is for a class that converts its default, or stores it in a form of its own.
-        """
-        if self._field_key(name, bytes(members[name])) == self._field_key(name, to_json(self.defaults[name])):
-            return True
-        others = {other: text for other, text in members.items() if other != name}
-        versions = version, msgspec.structs.replace(version, json=to_json(others))
-        try:
-            value, default = (getattr(self._model.read(stored), self._attributes[name], None) for stored in versions)
-        except Exception:  # A validator may fail in any way on a document that nobody has written.
-            return False
-        if self._rule.ignores_case and isinstance(value, str) and isinstance(default, str):
-            return folded(value) == folded(default)
-        return (value == default) is True
+    @cached_property
+    def _default_keys(self) -> dict[str, set[Hashable] | None]:
+        """For each default, the keys of its declared and its stored form, or None if any value may be the latter."""
+        keys: dict[str, set[Hashable] | None] = dict.fromkeys(self.defaults)
+        for name, declared in self.defaults.items():
+            if (text := _stored_default(self._shapes[name], name)) is not None:
+                keys[name] = {self._field_key(name, to_json(declared)), self._field_key(name, text)}
+        return keys
 
     def _values_of(self, version: Stored, paths: dict[str, FieldPath]) -> list[Any] | None:
         """Return the values of the fields in a document's object.
@@ -162,6 +167,32 @@ class DefaultsCheck:
             return None
         values = [path.value_of(record) for path in paths.values()]
         return None if any(value is None for value in values) else values
+
+
+def _stored_default(shape: Shape, name: str) -> bytes | None:
+    """Return the JSON that a class stores for the default of a field, or None if only an object could tell."""
+    field = shape.by_name[name]
+    assert field.default is not None
+    default = field.default()
+    if shape.library != "pydantic":
+        return codec.field_text(shape, field, default)
+    info = shape.of.model_fields[field.attribute]
+    config = shape.of.model_config
+    is_validated = config.get("validate_default") if info.validate_default is None else info.validate_default
+    if field.is_custom or (is_validated and _has_validator_method(shape, field.attribute)):
+        return None
+    kind: Any = Annotated[info.annotation, *info.metadata] if info.metadata else info.annotation
+    try:
+        adapter = sys.modules["pydantic"].TypeAdapter(kind, config=config)
+        return to_json(adapted_value(adapter, adapter.validate_python(default) if is_validated else default))
+    except Exception:  # A validator may fail in any way without the other fields.
+        return None
+
+
+def _has_validator_method(shape: Shape, attribute: str) -> bool:
+    decorators = shape.of.__pydantic_decorators__
+    validators = (decorators.field_validators | decorators.validators).values()
+    return any({attribute, "*"}.intersection(validator.info.fields) for validator in validators)
 
 
 def _is_whole(id: str) -> bool:

@@ -73,6 +73,12 @@ def pydantic_members(value: Any, excluded: set[str]) -> Any:
     return _mended(value.model_dump(mode="json", **options), value.model_dump(**options))
 
 
+def adapted_value(adapter: Any, value: Any) -> Any:
+    """As `pydantic_members`, for the value of one field and the `TypeAdapter` of that field."""
+    options = {"by_alias": True, "round_trip": True, "warnings": False}
+    return _mended(adapter.dump_python(value, mode="json", **options), adapter.dump_python(value, **options))
+
+
 def _mended(dumped: Any, original: Any) -> Any:
     """Repair pydantic's JSON values, `dumped`, by comparing them with its Python values, `original`.
 

@@ -10,6 +10,7 @@ from datetime import datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import partial
+from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -551,3 +552,43 @@ def test_the_declared_default_counts_also_where_an_object_would_get_another(memo
     for kind in (Box, Crate):
         with pytest.raises(pynori.errors.DuplicateValue):
             boxes.put(kind(size=Size.SMALL))
+
+
+def test_the_check_of_a_default_does_not_advance_a_counter_of_the_class(memory):
+    numbers = iter(range(1, 100))
+
+    @dataclass
+    class Invoice:
+        number: int = 0
+
+        def __post_init__(self):
+            self.number = self.number or next(numbers)
+
+    invoices = memory.collection(Invoice, unique=["number"])
+    assert [invoices[invoices.put(Invoice())].number for _ in range(3)] == [1, 2, 3]
+
+
+def test_a_default_that_a_validator_method_converts_is_not_missed(memory):
+    class Tag(pydantic.BaseModel, validate_default=True):
+        name: str = "Main"
+
+        @pydantic.field_validator("name")
+        @classmethod
+        def lower(cls, name):
+            return name.lower()
+
+    memory.collection("Tags").put({})
+    tags = memory.collection(Tag, unique=["name"])
+    tags.put(Tag(name="other"))
+    with pytest.raises(errors.DuplicateValue):
+        tags.put(Tag())
+
+
+@pytest.mark.parametrize(("kind", "prefix"), [(pydantic.HttpUrl, "http://a.example/"), (IPv4Address, "192.0.2.")])
+def test_an_address_beside_a_default_raises_no_type_error(memory, kind, prefix):
+    host = pydantic.create_model("Host", address=(kind, ...), port=(int, 80))
+    memory.collection("Hosts").put({"address": prefix + "1"})
+    hosts = memory.collection(host, unique=[("address", "port")])
+    hosts.put(host(address=prefix + "2"))
+    with pytest.raises(errors.DuplicateValue):
+        hosts.put(host(address=prefix + "1"))
