@@ -16,7 +16,7 @@ import msgspec
 
 from pynori.api.backend import Backend, Load
 from pynori.api.document import Members, members_of
-from pynori.api.mapping import shapes
+from pynori.api.mapping import codec, shapes
 from pynori.api.names import folded
 from pynori.api.results import read_answer, received
 from pynori.api.unique_values import quick_value_of
@@ -152,10 +152,20 @@ def _with_defaults(documents: Documents[Any], stored: Stored, members: Members, 
     if defaults.keys() <= members.keys():
         return members
     try:
-        written = documents.model.dump(documents.model.read(stored))
+        record = documents.model.read(stored)
     except DocumentDoesNotFit:
-        written = {}
-    return {name: written.get(name, text) for name, text in defaults.items()} | members
+        return members if documents.model.is_foreign(stored) else defaults | members
+    if (shape := shapes.shape_of(type(record))) is None:  # A TypedDict has no defaults.
+        return members
+    written = documents.model.dump(record)
+    completed = dict(members)
+    for name in (defaults.keys() - members.keys()) & shape.by_name.keys():
+        field = shape.by_name[name]
+        if name in written:
+            completed[name] = written[name]
+        elif (value := shape.value_of(record, field)) is not msgspec.UNSET:
+            completed[name] = msgspec.Raw(codec.field_text(shape, field, value))
+    return completed
 
 
 def _read_suspects(documents: Documents[Any], rules: list[UniqueRule]) -> Generator[Stored, None, None]:

@@ -592,3 +592,17 @@ def test_an_address_beside_a_default_raises_no_type_error(memory, kind, prefix):
     hosts.put(host(address=prefix + "2"))
     with pytest.raises(errors.DuplicateValue):
         hosts.put(host(address=prefix + "1"))
+
+
+def test_duplicates_gives_no_document_the_default_of_another_class(memory):
+    @dataclass
+    class Door:
+        key: str = "a"
+
+    @dataclass
+    class Wall:
+        height: int
+
+    parts = memory.collection(Door | Wall, "Parts", unique=["key"])
+    parts.put_many([Wall(1), Wall(2), Door()])
+    assert parts.duplicates() == []
