@@ -77,8 +77,7 @@ class DefaultsCheck:
         for start in range(0, len(new_values), _VALUES_PER_QUERY):
             wanted = new_values[start : start + _VALUES_PER_QUERY]
             wanted_keys = set(map(self._key_of, wanted))
-            tests = list(map(self._condition_for, paths, paths.values(), zip(*wanted, strict=True)))
-            for row in matching(AllOf(tests)).stream(wanted=len(wanted) + 1):
+            for row in matching(self._condition_for_any(paths, wanted)).stream(wanted=len(wanted) + 1):
                 values = [path.value_of(row.record) for path in paths.values()]
                 if folded(row.stored.id) not in rewritten and self._key_of(values) in wanted_keys:
                     raise self._duplicate(values, row.stored.id)
@@ -119,6 +118,19 @@ class DefaultsCheck:
     def _field_key(self, name: str, text: bytes) -> Hashable:
         key = quick_value_of(msgspec.structs.replace(self._rule, paths=((name,),)), {name: msgspec.Raw(text)})
         return text if key is None else key
+
+    def _condition_for_any(self, paths: dict[str, FieldPath], wanted: Sequence[Sequence[Any]]) -> Condition:
+        """Return a condition for exactly these combinations of values, and not for their cross product."""
+        columns = dict(zip(paths, zip(*wanted, strict=True), strict=True))
+        tests = {name: self._condition_for(name, paths[name], column) for name, column in columns.items()}
+        varying = [name for name in paths if len({self._text_of(name, value) for value in columns[name]}) > 1]
+        if len(varying) < 2:
+            return AllOf(list(tests.values()))
+        combinations = [
+            AllOf([self._condition_for(name, paths[name], [columns[name][position]]) for name in varying])
+            for position in range(len(wanted))
+        ]
+        return AllOf([*(test for name, test in tests.items() if name not in varying), AnyOf(combinations)])
 
     def _condition_for(self, name: str, path: FieldPath, values: Sequence[Any]) -> Condition:
         distinct = list({self._text_of(name, value): value for value in values}.values())

@@ -606,3 +606,23 @@ def test_duplicates_gives_no_document_the_default_of_another_class(memory):
     parts = memory.collection(Door | Wall, "Parts", unique=["key"])
     parts.put_many([Wall(1), Wall(2), Door()])
     assert parts.duplicates() == []
+
+
+def test_a_batch_does_not_read_the_cross_product_of_its_values(memory):
+    seen = set()
+
+    @dataclass
+    class Seat:
+        row: int
+        column: int
+        floor: int = 0
+
+        def __post_init__(self):
+            seen.add((self.row, self.column))
+
+    memory.collection("Seats").put_many([{"row": 1, "column": 2}, {"row": 2, "column": 1}])
+    seats = memory.collection(Seat, unique=[("row", "column", "floor")])
+    seats.put_many([Seat(1, 1), Seat(2, 2)])
+    assert seen == {(1, 1), (2, 2)}
+    with pytest.raises(errors.DuplicateValue):
+        seats.put_many([Seat(3, 3), Seat(2, 1)])
