@@ -7,7 +7,7 @@ count or a sum has to guard the version of each document that it covers, and a n
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -44,8 +44,9 @@ def guard_of(query: Query, response: bytes, stamp: str) -> QueryGuard:
 class QueryGuards(Locked):
     """The queries of one attempt. Tasks of its function may use it from several threads."""
 
-    def __init__(self, backend: Backend, options: Options) -> None:
+    def __init__(self, backend: Backend, options: Options, before_deletion: Callable[[], None] | None = None) -> None:
         super().__init__()
+        self.before_deletion = before_deletion  # is called before a query has its expired matches deleted
         self._backend = backend
         # A stale result is true of no moment, so the queries of a transaction always wait for their indexes.
         self.options = msgspec.structs.replace(options, allow_stale=False)

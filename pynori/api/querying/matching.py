@@ -301,7 +301,9 @@ class Matching(Generic[T]):
             holds = self.condition._holds
             matches = [row for row in rows if holds(row.record, ())]
         matches = list(filter(self._is_member, matches))
-        if expired_ids := self.documents.settle_expiry((row.stored for row in matches), self._is_for_write):
+        versions = (row.stored for row in matches)
+        before_deletion = None if self.guards is None else self.guards.before_deletion
+        if expired_ids := self.documents.settle_expiry(versions, self._is_for_write, before_deletion):
             matches = [row for row in matches if row.stored.id not in expired_ids]
         if self.skips_invalid:
             matches = list(filter(_is_valid_or_reported, matches))
