@@ -340,6 +340,9 @@ class Collection(Generic[T]):
             value: The object to store.
             on: A field, or a combination of fields, that was declared in `unique`.
             ttl: As for `put`.
+
+        Raises:
+            AlreadyExists: No document has the value, and the object's id is that of a document with another value.
         """
         from pynori.api.upsert import Upsert, upsert_in_database
 
@@ -357,13 +360,10 @@ class Collection(Generic[T]):
             raise InvalidArgument(
                 f"upsert() needs a unique field, got {on!r}. Pass unique=[{on!r}] to db.collection()."
             )
-        if key is not None and self._database.expires():
-            with suppress(Conflict):  # The put resolves a conflict.
-                self.documents.find_many([key], is_for_write=True)  # This deletes an expired document.
         upsert = Upsert(self.documents, rules[0], value, members)
-        if new_id:
+        if key is None:
             return upsert.run(lambda: self._put(value, members, prefix, None, None, new_id))
-        return upsert.run(lambda: self._put_by_key(value, members, key, None))
+        return upsert.run(lambda: self._put_by_key(value, members, key, upsert.expected_under(key)))
 
     def duplicates(self) -> list[Duplicates]:
         """Return the groups of documents that share a unique value, such as those from before the declaration.

@@ -275,7 +275,7 @@ class Connected(Locked):
         from pynori.api.checked_writes import write_checked
 
         is_nested = bool(running_transactions.get())
-        return write_checked(self.backend, self.options, transaction, self._check, self._write, is_nested)
+        return write_checked(self.backend, self.options, transaction, self.check_defaults, self._write, is_nested)
 
     def _write(self, transaction: Transaction) -> Sequence[Written]:
         try:
@@ -358,7 +358,8 @@ class Connected(Locked):
             self._look_up_expiration()  # It may have been disabled, and reads then show these documents too.
         return set(ids).difference(kept_ids)
 
-    def _check(self, transaction: Transaction, guards: QueryGuards) -> None:
+    def check_defaults(self, transaction: Transaction, guards: QueryGuards) -> None:
+        """Run the checks that `note_check` has added. Raises DuplicateValue."""
         for rule, check in self._checks.items():
             try:
                 check(self, transaction.commands, guards)

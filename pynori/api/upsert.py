@@ -9,6 +9,7 @@ since another writer may change it meanwhile. After such a conflict, the upsert 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -19,11 +20,20 @@ from pynori.api.backend import Command, Query, Transaction
 from pynori.api.document import Members, body_of, members_of
 from pynori.api.documents import Documents
 from pynori.api.models import Key
+from pynori.api.names import is_possible_id
+from pynori.api.query_guards import QueryGuards
 from pynori.api.records import ReceivedDocument, Stored
 from pynori.api.results import read_answer
-from pynori.api.unique_values import are_alike, texts_of
+from pynori.api.unique_values import are_alike, texts_of, value_of
 from pynori.documents.unique_rules import UniqueRule, UpsertRequest
-from pynori.errors import CollectionMismatch, ConcurrencyError, DuplicateValue
+from pynori.errors import (
+    AlreadyExists,
+    CollectionMismatch,
+    ConcurrencyError,
+    DocumentConflict,
+    DocumentDoesNotFit,
+    DuplicateValue,
+)
 
 
 def upsert_in_database(
@@ -78,18 +88,59 @@ class Upsert:
         lock_name = f"{self._documents.name} by {self._fields}"
         return self._database.backend.retried(lock_name, partial(self._attempt, put_alone))
 
+    def expected_under(self, key: Key) -> str | None:
+        """Return the change vector that a put under the object's own key has to expect.
+
+        Raises AlreadyExists if that put would replace a document with another value.
+        """
+        documents = self._documents
+        ids = documents.ids_for(key)
+        if not is_possible_id(ids[0]):  # The put has the error for it.
+            return ""
+        try:
+            id = ids[0] if len(ids) == 1 else documents.place_of(key)[0]
+            stored = self._database.backend.read_latest(id)
+        except DocumentConflict:  # The put resolves it.
+            return None
+        if stored is None or documents.sweep(stored):
+            return ""
+        # The put itself refuses a document of another collection.
+        if not documents.is_in_collection(stored) or self._has_value(stored):
+            return stored.change_vector
+        # This names an owner that has the value by default, which the rule's index would not find.
+        put = Command(id, documents.body_for(self._value, dict(self._members), id))
+        self._database.check_defaults(Transaction([put]), QueryGuards(self._database.backend, self._database.options))
+        raise AlreadyExists(
+            f"document '{stored.id}' already exists with another value of {', '.join(self._fields)}. "
+            "Upsert an object without that id to create a document, or use put() to replace this one."
+        )
+
+    def _has_value(self, stored: Stored) -> bool:
+        """Return whether a document has the object's value, or the same None, as it is stored or as it is read."""
+        theirs = members_of(stored.json)
+        if are_alike(self._rule, theirs, self._members):
+            return True
+        model = self._documents.model
+        if model.shapes:
+            with suppress(DocumentDoesNotFit):
+                theirs = model.dump(model.read(stored))
+        defaults = self._database.defaults_under(self._rule)
+        theirs = defaults | theirs
+        ours = defaults | self._members
+        return are_alike(self._rule, theirs, ours) or texts_of(self._rule, theirs) == texts_of(self._rule, ours)
+
     def _attempt(self, put_alone: Callable[[], str]) -> str:
         """Try the upsert once, and return the id. Raises ConcurrencyError if it has to start again."""
         try:
             return put_alone()
-        except CollectionMismatch:  # The writer finds that first, but the object's own id counts only without an owner.
-            if (owner := self._find_owner()) is None:
-                raise
-            return self._replace(owner.id, {owner.id: owner.change_vector}, members_of(owner.json))
         except DuplicateValue as error:
             if error.has_more_owners and tuple(error.fields) == self._fields:
                 raise
             duplicate = error
+        except (AlreadyExists, CollectionMismatch):  # The object's own id counts only without an owner.
+            if (owner := self._find_owner()) is None:
+                raise
+            return self._replace(owner.id, {owner.id: owner.change_vector}, members_of(owner.json))
         id = duplicate.document_id
         owner = self._database.backend.read_latest(id)
         if owner is not None and self._database.sweep(owner):
@@ -107,6 +158,8 @@ class Upsert:
         return self._replace(id, version, owner_members)
 
     def _find_owner(self) -> Stored | None:
+        if value_of(self._rule, self._members) is None:
+            return None
         query = self._rule.owners_query([list(map(msgspec.Raw, texts_of(self._rule, self._members)))])
         body = msgspec.json.encode({**query, **queries.waiting(self._database.backend.timeout_ms)})
         candidates = map(ReceivedDocument.of, read_answer(self._database.backend.ask_latest(Query(body))).results)

@@ -3,6 +3,7 @@
 Each attempt is an ordinary put, so schemas, locks and transactions know its document. Before the put, the writer checks
 who owns the value (`ext/pynori_core/writer/upserts.pyx`). The first attempt is under the document's own id. If
 another document is the owner, the refusal names it, and the second attempt replaces it. A refusal needs no sync.
+A document under the own id is replaced only if it is the owner.
 
 No attempt expects a version, so other changes of the owner do not disturb it. Unusual cases are declined, and left to
 the client (`api/upsert.py`).
@@ -31,7 +32,7 @@ class _Condition(msgspec.Struct, rename="pascal"):
     """The argument of `add_owner_check`."""
 
     rule: dict[str, Any]
-    replaces: bool = False  # The put's id must be the owner's. Otherwise the value may also have no owner.
+    replaces: bool = False  # The put's id must be the owner's. Otherwise it must be free.
     kept_path: Sequence[str] = ()  # The put must not change this field of the owner.
 
 
@@ -67,7 +68,7 @@ def _rule_for(request: UpsertRequest, rules: Iterable[UniqueRule]) -> UniqueRule
 async def _attempt(request: UpsertRequest, rule: UniqueRule, read: Read, write: Write) -> Sequence[CommandResult]:
     condition = _Condition(rule.for_writer())
     try:
-        return await write(_batch_of(condition, request.id, bytes(request.document), request.free_id))
+        return await _write_under_own_id(request, rule, write)
     except DuplicateValue as error:
         if error.rule != rule.name or error.has_more_owners:
             raise
@@ -75,6 +76,25 @@ async def _attempt(request: UpsertRequest, rule: UniqueRule, read: Read, write: 
     condition.replaces = True
     condition.kept_path = [request.kept_field] if request.kept_field else []
     return await write(_batch_of(condition, owner_id, _replacement(request, owner_id, read), ""))
+
+
+async def _write_under_own_id(request: UpsertRequest, rule: UniqueRule, write: Write) -> Sequence[CommandResult]:
+    """Create the document or, if its id is in use, replace that one provided that it is the owner."""
+    json = bytes(request.document)
+    try:
+        return await write(_batch_of(_Condition(rule.for_writer()), request.id, json, request.free_id))
+    except ConcurrencyError:
+        if not all(_has_scalar_at(json, path) for path in rule.paths):  # The writer would check no owner.
+            raise
+    return await write(_batch_of(_Condition(rule.for_writer(), replaces=True), request.id, json, request.free_id))
+
+
+def _has_scalar_at(json: bytes, path: Sequence[str]) -> bool:
+    for name in path:
+        if not json.startswith(b"{"):
+            return False
+        json = bytes(_members_of(json).get(name, b"null"))
+    return not json.startswith((b"null", b"{", b"["))
 
 
 def _replacement(request: UpsertRequest, owner_id: str, read: Read) -> bytes:
@@ -91,5 +111,5 @@ def _batch_of(condition: _Condition, id: str, json: bytes, free_id: str) -> Batc
     if free_id:
         batch.check(free_id, "")
     add_owner_check(batch, msgspec.json.encode(condition))
-    batch.put(id, json)
+    batch.put(id, json, None if condition.replaces else "")
     return batch

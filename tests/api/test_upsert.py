@@ -155,3 +155,33 @@ def test_a_declined_upsert_skips_no_id_and_replaces_no_stranger(db, monkeypatch)
     db.put("users/2-A", {"email": "bob"})
     users.upsert({"email": "eve"}, on="email")
     assert [user["email"] for user in users] == ["ada", "bob", "eve"]
+
+
+@pytest.mark.parametrize("is_declined", [False, True])
+@pytest.mark.parametrize(("kind", "key"), [(Named, "users/1"), (Numbered, 1)])
+def test_an_upsert_does_not_destroy_a_document_with_its_id_and_another_value(db, monkeypatch, is_declined, kind, key):
+    if is_declined:
+        monkeypatch.setattr(db.backend, "upsert", lambda request: None)
+    users = db.collection(kind, "Users", unique=["email"])
+    for badge in (1, 2):
+        users.upsert(kind("ada", badge, key), on="email")
+    for email in ("bob", None):
+        with pytest.raises(errors.AlreadyExists, match="another value of email"):
+            users.upsert(kind(email, 3, key), on="email")
+    db.put("users/2", {"email": "bob", "badge": 0})
+    assert users.upsert(kind("bob", 4, key), on="email") == "users/2"
+    assert users[key] == kind("ada", 2, key)
+    users.update(key, email=None)
+    assert users.upsert(kind(None, 5, key), on="email") == "users/1"
+
+
+@pytest.mark.parametrize("id", ["shops/1", "shops/2"])
+def test_an_upsert_with_a_used_id_finds_the_owner_of_a_default(db, id):
+    @dataclass
+    class Shop:
+        id: str
+        name: str = "main"
+
+    db.put("shops/1", {})
+    db.put("shops/2", {"name": "other"})
+    assert db.collection(Shop, unique=["name"]).upsert(Shop(id), on="name") == "shops/1"
