@@ -692,8 +692,11 @@ class _Scope:
     def has_changed(self, record: object) -> bool:
         return self._session._required(record).has_changed
 
-    def is_deleted(self, id: str) -> bool:
-        return folded(id) in self._session._deleted
+    def is_deleted(self, stored: Stored) -> bool:
+        """Return whether the session has deleted a document, and has not put it into its collection again."""
+        key = folded(stored.id)
+        tracked = self._session._tracked.get(key)
+        return key in self._session._deleted and (tracked is None or not tracked.collection.is_in_collection(stored))
 
     def assign(self, records: Sequence[object], assignments: Assignments) -> None:
         tracked = list(map(self._session._required, records))

@@ -149,3 +149,12 @@ def test_a_refreshed_object_can_be_saved_again(memory, kind):
     memory.delete("parts/1")
     with pytest.raises(DocumentDoesNotExist):
         session.refresh(part)
+
+
+def test_a_write_by_condition_does_not_skip_a_document_that_was_deleted_and_put_again(db):
+    id = db.collection(Part).put(Part())
+    with db.session() as session:
+        session.delete(id)
+        session.put(Part(50), id=id)
+        assert session.where(Part).update(stock=3) == 1
+    assert db.get(id)["stock"] == 3
