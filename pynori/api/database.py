@@ -413,9 +413,13 @@ class Database(Closing):
             ConcurrencyError: Every attempt conflicted with another write.
             InvalidArgument: The function writes to this database without the session.
         """
+        import inspect
+
         from pynori.api.transactions import attempts
         from pynori.runtime.scheduling.threads import sleep
 
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise InvalidArgument("transaction() expects an ordinary function, got a generator. Return a list instead.")
         for attempt in attempts(self.connected, self.session_hooks):
             if attempt.precedence.is_due:
                 attempt.precedence.take()

@@ -158,3 +158,12 @@ def test_a_write_by_condition_does_not_skip_a_document_that_was_deleted_and_put_
         session.put(Part(50), id=id)
         assert session.where(Part).update(stock=3) == 1
     assert db.get(id)["stock"] == 3
+
+
+def test_a_generator_function_is_not_silently_skipped(memory):
+    def generate(session):
+        yield session.put(Part())
+
+    with pytest.raises(InvalidArgument, match="generator"):
+        memory.transaction(generate)
+    assert list(memory.transaction(lambda session: (id for id in [session.put(Part(), id=1)]))) == ["parts/1"]
