@@ -174,6 +174,7 @@ class AsyncDatabase:
                 if attempt.precedence.id:
                     self._calls.begin_urgently(attempt.precedence.end)
                 has_precedence.reset(token)
+                attempt.end()
             await asyncio.sleep(attempt.pause_ms / 1_000)
         raise AssertionError("the last try returns or raises")
 

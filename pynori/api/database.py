@@ -437,6 +437,7 @@ class Database(Closing):
                     return result
             finally:
                 attempt.precedence.end()
+                attempt.end()
             sleep(attempt.pause_ms)
         raise AssertionError("the last try returns or raises")
 

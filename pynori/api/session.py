@@ -109,6 +109,7 @@ class Session:
         self._precedence = precedence  # of a transaction, whose attempts share it
         # For a transaction: the change vector at each document's first read, or "" if it did not exist.
         self._first_read: dict[str, str] = {}
+        self._has_ended = False  # It belongs to an attempt of a transaction, and that is over.
 
     def __repr__(self) -> str:
         return f"Session({len(self._tracked)} objects, {self.requests} requests)"
@@ -442,11 +443,16 @@ class Session:
 
     # ---- writes
 
+    def _refuse_if_ended(self) -> None:
+        if self._has_ended:
+            raise InvalidArgument("the transaction of this session has ended. Write inside its function.")
+
     def put(self, value: Any, *, id: Key | None = None, collection: Kind | None = None) -> str:
         """Add an object to be stored by `save`, and return its id.
 
         An existing document with that id is replaced. A dict needs `collection`, or an id such as `"users/1"`.
         """
+        self._refuse_if_ended()
         already_tracked = self._tracked_of(value)
         if already_tracked is not None:
             if id is not None and folded(already_tracked.id) not in map(folded, already_tracked.collection.ids_for(id)):
@@ -524,6 +530,7 @@ class Session:
 
     def _change(self, collection: Documents[Any], key: Key, update: Update) -> None:
         """Apply an update to the session's object for a key, or defer it if the session has none."""
+        self._refuse_if_ended()
         ids = collection.ids_for(key)
         tracked_ids = [id for id in ids if folded(id) in self._tracked]
         if (value := self._object_among(collection, tracked_ids)) is not None:
@@ -536,6 +543,7 @@ class Session:
 
     def delete(self, what: object) -> None:
         """Mark an object of this session, or the document with a full id, to be deleted by `save`."""
+        self._refuse_if_ended()
         tracked = self._tracked.get(folded(what)) if isinstance(what, str) else self._required(what)
         if tracked is None:
             self._deferred.discard(str(what))
@@ -584,6 +592,7 @@ class Session:
         Raises:
             ConcurrencyError: A document that the session loaded and now writes was changed by someone else.
         """
+        self._refuse_if_ended()
         for _, event in list(self._deleted.values()):
             _call(self.hooks.before_delete, event)
         if self.hooks.before_store:
@@ -660,6 +669,9 @@ class _Scope:
             hook(event)
         where = None if event.text == text else parse(event.text).where
         return () if where is None else conditions_of(documents, [format_expression(where)], event.parameters)
+
+    def refuse_if_ended(self) -> None:
+        self._session._refuse_if_ended()
 
     def track(self, documents: Documents[Any], stored: Stored) -> Any:
         return self._session._found(documents, stored, is_match=True)

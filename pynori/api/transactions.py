@@ -147,6 +147,10 @@ class Attempt:
             return False
         return True
 
+    def end(self) -> None:
+        """Make the session refuse further writes."""
+        self.session._has_ended = True
+
     def _confirm_expiries(self, commits: bool) -> None:
         """Have the database delete what the attempt has taken for expired. Raise ConcurrencyError if it keeps any.
 

@@ -167,3 +167,20 @@ def test_a_generator_function_is_not_silently_skipped(memory):
     with pytest.raises(InvalidArgument, match="generator"):
         memory.transaction(generate)
     assert list(memory.transaction(lambda session: (id for id in [session.put(Part(), id=1)]))) == ["parts/1"]
+
+
+def test_a_finished_transaction_reports_no_write_that_is_never_stored(memory):
+    id = memory.collection(Part).put(Part())
+    session, selection = memory.transaction(lambda session: (session, session.where(Part)))
+    for write in (
+        lambda: selection.claim(stock=1),
+        lambda: selection.update(stock=1),
+        selection.delete,
+        lambda: session.put(Part()),
+        lambda: session.increment(Part, id, stock=1),
+        lambda: session.delete(id),
+        session.save,
+    ):
+        with pytest.raises(InvalidArgument, match="has ended"):
+            write()
+    assert list(selection) == [Part()]
