@@ -41,6 +41,7 @@ from pynori.api.records import Stored, metadata_of
 from pynori.api.results import Answer, Results, fresh_answer, read_answer, received
 from pynori.api.session_commits import SessionCommits
 from pynori.api.tracking import Differences, Tracked, replace_state
+from pynori.api.undo_log import UndoLog
 from pynori.errors import ConcurrencyError, InvalidArgument, LimitExceeded, PynoriError
 from pynori.runtime.scheduling.threads import sleep
 
@@ -109,6 +110,7 @@ class Session:
         self._precedence = precedence  # of a transaction, whose attempts share it
         # For a transaction: the change vector at each document's first read, or "" if it did not exist.
         self._first_read: dict[str, str] = {}
+        self._undo_log = UndoLog()
         self._has_ended = False  # It belongs to an attempt of a transaction, and that is over.
 
     def __repr__(self) -> str:
@@ -217,7 +219,8 @@ class Session:
         self._note({folded(tracked.id): stored})
         if stored is None or not collection.holds(stored):
             raise collection.missing(tracked.id)
-        replace_state(value, collection.model.read(stored))
+        with self._undo_log.record(value):
+            replace_state(value, collection.model.read(stored))
         self._deleted.pop(folded(stored.id), None)
         self._track(Tracked(stored.id, value, collection, stored))
         return value
@@ -463,7 +466,10 @@ class Session:
         is_generated = whole_id.endswith("/")
         if is_generated:
             whole_id = self._database.backend.new_id(whole_id, self)
-        documents.model.note_id(value, {}, whole_id)
+        if self._guards_reads:
+            self._undo_log.watch(value)
+        with self._undo_log.record(value):
+            documents.model.note_id(value, {}, whole_id)
         key = folded(whole_id)
         self._deferred.discard(key)
         if (earlier := self._tracked.get(key)) is not None:
@@ -534,7 +540,8 @@ class Session:
         ids = collection.ids_for(key)
         tracked_ids = [id for id in ids if folded(id) in self._tracked]
         if (value := self._object_among(collection, tracked_ids)) is not None:
-            update(self._required(value))
+            with self._undo_log.record(value):
+                update(self._required(value))
             return
         id = collection.existing_id(key, is_for_write=True)
         if folded(id) in self._deleted or folded(id) in self._tracked:
@@ -629,6 +636,7 @@ class Session:
         deletes = [command for command, _ in self._deleted.values()]
         puts = [tracked.command() for tracked in changed]
         results = commits.commit([*deletes, *puts], self._first_read)
+        self._undo_log.clear()
         self._first_read = {}
         self._known |= dict.fromkeys(self._deleted)
         self._deleted.clear()
@@ -715,7 +723,8 @@ class _Scope:
         for entry in tracked:  # first, so that a failure changes none of them
             entry.check(assignments)
         for entry in tracked:
-            entry.assign(assignments)
+            with self._session._undo_log.record(entry.value):
+                entry.assign(assignments)
 
     def delete(self, record: object) -> None:
         self._session.delete(record)

@@ -27,7 +27,17 @@ from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.api.precedence import Precedence
 from pynori.api.query_guards import ALL_DOCUMENTS, QueryGuards
 from pynori.api.session import Session
-from pynori.errors import ConcurrencyError, DocumentDoesNotExist, DocumentDoesNotFit, DuplicateValue, PynoriError
+from pynori.errors import (
+    ConcurrencyError,
+    Conflict,
+    DocumentDoesNotExist,
+    DocumentDoesNotFit,
+    DuplicateValue,
+    Forbidden,
+    InvalidArgument,
+    PynoriError,
+    SchemaViolation,
+)
 from pynori.runtime.time.clock import SystemClock
 
 T = TypeVar("T")
@@ -35,6 +45,8 @@ ATTEMPTS_IN_REAL_TIME = 3  # The later ones all judge expiry by one time (`expir
 # A transaction gives up after this many own conflicts, because each attempt repeats the write that causes them.
 OWN_CONFLICTS_MAX = 10
 OWN_WRITES_EXAMINED_MAX = 16  # each may take a request
+# After any other error, such as a timeout, a commit may be stored.
+_REFUSALS = (Conflict, DocumentDoesNotExist, DocumentDoesNotFit, Forbidden, InvalidArgument, SchemaViolation)
 _now_ms = SystemClock().monotonic_ms
 
 
@@ -69,6 +81,7 @@ class Attempt:
         self.next_time = expiries.now  # by which the next attempt judges expiry, or None for the client's clock
         self._database = database
         self._number = number
+        self._may_be_stored = False  # Its save has begun, and has not been refused.
         self._earlier_own_conflicts = own_conflicts
         self._running = Running(database, self.session._first_read, queries, precedence, expiries)
 
@@ -136,7 +149,7 @@ class Attempt:
         self.session._make_room_for_writes(self._running.outside_ids)
         try:
             self._confirm_expiries(commits=True)
-            _call_within((), self.session.save)  # a transaction within another one is independent of it
+            self._save()
         except ConcurrencyError as conflict:
             if self._gives_up(conflict):
                 raise
@@ -147,9 +160,19 @@ class Attempt:
             return False
         return True
 
+    def _save(self) -> None:
+        self._may_be_stored = True
+        try:
+            _call_within((), self.session.save)  # a transaction within another one is independent of it
+        except _REFUSALS:
+            self._may_be_stored = False
+            raise
+
     def end(self) -> None:
-        """Make the session refuse further writes."""
+        """Make the session refuse further writes. If nothing is stored, undo its changes to the caller's objects."""
         self.session._has_ended = True
+        if not self._may_be_stored:
+            self.session._undo_log.undo()
 
     def _confirm_expiries(self, commits: bool) -> None:
         """Have the database delete what the attempt has taken for expired. Raise ConcurrencyError if it keeps any.

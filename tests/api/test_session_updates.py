@@ -184,3 +184,39 @@ def test_a_finished_transaction_reports_no_write_that_is_never_stored(memory):
         with pytest.raises(InvalidArgument, match="has ended"):
             write()
     assert list(selection) == [Part()]
+
+
+@dataclass
+class Sale:
+    count: int = 0
+    id: str | None = None
+
+
+def test_a_retry_does_not_increment_an_outer_object_twice_or_keep_its_id(db):
+    sale = Sale()
+    ids = []
+
+    def function(session):
+        assert sale == Sale()
+        session.get(Part, 1)
+        ids.append(session.put(sale))
+        session.increment(Sale, sale.id, count=5)
+        if len(ids) == 1:
+            db.transaction(lambda rival: (rival.put(Part(), id=1), rival.put(Sale(99, sale.id))))
+
+    db.transaction(function)
+    assert db.collection(Sale).get_many(ids) == [Sale(99, ids[0]), Sale(5, ids[1])]
+    assert sale == Sale(5, ids[1])
+
+
+def test_a_failed_transaction_leaves_no_update_in_an_outer_dict(memory):
+    sale = {"buyer": {"name": "ada"}}
+
+    def function(session):
+        session.update("Sales", session.put(sale, collection="Sales"), {"buyer.name": "bob", "paid": True})
+        sale["own"] = 1
+        raise KeyError
+
+    with pytest.raises(KeyError):
+        memory.transaction(function)
+    assert sale == {"buyer": {"name": "ada"}, "own": 1}
