@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import timedelta
 from decimal import Decimal
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from pynori import limits
@@ -363,7 +363,7 @@ class Collection(Generic[T]):
         upsert = Upsert(self.documents, rules[0], value, members)
         if key is None:
             return upsert.run(lambda: self._put(value, members, prefix, None, None, new_id))
-        return upsert.run(lambda: self._put_by_key(value, members, key, upsert.expected_under(key)))
+        return upsert.run(lambda: upsert.put_under(key, partial(self._put_by_key, value, members, key)))
 
     def duplicates(self) -> list[Duplicates]:
         """Return the groups of documents that share a unique value, such as those from before the declaration.

@@ -88,28 +88,30 @@ class Upsert:
         lock_name = f"{self._documents.name} by {self._fields}"
         return self._database.backend.retried(lock_name, partial(self._attempt, put_alone))
 
-    def expected_under(self, key: Key) -> str | None:
-        """Return the change vector that a put under the object's own key has to expect.
+    def put_under(self, key: Key, put: Callable[[str | None], str]) -> str:
+        """Write the value under its own key, and return the id. `put` does so with an expected change vector.
 
-        Raises AlreadyExists if that put would replace a document with another value.
+        Raises AlreadyExists if that would replace a document with another value.
         """
         documents = self._documents
         ids = documents.ids_for(key)
         if not is_possible_id(ids[0]):  # The put has the error for it.
-            return ""
+            return put("")
         try:
             id = ids[0] if len(ids) == 1 else documents.place_of(key)[0]
             stored = self._database.backend.read_latest(id)
         except DocumentConflict:  # The put resolves it.
-            return None
+            return put(None)
         if stored is None or documents.sweep(stored):
-            return ""
+            return put("")
         # The put itself refuses a document of another collection.
         if not documents.is_in_collection(stored) or self._has_value(stored):
-            return stored.change_vector
+            return self._replace(id, {id: stored.change_vector}, {})
         # This names an owner that has the value by default, which the rule's index would not find.
-        put = Command(id, documents.body_for(self._value, dict(self._members), id))
-        self._database.check_defaults(Transaction([put]), QueryGuards(self._database.backend, self._database.options))
+        command = Command(id, documents.body_for(self._value, dict(self._members), id))
+        self._database.check_defaults(
+            Transaction([command]), QueryGuards(self._database.backend, self._database.options)
+        )
         raise AlreadyExists(
             f"document '{stored.id}' already exists with another value of {', '.join(self._fields)}. "
             "Upsert an object without that id to create a document, or use put() to replace this one."
@@ -158,13 +160,17 @@ class Upsert:
         return self._replace(id, version, owner_members)
 
     def _find_owner(self) -> Stored | None:
+        """Return the owner by the index of the rule. Raises DuplicateValue if there are several."""
         if value_of(self._rule, self._members) is None:
             return None
         query = self._rule.owners_query([list(map(msgspec.Raw, texts_of(self._rule, self._members)))])
         body = msgspec.json.encode({**query, **queries.waiting(self._database.backend.timeout_ms)})
         candidates = map(ReceivedDocument.of, read_answer(self._database.backend.ask_latest(Query(body))).results)
         owners = (stored for stored in candidates if are_alike(self._rule, members_of(stored.json), self._members))
-        return next((stored for stored in owners if self._documents.holds(stored, is_for_write=True)), None)
+        live = [stored for stored in owners if self._documents.holds(stored, is_for_write=True)]
+        if len(live) > 1:
+            raise DuplicateValue.of(self._rule.name, self._fields, texts_of(self._rule, self._members), live[0].id)
+        return live[0] if live else None
 
     def _replace(self, id: str, version: dict[str, str], theirs: Members) -> str:
         """Write the value over the owner, whose members are `theirs`, if that still has the given version."""
