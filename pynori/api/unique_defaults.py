@@ -130,7 +130,8 @@ class DefaultsCheck:
             AllOf([self._condition_for(name, paths[name], [columns[name][position]]) for name in varying])
             for position in range(len(wanted))
         ]
-        return AllOf([*(test for name, test in tests.items() if name not in varying), AnyOf(combinations)])
+        # The tests of single fields still narrow the query if the combinations are too long for RQL.
+        return AllOf([*tests.values(), AnyOf(combinations)])
 
     def _condition_for(self, name: str, path: FieldPath, values: Sequence[Any]) -> Condition:
         distinct = list({self._text_of(name, value): value for value in values}.values())
