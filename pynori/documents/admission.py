@@ -370,6 +370,18 @@ class WriteAdmission:
         return self._writer.open_gate()
 
     @with_our_errors
+    def remove_gate(self) -> None:
+        self._writer.remove_gate()
+
+    @with_our_errors
+    def submit_alone(self, batch: Batch, ticket: int) -> asyncio.Future[list[CommandResult]]:
+        """Submit a validated batch that becomes an offer of its own. It waits for no lock and no precedence."""
+        self.check_writable()
+        future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
+        self._writer.submit_alone(batch, future, self._dispatcher, ticket)
+        return future
+
+    @with_our_errors
     def submit_agreed(self, batch: Batch, number: int, etag_floor: int) -> asyncio.Future[Applied]:
         """Write a commit on which the members have agreed. It waits for no lock and no precedence."""
         future: asyncio.Future[Applied] = self._loop.create_future()

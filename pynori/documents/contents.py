@@ -14,7 +14,7 @@ import asyncio
 import base64
 import hashlib
 import struct
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager, closing, contextmanager
 from typing import IO, NamedTuple, Protocol
@@ -92,6 +92,8 @@ class ContentDatabase(Protocol):
 
     @property
     def admission(self) -> Room: ...
+    @property
+    def last_etag(self) -> int: ...
     def temporary_file(self, memory_bytes_max: int) -> IO[bytes]: ...
     def snapshot(self) -> DocumentSnapshot: ...
     def checkpoint(self) -> None: ...
@@ -106,12 +108,27 @@ class Contents:
         self.database = database
         self._held = Counter[bytes]()
         self._pauses = 0
+        self._is_swept_here = True
+        self._swept_etags: deque[int] | None = None  # the last etags at recent sweeps, if other instances share them
         self._dropping = asyncio.Lock()  # Held while a deletion is being planned and written.
         self._tasks = Tasks()
         self._tasks.start(f"contents of {database.name}", self._run())
 
     async def stop(self) -> None:
         await self._tasks.cancel()
+
+    def share(self, is_swept_here: bool) -> None:
+        """Note that other instances share these contents. Their holds are not known, so sweeps leave them time."""
+        self._is_swept_here = is_swept_here
+        if self._swept_etags is None:
+            self._swept_etags = deque([0], maxlen=limits.STRONG_CONTENT_KEPT_MS // limits.CONTENT_SWEEP_INTERVAL_MS)
+
+    def unshare(self) -> None:
+        self._is_swept_here = True
+        self._swept_etags = None
+
+    def _is_droppable(self, digest: bytes, unused_since_etag: int) -> bool:
+        return digest not in self._held and (self._swept_etags is None or unused_since_etag <= self._swept_etags[0])
 
     @contextmanager
     def held(self, contents: Iterable[Content]) -> Iterator[None]:
@@ -163,12 +180,14 @@ class Contents:
 
     async def sweep(self) -> None:
         """Drop all contents that are neither used nor held, in steps between which other writes pass."""
-        while True:
+        if self._swept_etags is not None:
+            self._swept_etags.append(self.database.last_etag)
+        while self._is_swept_here:
             async with self._dropping:
                 with closing(self.database.snapshot()) as snapshot:
                     notes = snapshot.extensions(Kind.NOTE, UNUSED, count=len(self._held) + limits.CONTENT_DROPS_STEP)
                 batch = Batch()
-                droppable = [note for note in notes if note.name not in self._held]
+                droppable = [note for note in notes if self._is_droppable(note.name, note.etag)]
                 for note in droppable[: limits.CONTENT_DROPS_STEP]:
                     batch.extend(Kind.CONTENT, note.name.hex(), note.name, grows=False)
                 if self._pauses or not len(batch):

@@ -275,6 +275,11 @@ class Host:
         leaders = [node.hint(shard).leader for shard in range(len(self.engine.groups))]
         return [leader if node.is_up(leader) else 0 for leader in leaders]
 
+    def leader_of(self, shard: int) -> int:
+        """Return the id of one shard's leader, or 0 if no live leader is known."""
+        leader = self._node.hint(shard).leader
+        return leader if self._node.is_up(leader) else 0
+
     def status(self) -> list[ShardStatus]:
         """Return the status of each replica on this node that has been used."""
         node, control = self._node, self._control

@@ -19,8 +19,8 @@ _FRAME = 1
 
 
 class Links(Channels):
-    def __init__(self, hello: Callable[[], dict[str, Any]], tls: ClientTls | None) -> None:
-        super().__init__(OPERATION)
+    def __init__(self, hello: Callable[[], dict[str, Any]], tls: ClientTls | None, operation: str = OPERATION) -> None:
+        super().__init__(operation)
         self.introduce(hello)
         self.tls, self.on_change = tls, self._changed
         self._host: Host | None = None

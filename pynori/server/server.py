@@ -49,7 +49,7 @@ from pynori.server.monitor import relay
 from pynori.server.monitor.service import Monitor
 from pynori.server.parts.tenants.part import Tenants
 from pynori.server.parts.tenants.settings import default_limits
-from pynori.server.process.data_directory import AUDIT, SHARDS, DataDirectory
+from pynori.server.process.data_directory import AUDIT, SHARDS, STRONG_LOGS, DataDirectory
 from pynori.server.process.log_configuration import LogConfiguration
 from pynori.server.process.pressure import PressureWatch
 from pynori.server.security.audit import AuditLog
@@ -68,6 +68,8 @@ from pynori.server.services.subscriptions import SubscriptionService
 from pynori.server.services.supervision import Supervision
 from pynori.server.sharding import network as shard_network
 from pynori.server.sharding.service import ShardingService
+from pynori.server.strong import hosting as strong_hosting
+from pynori.server.strong.service import StrongService
 from pynori.server.tasks.cdc_slots import CdcSlots
 from pynori.vectors.embedder import Embedder
 from pynori.vectors.service import EmbeddingService
@@ -86,6 +88,7 @@ class Server:
     state: ClusterState
     databases: Databases
     sharding: ShardingService
+    strong: StrongService
     operations: Operations
     imports: Imports
     backups: Backups
@@ -139,6 +142,7 @@ class Server:
         self.scripts = Scripts()
         self.databases = self._make_databases(ring, on_demand)
         self.sharding = ShardingService(self.databases, state, clock, rand)
+        self._add_strong_service(ring)
         if tls is not None:
             self._secure(tls)
         self.nodes = Nodes(state, self.databases.keys.admit, self.databases.removal.vacate, self.renewal)
@@ -200,9 +204,11 @@ class Server:
     def _shards_in_doubt(self) -> list[int]:
         return [] if self.kv is None else self.kv.shards_in_doubt()
 
-    def _reconnect_key_value_service(self) -> None:
+    def _reconnect_raft_groups(self) -> None:
         if self.kv is not None:
             self.kv.reconnect()
+        if self.strong.hosting is not None:
+            self.strong.hosting.links.open_anew()
 
     def _channels(self) -> dict[str, Callable[..., Any]]:
         """Return what accepts each kind of channel that another node may open."""
@@ -216,6 +222,7 @@ class Server:
             identity.OPERATION: self.addresses.accept,
             copy_reports.OPERATION: self.databases.removal.reports.accept,
             shard_network.OPERATION: self.sharding.network.accept,
+            strong_hosting.OPERATION: self.strong.accept,
             keys.OPERATION: self.databases.keys.accept,
             relay.OPERATION: self.relay.accept,
         }
@@ -234,6 +241,7 @@ class Server:
             SubscriptionService(self.databases, self.state),
             EtlService(self.databases, self.state),
             self.sharding,
+            self.strong,
             self.cdc_slots,
             self.scrubber,
             self.backups,
@@ -272,6 +280,12 @@ class Server:
         self.state.records.register_creation_check(self.claim.refuse_own_cluster)
         self.cluster = ClusterService(self.state, self.settings.compare_exchange_expiry_seconds, self.claim)
 
+    def _add_strong_service(self, ring: KeyRing | None) -> None:
+        folder = None if self.data_directory is None else self.data_directory.path / STRONG_LOGS
+        key = None if ring is None else ring.system
+        self.strong = StrongService(self.state, self.settings, self.clock, self.rand, folder, key)
+        self.databases.register_strong_node(self.strong)
+
     def _add_monitor(self, ring: KeyRing | None) -> None:
         folder = None if self.data_directory is None else self.data_directory.path
         self.monitor = Monitor(
@@ -293,9 +307,7 @@ class Server:
         from pynori.server.security.renewal import Renewal
 
         self.state.secure_with(tls.client)
-        self.renewal = Renewal(
-            tls, self.state, self.settings, self.clock, self.tasks, self._reconnect_key_value_service
-        )
+        self.renewal = Renewal(tls, self.state, self.settings, self.clock, self.tasks, self._reconnect_raft_groups)
         self.certificate_health = CertificateHealth(tls, self.renewal, self.settings, self.clock)
 
     def _add_key_value_service(self, ring: KeyRing | None) -> None:
@@ -381,6 +393,7 @@ class Server:
         self.state.announced(self.url)
         self.nodes.announced()
         self.sharding.announced()
+        self.strong.announced()
         if self.data_directory is not None:
             self.data_directory.write_run_file(
                 {"pid": os.getpid(), "url": self.url, "tcp_url": tcp_url, "version": pynori.__version__}
@@ -391,6 +404,7 @@ class Server:
 
         Call this when the listeners have been drained, and the channels to other nodes are still open.
         """
+        await self.strong.hand_over(grace_s)
         await self.sharding.drain(grace_s)
         await send_last_writes(self.databases.open_databases(), self.state, grace_s)
         await self.sharding.network.dismiss_callers()
@@ -408,6 +422,7 @@ class Server:
         try:
             await self.databases.close_all()
             await self.sharding.close()
+            await self.strong.close()
             self.query_threads.close()
             await self.state.close()
         except EngineError as error:

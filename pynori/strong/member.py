@@ -1,77 +1,145 @@
-"""Connects the writer of one instance to the agreed sequence: it decides offers, and hands over the others' commits.
-
-The writer itself ignores an agreed commit that it has, and refuses one after a gap (`writer/gate.pyx`). So what is
-counted here only saves work. While the writer waits for a verdict it writes nothing, so no verdict may wait for a
-write.
-"""
+"""Connects the writer of one instance to the agreed sequence: it gives each offer its verdict."""
 
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from itertools import count
 from typing import Final
 
-import msgspec
-from pynori_core.documents import Applied, Batch, add_frame
+from pynori_core.documents import Batch, CommandResult
 from pynori_core.writer import STRONG_POSITION, Offer
 
-from pynori.documents.database import Database
-from pynori.documents.receipts import add_arrived
-from pynori.errors import OutcomeNotKnown, PynoriError, with_our_errors
+from pynori.documents.database import Database, barrier_batch
+from pynori.errors import OutcomeNotKnown, Overloaded, PynoriError, Unavailable
+from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
-from pynori.strong.sequence import CommitSequence
+from pynori.strong.commits import encode_offer
+from pynori.strong.follower import Follower
+from pynori.strong.host import Decision, MemberHost
+from pynori.strong.messages import ClaimTurn, End, Entry, Head, Pending
+from pynori.strong.sequence import PART_SIZE_BYTES, CommitSequence
+from pynori.strong.turns import Turns, patience_ms
 
-_UNWRITTEN_MAX: Final = 64  # commits that wait for the writer, beyond which new ones are left for a later catch-up
+EPOCH_POSITION: Final = "strong epoch"  # the position that names the sequence of which the files are a prefix
 
 
-class Commit(msgspec.Struct, array_like=True):
-    """An offer as the other members get it. `author` is the id of the instance that has executed it."""
+@dataclass(slots=True)
+class _Terms:
+    """What the entry of a batch that is offered alone has beside its changes."""
 
-    author: str
-    last_etag: int
-    vector: str
-    frame: bytes
-    receipts: bytes
+    condition: bytes = b""
+    record_index: int = 0
+    decision: Decision | None = None
+
+
+def adoption_batch(epoch: int) -> Batch:
+    """Return the batch that declares the present files to be the start of a sequence."""
+    batch = Batch()
+    batch.set_position(EPOCH_POSITION, epoch)
+    batch.set_position(STRONG_POSITION, 0)
+    return batch
 
 
 class Member:
-    """One instance of a strong database. It belongs to the database's event loop."""
+    """One instance of a strong database. It belongs to the database's event loop.
 
-    def __init__(self, database: Database, sequence: CommitSequence) -> None:
+    From its creation on, the writer commits nothing that the members have not agreed on.
+    """
+
+    def __init__(self, database: Database, sequence: CommitSequence, host: MemberHost) -> None:
+        self.sequence = sequence
+        self.follower = Follower(database, sequence, host, database.position(EPOCH_POSITION) == sequence.epoch)
         self._database = database
-        self._sequence = sequence
+        self._host = host
         self._loop = asyncio.get_running_loop()
         self._tasks = Tasks()
-        self._unwritten: deque[tuple[int, asyncio.Future[Applied]]] = deque()  # by number
-        self._offered_commit = b""
-        self._has_failed_write = False
+        self._turns = Turns(database.id)
+        self._tickets = count(1)
+        self._terms: dict[int, _Terms] = {}  # by ticket
+        self._offered: Entry | None = None  # while its verdict is awaited
+        self._confirmed_number: int | None = None  # the last number at some time since the present batches came
         self._gate = database.admission.open_gate()
         self._loop.add_reader(self._gate.fileno(), self._take_offer)
-        sequence.listen(self._follow)
+        sequence.listen(self)
 
     async def close(self) -> None:
         """Fail the writes that wait, and all later ones."""
-        self._sequence.unlisten()
+        self.sequence.unlisten()
         self._loop.remove_reader(self._gate.fileno())
         self._gate.close()
         await self._tasks.cancel()
+        await self.follower.close()
 
     @property
     def position(self) -> int:
         """The number of the last commit that readers see."""
-        return self._database.position(STRONG_POSITION)
+        return self.follower.position
 
-    async def read_barrier(self) -> None:
-        """Return when readers see every commit that was agreed before this call."""
-        last_number = await self._catch_up()
-        while self.position < last_number:
-            if self._unwritten:
-                _, written = self._unwritten[0]
-                await asyncio.wait([written])
-                written.result()
-            else:
-                await self._catch_up()
+    def read_barrier(self) -> asyncio.Future[None]:
+        """Return a future that ends when readers see every commit that was agreed before this call."""
+        return self.follower.read_barrier()
+
+    async def adopt_files(self) -> None:
+        """Make the present files the start of the sequence. All instances that do so must have the same content."""
+        await self._database.submit_here(adoption_batch(self.sequence.epoch), is_accepted=True)
+        self.follower.needs_copy = False
+
+    async def publish_record(self, record_index: int) -> None:
+        """Make all later reads and writes, on any member, follow the database's record of this raft index."""
+        await self._write_alone(barrier_batch(), _Terms(record_index=record_index))
+
+    async def write_if(self, batch: Batch, condition: bytes) -> tuple[Decision, list[CommandResult]]:
+        """Write a validated batch if `MemberHost.decide` finds that a condition holds. No commit comes between them.
+
+        The condition is not decided for a batch that is refused. If it does not hold, there are no results.
+        """
+        terms = _Terms(condition)
+        try:
+            results = await self._write_alone(batch, terms)
+        except Overloaded:
+            if terms.decision is None or terms.decision.holds:
+                raise
+            results = []
+        assert terms.decision is not None
+        return terms.decision, results
+
+    async def _write_alone(self, batch: Batch, terms: _Terms) -> list[CommandResult]:
+        ticket = next(self._tickets)
+        self._terms[ticket] = terms
+        try:
+            return await self._database.admission.submit_alone(batch, ticket)
+        finally:
+            del self._terms[ticket]
+
+    async def end_sequence(self) -> None:
+        """Make the sequence refuse all further commits, and write those that it has."""
+        while not (await self.follower.catch_up()).is_ended:
+            await self.sequence.apply(End(self.sequence.epoch, drops=False))
+
+    # ---- what this node's replica applies
+
+    def note_commit(self, number: int, entry: Entry) -> None:
+        self._turns.note_commit(entry.author)
+        self.follower.known_number = max(self.follower.known_number, number)
+        if self._offered is not None and entry.author == self._offered.author:
+            self.follower.own_number = number  # If it is an earlier offer, the rejection of this one corrects that.
+            return
+        with suppress(PynoriError):  # The database has failed, or is closing.
+            self.follower.take_commit(number, entry)
+
+    def note_claim(self, claim: ClaimTurn) -> None:
+        self._turns.note_claim(claim)
+
+    def note_head(self, head: Head, is_pending: bool) -> None:
+        with suppress(PynoriError):
+            position = self.position
+            if is_pending or head.last_number > position:
+                self.follower.catch_up_soon()
+            if not self.follower.needs_copy:
+                self._host.note_head(head, position)
 
     # ---- offers
 
@@ -81,66 +149,82 @@ class Member:
 
     async def _decide(self, offer: Offer) -> None:
         """Give exactly one verdict, also after a bug or a cancellation."""
+        self.follower.own_number = 0  # The writer has finished all that it has executed before.
+        if not offer.loss_count:
+            self._confirmed_number = None
         try:
-            is_accepted = await self._ask_members(offer)
+            self.follower.check_files()
+            is_accepted = await (self._append(offer) if offer.has_changes else self._confirm(offer))
+        except OutcomeNotKnown as error:
+            self._gate.fail(True, f"the write may or may not be stored: {error.message}")
+            return
         except PynoriError as error:
-            self._gate.fail(may_be_agreed=isinstance(error, OutcomeNotKnown))
+            self._gate.fail(False, f"nothing was written: {error.message}")
             return
         except BaseException:
-            self._gate.fail(may_be_agreed=True)
+            self._gate.fail(True, "the write may or may not be stored")
             raise
         if is_accepted:
             self._gate.accept()
-        elif self._has_failed_write:  # Another attempt would be just as outdated.
-            self._gate.fail(may_be_agreed=False)
+        elif offer.loss_count and (failure := self.follower.write_failure) is not None:
+            self._gate.fail(False, f"nothing was written, because this node cannot catch up: {failure}")
         else:
             self._gate.retry()
 
-    async def _ask_members(self, offer: Offer) -> bool:
-        """Return whether an offer is accepted. If not, the writer has been given commits that it lacked."""
-        if not offer.has_changes:
-            return await self._catch_up() == offer.position
-        commit = Commit(self._database.id, offer.last_etag, offer.vector, offer.frame, offer.receipts)
-        self._offered_commit = msgspec.msgpack.encode(commit)
-        if await self._sequence.append(offer.position, self._offered_commit):
+    async def _confirm(self, offer: Offer) -> bool:
+        """Return whether batches that change nothing have seen every commit that was agreed before they came."""
+        if self._confirmed_number is None or offer.position < self._confirmed_number:
+            await self._fetch()
+        assert self._confirmed_number is not None
+        return offer.position >= self._confirmed_number
+
+    async def _fetch(self) -> None:
+        try:
+            page = await self.follower.fetch()
+        except OutcomeNotKnown as error:  # of another member's pending commit
+            raise Unavailable(error.message) from error
+        self.follower.refuse_ended(page)
+        if self._confirmed_number is None:
+            self._confirmed_number = page.last_number
+
+    async def _append(self, offer: Offer) -> bool:
+        """Return whether an offer is the next commit. If not, the writer has been given commits that it lacked."""
+        if offer.position >= self.follower.known_number:
+            await self._turns.give_way(offer.loss_count)
+        if offer.position >= self.follower.known_number and await self._propose(offer):
             return True
-        await self._catch_up()
+        if offer.loss_count and self.follower.last_queued >= self.follower.known_number:
+            claim = ClaimTurn(self.sequence.epoch, self._database.id, offer.loss_count, patience_ms(offer.loss_count))
+            with suppress(OutcomeNotKnown):
+                await self.sequence.apply(claim)
+        await self._fetch()
         return False
 
-    # ---- agreed commits
+    async def _propose(self, offer: Offer) -> bool:
+        terms = self._terms.get(offer.ticket) if offer.ticket else _Terms()
+        if terms is None:
+            raise Unavailable("its caller has gone")
+        is_large = len(offer.frame) + len(offer.effects) > PART_SIZE_BYTES
+        body = await gil.run(is_large, partial(encode_offer, offer, self._database.options.key))
+        self._offered = Entry(self._database.id, body, record_index=terms.record_index)
+        is_agreed = False
+        try:
+            pending_id = await self.sequence.append(offer.position, self._offered, terms.condition)
+            if pending_id and terms.condition:
+                await self._decide_condition(Pending(pending_id, terms.condition), terms)
+            is_agreed = pending_id != 0
+        finally:
+            self._offered = None
+            self.follower.own_number = offer.position + 1 if is_agreed else 0
+        return is_agreed
 
-    @property
-    def _last_queued(self) -> int:
-        return max(self.position, self._unwritten[-1][0] if self._unwritten else 0)
-
-    def _follow(self, number: int, encoded: bytes) -> None:
-        if encoded != self._offered_commit and len(self._unwritten) < _UNWRITTEN_MAX:
-            with suppress(PynoriError):  # The next read or write catches up, and reports it.
-                self._queue(number, encoded)
-
-    async def _catch_up(self) -> int:
-        """Give the writer a page of the commits that it lacks, and return the number of the sequence's last one."""
-        position = self._last_queued
-        page = await self._sequence.read_after(position)
-        for number, encoded in enumerate(page.commits, position + 1):
-            self._queue(number, encoded)
-        return page.last_number
-
-    @with_our_errors
-    def _queue(self, number: int, encoded: bytes) -> None:
-        """Give the writer a commit, if that is the next one."""
-        if number != self._last_queued + 1:
-            return
-        commit = msgspec.msgpack.decode(encoded, type=Commit)
-        batch = Batch()
-        add_frame(batch, commit.frame, commit.vector)
-        add_arrived(batch, commit.receipts)
-        # An author that has rolled its commit back must not use those etags again, since change vectors name them.
-        etag_floor = commit.last_etag if commit.author == self._database.id else 0
-        written = self._database.admission.submit_agreed(batch, number, etag_floor)
-        self._unwritten.append((number, written))
-        written.add_done_callback(lambda _: self._note_written(number, written))
-
-    def _note_written(self, number: int, written: asyncio.Future[Applied]) -> None:
-        self._unwritten.remove((number, written))
-        self._has_failed_write = written.exception() is not None
+    async def _decide_condition(self, pending: Pending, terms: _Terms) -> None:
+        """Return if a pending commit has become the next one, and raise an error otherwise."""
+        try:
+            terms.decision = await self.follower.resolve(pending)
+        except PynoriError as error:
+            raise OutcomeNotKnown(error.message) from error
+        if terms.decision is None:
+            raise OutcomeNotKnown("other members have decided it")
+        if not terms.decision.holds:
+            raise Unavailable("its condition does not hold")

@@ -1,131 +1,149 @@
-"""The agreed sequence of a database's commits, as the state machine of one Raft group (`pynori/keyvalue/`).
-
-**Invariant:** commit *n* + 1 was executed on top of commit *n*. A command names the commit on which its author has
-executed, and is rejected unless that is still the last one. So it does not matter who leads, or believes that it does.
-"""
+"""The calls on a sequence of commits. They reach its Raft leader from any node, also across an election."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import closing
 from typing import Final
 
 import msgspec
-from pynori_core.keyvalue import COMMAND, GROW, READ, Engine, Group
+from pynori_core.keyvalue import GROW, READ, SHRINK, STALE, Engine
 
-from pynori.errors import PynoriError
-from pynori.keyvalue.node import ENTRY
-from pynori.keyvalue.types import Disk, Scheduler
+from pynori.errors import NoLeader, OutcomeNotKnown, PynoriError, RequestTimeout, Unavailable
 from pynori.limits import MIB
+from pynori.runtime.system.rand import Rand
+from pynori.strong.machine import Listener, SequenceMachine
+from pynori.strong.messages import (
+    REJECTED,
+    AddPart,
+    Append,
+    Command,
+    Entry,
+    Page,
+    Query,
+    ReadAfter,
+    ReadPart,
+    encode,
+)
 
-_NUMBER_SIZE_BYTES: Final = 8
-_PAGE_SIZE_BYTES: Final = MIB  # A page ends with the commit that exceeds this.
-_REJECTED: Final = b"\1"
-Listener = Callable[[int, bytes], object]  # It gets the number and the bytes of each commit that this node appends.
+PART_SIZE_BYTES: Final = MIB
+_PARTS_IN_FLIGHT: Final = 4
+_UPLOAD_ID_SIZE_BYTES: Final = 16
+_decode_page = msgspec.msgpack.Decoder(Page).decode
 
 
-class Page(msgspec.Struct, array_like=True):
-    """The number of the last commit at some time during a read, and the first commits after the reader's position."""
+class Sequences:
+    """The sequences of one node. Calls wait while it has no host, as during its start."""
 
-    last_number: int
-    commits: list[bytes]
+    def __init__(self, rand: Rand, timeout_s: float) -> None:
+        self.machine = SequenceMachine()
+        self.rand = rand
+        self.timeout_s = timeout_s
+        self.obstacle = "this node is starting"  # why there is no host
+        self._engine: Engine | None = None
+        self._has_engine = asyncio.Event()
 
+    def use_engine(self, engine: Engine | None) -> None:
+        self._engine = engine
+        if engine is None:
+            self._has_engine.clear()
+        else:
+            self._has_engine.set()
 
-def _key_of(number: int) -> bytes:
-    return number.to_bytes(_NUMBER_SIZE_BYTES, "big")
+    async def call(self, group_number: int, kind: int, message: Command | Query) -> bytes:
+        """Have a group's leader apply a command or serve a query, and return the outcome."""
+        engine = self._engine or await self._wait_for_engine()
+        future: asyncio.Future[bytes | PynoriError] = asyncio.get_running_loop().create_future()
 
+        def finish(outcome: bytes | PynoriError) -> None:
+            if not future.cancelled():
+                future.set_result(outcome)
 
-class SequenceMachine:
-    """Implements the `Machine` protocol. The store of a group has its commits by number."""
+        engine.submit(group_number, kind, encode(message), finish, bytes, self.timeout_s)
+        outcome = await future
+        if isinstance(outcome, PynoriError):
+            raise outcome
+        return outcome
 
-    def __init__(self) -> None:
-        self.due: dict[int, int] = {}
-        self.listeners: dict[int, Listener] = {}  # by group
-
-    def attach(self, engine: Engine, disk: Disk, loop: Scheduler) -> None:
-        self.engine = engine
-        self._disk = disk
-
-    def _last_number(self, group: Group) -> int:
-        if group.state is None:
-            self.engine.settle()
-            with closing(self._disk.scan(group.store, b"", b"", reverse=True)) as commits:
-                group.state = next((int.from_bytes(key, "big") for key, _, _ in commits), 0)
-        return int(group.state)
-
-    def apply(self, group: Group, index: int, entry: bytes) -> bytes | None:
-        *_, kind = ENTRY.unpack_from(entry)
-        if kind != COMMAND:
-            return None
-        last_number = self._last_number(group)
-        if not entry.startswith(_key_of(last_number), ENTRY.size):
-            return _REJECTED
-        commit = entry[ENTRY.size + _NUMBER_SIZE_BYTES :]
-        self._disk.batch.put(group.store, _key_of(last_number + 1), commit)
-        group.state = last_number + 1
-        if (listener := self.listeners.get(group.shard)) is not None:
-            listener(last_number + 1, commit)
-        return None
-
-    def query(self, group: Group, query: bytes, now: int, is_stale: bool) -> bytes:
-        position = int.from_bytes(query, "big")
-        last_number = self._last_number(group)
-        commits = self._commits_after(group, position) if position < last_number else []
-        return msgspec.msgpack.encode(Page(last_number, commits))
-
-    def _commits_after(self, group: Group, position: int) -> list[bytes]:
-        commits = []
-        size_bytes = 0
-        self.engine.settle()
-        with closing(self._disk.scan(group.store, _key_of(position + 1), b"")) as stored:
-            for _, commit, _ in stored:
-                commits.append(commit)
-                size_bytes += len(commit)
-                if size_bytes > _PAGE_SIZE_BYTES:
-                    break
-        return commits
-
-    def sweep(self, is_closing: bool) -> None:
-        """Do nothing, since a query leaves nothing behind."""
+    async def _wait_for_engine(self) -> Engine:
+        try:
+            async with asyncio.timeout(self.timeout_s):
+                while self._engine is None:
+                    await self._has_engine.wait()
+        except TimeoutError:
+            raise Unavailable(f"the logs of the strong databases are not open: {self.obstacle}") from None
+        return self._engine
 
 
 class CommitSequence:
-    """The calls on the sequence of one database. They reach its leader from any node, also across an election."""
+    """The sequence of one database. `explain_silence` says why no majority responds, for the message of an error."""
 
-    def __init__(self, machine: SequenceMachine, group_number: int, timeout_s: float) -> None:
-        self._machine = machine
+    def __init__(self, sequences: Sequences, group_number: int, epoch: int, explain_silence: Callable[[], str]) -> None:
+        self.epoch = epoch
+        self.timeout_s = sequences.timeout_s
+        self._sequences = sequences
         self._group_number = group_number
-        self._timeout_s = timeout_s
+        self._explain_silence = explain_silence
 
     def listen(self, listener: Listener) -> None:
-        """Report the commits that this node appends, which leaves out those in a snapshot. It must not raise."""
-        self._machine.listeners[self._group_number] = listener
+        self._sequences.machine.listeners[self._group_number, self.epoch] = listener
 
     def unlisten(self) -> None:
-        self._machine.listeners.pop(self._group_number, None)
+        self._sequences.machine.listeners.pop((self._group_number, self.epoch), None)
 
-    async def append(self, position: int, commit: bytes) -> bool:
-        """Append a commit if `position` is the last number, and return whether it was.
+    async def append(self, position: int, entry: Entry, condition: bytes = b"") -> int:
+        """Append a commit if `position` is the last number. Return 0 if not, and else the id that it has while pending.
 
         After OutcomeNotKnown it may be appended, even later. After any other error it is not.
         """
-        return await self._call(GROW, _key_of(position) + commit) != _REJECTED
+        kind = GROW if len(entry.body) > PART_SIZE_BYTES else SHRINK  # A small one may be a deletion.
+        stored = await self._upload(position, entry) if kind == GROW else entry
+        if stored is None:
+            return 0
+        outcome = await self._call(kind, Append(self.epoch, position, stored, condition))
+        return 0 if outcome == REJECTED else int.from_bytes(outcome[-8:], "little")
+
+    async def _upload(self, position: int, entry: Entry) -> Entry | None:
+        """Store a large body as parts, and return the entry that names them. Return None if the position is old."""
+        upload_id = self._sequences.rand.random_bytes(_UPLOAD_ID_SIZE_BYTES)
+        starts = range(PART_SIZE_BYTES, len(entry.body), PART_SIZE_BYTES)
+
+        async def upload_part(number: int) -> bytes:
+            data = entry.body[starts[number] : starts[number] + PART_SIZE_BYTES]
+            try:
+                return await self._call(GROW, AddPart(self.epoch, position, upload_id, number, data))
+            except OutcomeNotKnown as error:  # Parts alone are not a commit.
+                raise Unavailable(error.message) from error
+
+        for first in range(0, len(starts), _PARTS_IN_FLIGHT):
+            numbers = range(first, min(first + _PARTS_IN_FLIGHT, len(starts)))
+            if REJECTED in await asyncio.gather(*map(upload_part, numbers)):
+                return None
+        return Entry(entry.author, entry.body[:PART_SIZE_BYTES], upload_id, len(starts), entry.record_index)
+
+    async def apply(self, command: Command) -> bool:
+        """Have a command applied that adds no commit. Return False if it is rejected."""
+        return await self._call(SHRINK, command) != REJECTED
 
     async def read_after(self, position: int) -> Page:
         """Read the sequence linearizably."""
-        return msgspec.msgpack.decode(await self._call(READ, _key_of(position)), type=Page)
+        return _decode_page(await self._call(READ, ReadAfter(self.epoch, position)))
 
-    def _call(self, kind: int, payload: bytes) -> asyncio.Future[bytes]:
-        future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+    async def read_body(self, number: int, entry: Entry) -> bytes | None:
+        """Return the whole body of a commit, or None if it has been trimmed."""
+        parts = [entry.body]
+        for part_number in range(entry.part_count):
+            query = ReadPart(self.epoch, number, entry.upload_id, part_number)
+            part = await self._call(STALE, query) or await self._call(READ, query)  # A part never changes.
+            if not part:
+                return None
+            parts.append(part)
+        return b"".join(parts)
 
-        def finish(outcome: bytes | PynoriError) -> None:
-            if future.cancelled():
-                return
-            if isinstance(outcome, PynoriError):
-                future.set_exception(outcome)
-            else:
-                future.set_result(outcome)
-
-        self._machine.engine.submit(self._group_number, kind, payload, finish, bytes, self._timeout_s)
-        return future
+    async def _call(self, kind: int, message: Command | Query) -> bytes:
+        try:
+            return await self._sequences.call(self._group_number, kind, message)
+        except OutcomeNotKnown as error:
+            raise OutcomeNotKnown(self._explain_silence()) from error
+        except (NoLeader, RequestTimeout) as error:
+            raise NoLeader(self._explain_silence()) from error

@@ -11,14 +11,15 @@ from pynori.keyvalue.host import Host
 from pynori.keyvalue.types import HostOptions, Placement
 from pynori.replication.rows import item_key
 from pynori.runtime.system.rand import SystemRand
+from pynori.strong.host import MemberHost
 from pynori.strong.member import Member
-from pynori.strong.sequence import CommitSequence, SequenceMachine
+from pynori.strong.sequence import CommitSequence, Sequences
 
 VOTERS = (1, 2, 3)
 PLACEMENT = Placement([VOTERS], [VOTERS], frozenset(VOTERS))
 
 
-class Node:
+class Node(MemberHost):
     def __init__(self, group, id, folder):
         self.group = group
         self.id = id
@@ -31,12 +32,16 @@ class Node:
         self.folder.mkdir(exist_ok=True)
         self.database = await open_database(self.folder / "db", "db", DatabaseOptions(node_tag="ABC"[self.id - 1]))
         self.disk = LsmDisk.open(self.folder / "log")
-        machine = SequenceMachine()
+        sequences = Sequences(SystemRand(), timeout_s)
+        machine = sequences.machine
         loop = asyncio.get_running_loop()
         options = HostOptions(election_ms=300)
         self.host = Host(self.id, PLACEMENT, self.disk, self, loop, SystemRand(), lambda: 0, options, machine)
-        self.sequence = CommitSequence(machine, 0, timeout_s)
-        self.member = Member(self.database, self.sequence)
+        sequences.use_engine(self.host.engine)
+        self.sequence = CommitSequence(sequences, 0, 1, lambda: "no majority responds")
+        self.member = Member(self.database, self.sequence, self)
+        if self.member.follower.needs_copy:
+            await self.member.adopt_files()
         self.connect()
 
     async def stop(self):

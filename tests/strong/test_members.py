@@ -21,7 +21,6 @@ from pynori.errors import (
     DocumentDoesNotExist,
     DuplicateValue,
     InvalidArgument,
-    LimitExceeded,
     OperationFailed,
     OutcomeNotKnown,
     Overloaded,
@@ -193,9 +192,9 @@ def test_an_author_gets_back_the_commit_that_it_has_rolled_back(run):
         author = group[0]
         append = author.sequence.append
 
-        async def append_and_lose_response(position, commit):
+        async def append_and_lose_response(*arguments):
             author.sequence.append = append
-            assert await append(position, commit)
+            assert await append(*arguments)
             raise OutcomeNotKnown("the response is lost")
 
         author.sequence.append = append_and_lose_response
@@ -248,10 +247,11 @@ def test_the_writer_ignores_a_repeated_commit_and_refuses_one_after_a_gap(run):
     run(steps)
 
 
-def test_a_transaction_above_the_limit_is_refused_whole(run):
+def test_a_large_transaction_travels_in_parts(run):
     async def steps(group):
-        with pytest.raises(LimitExceeded, match="8 MB"):
-            await group[0].database.put("users/1", user(text=random.Random(1).randbytes(5_000_000).hex()))
-        await group[0].database.put("users/1", user(), "")
+        text = random.Random(1).randbytes(5_000_000).hex()
+        await group[1].database.put("users/1", user(text=text))
+        await group[2].member.read_barrier()
+        assert json.loads(group[2].database.get("users/1").json)["text"] == text
 
     run(steps)

@@ -9,7 +9,7 @@ unused contents later, a few chunks at a time.
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-from pynori_core.base cimport E_NOT_FOUND, OK
+from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, error_set, load32, store64_be
 from pynori_core.documents cimport (
     CHUNK_SIZE, DIGEST_SIZE, ITEM_CONTENT, CommandFailure, ContentName, ExtensionWalk, Item,
     extension_next, extension_resume,
@@ -44,6 +44,8 @@ cdef int chunk_store(Writer* writer, Owner* content, const uint8_t* name, const 
     """Write a chunk unless it is there. Without data: E_NOT_FOUND unless it is there."""
     cdef Item chunk
     cdef int code = row_find(writer, ITEM_CONTENT, content.key, content.key_size, name, CHUNK_NAME_SIZE, &chunk)
+    if size:
+        effect_of_chunk(writer, content, name, CHUNK_NAME_SIZE, data, size)
     if code != OK or chunk.body_size:
         return code
     return extension_put(writer, content, ITEM_CONTENT, name, CHUNK_NAME_SIZE, data, size) if size else E_NOT_FOUND
@@ -71,6 +73,8 @@ cdef int contents_execute(Writer* writer, Owner* content, const uint8_t* payload
     cdef size_t offset = DIGEST_SIZE + CHUNK_NAME_SIZE
     cdef uint64_t count
     cdef int code
+    if size == offset and writer.is_following:
+        return chunk_erase(writer, content, payload)
     if size != DIGEST_SIZE and not offset < size <= offset + CHUNK_SIZE:
         return refuse_payload(failure)
     code = count_read(writer, CONTENTS_USED, payload, DIGEST_SIZE, &count)
@@ -79,9 +83,38 @@ cdef int contents_execute(Writer* writer, Owner* content, const uint8_t* payload
     if size == DIGEST_SIZE:
         code = E_NOT_FOUND if count else content_drop(writer, content)
         return count_write(writer, CONTENTS_UNUSED, payload, DIGEST_SIZE, 0) if code == E_NOT_FOUND else code
-    if count == 0:
+    if writer.is_strong and not writer.is_following:
+        code = check_previous_chunk(writer, content, payload + DIGEST_SIZE, failure)
+    if code == OK and count == 0:
         code = count_write(writer, CONTENTS_UNUSED, payload, DIGEST_SIZE, 1)
     return code if code != OK else chunk_store(writer, content, payload + DIGEST_SIZE, payload + offset, size - offset)
+
+
+cdef int check_previous_chunk(Writer* writer, Owner* content, const uint8_t* name,
+                              CommandFailure* failure) noexcept nogil:
+    """Refuse a chunk after a gap. The sweeper of another member does not know that an upload holds the content."""
+    cdef uint8_t previous[8]
+    cdef uint64_t number = 0
+    cdef int index
+    for index in range(CHUNK_NAME_SIZE):
+        number = number << 8 | name[index]
+    if number == 0:
+        return OK
+    store64_be(previous, number - 1)
+    cdef int code = chunk_store(writer, content, previous + sizeof(previous) - CHUNK_NAME_SIZE, NULL, 0)
+    if code != E_NOT_FOUND:
+        return code
+    error_set(&failure.detail, E_INVALID, b"the upload has paused for too long. Store the attachment again.")
+    return E_INVALID
+
+
+cdef int chunk_erase(Writer* writer, Owner* content, const uint8_t* payload) noexcept nogil:
+    """Erase a chunk that the author of an agreed commit has dropped. The payload is the digest and the chunk's name."""
+    cdef const uint8_t* name = payload + DIGEST_SIZE
+    cdef int code = extension_erase(writer, content, ITEM_CONTENT, name, CHUNK_NAME_SIZE)
+    if code != OK or load32(name) != 0:
+        return code
+    return count_write(writer, CONTENTS_UNUSED, payload, DIGEST_SIZE, 0)
 
 
 cdef int content_drop(Writer* writer, Owner* content) noexcept nogil:
@@ -96,6 +129,7 @@ cdef int content_drop(Writer* writer, Owner* content) noexcept nogil:
         code = extension_next(&walk)
         if code == OK:
             extension_resume(&walk)
+            effect_of_chunk(writer, content, walk.item.name, walk.item.name_size, walk.item.body, 0)
             code = extension_erase(writer, content, ITEM_CONTENT, walk.item.name, walk.item.name_size)
     return code
 

@@ -300,6 +300,23 @@ cdef class DocumentWriter:
         atomic_add32(&self.inside, <uint32_t>-1)
         return gate
 
+    def remove_gate(self):
+        """Close the gate, and let later commits go without a verdict. Blocks during a write."""
+        if self.gate is None:
+            return
+        cdef Merger* merger = self.enter()
+        self.gate.close()
+        with nogil:
+            merger_use_gate(merger, NULL)
+        self.gate = None
+        atomic_add32(&self.inside, <uint32_t>-1)
+
+    def submit_alone(self, Batch batch not None, future not None, Dispatcher dispatcher not None, uint64_t ticket):
+        """Queue a validated batch. Unless it is refused, it becomes an offer of its own that has this ticket."""
+        if self.gate is None or ticket == 0 or batch.count == 0:
+            raise ValueError("a batch that is offered alone needs a gate, a ticket and a command")
+        self.submit_for(batch, future, dispatcher, ANSWER_LIST, True, 0, 0, 0, ticket)
+
     def submit_agreed(self, Batch batch not None, future not None, Dispatcher dispatcher not None, uint64_t sequence,
                       uint64_t etag_floor):
         """As `submit_frame`, for the agreed commit with this number. Its rows get etags above `etag_floor`."""
@@ -309,7 +326,7 @@ cdef class DocumentWriter:
 
     cdef int submit_for(self, Batch batch, object owner, Dispatcher dispatcher, UserAnswer answer,
                         bint skips_validation, uint64_t timestamp, uint64_t sequence=0,
-                        uint64_t etag_floor=0) except -1:
+                        uint64_t etag_floor=0, uint64_t ticket=0) except -1:
         """Queue a batch for a future."""
         cdef UserTxn* user
         cdef Merger* merger = self.enter()
@@ -320,6 +337,7 @@ cdef class DocumentWriter:
             user.timestamp = timestamp
             user.sequence = sequence
             user.etag_floor = etag_floor
+            user.ticket = ticket
             user.sink = &dispatcher.sink
             user.owner = <void*>owner
             Py_INCREF(owner)

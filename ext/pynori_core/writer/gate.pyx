@@ -6,6 +6,10 @@ advances by one at a time, in the transaction that has that commit's rows.
 The writer executes its batches as usual. Before it commits, it *offers* their rows to an event loop, and waits for a
 *verdict*. An offer without changes only asks whether the position is the latest one. The commits of other members come
 as *agreed* batches, which need no verdict.
+
+A *local* batch keeps the books of one instance, and needs none either, with one exception. An offer whose outcome is
+not known may still be agreed, and its change vectors name etags that were rolled back. So a local batch takes etags
+freely only while the gate is *settled*: its last offer of changes was accepted.
 """
 
 cimport cython
@@ -13,17 +17,18 @@ from libc.stdint cimport uint8_t, uint64_t
 
 from pynori_core.base cimport (
     E_BUSY, E_CLOSED, E_NOT_FOUND, E_TOO_LARGE, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex, Output,
-    condition_broadcast, condition_destroy, condition_init, condition_wait, error_set, mutex_destroy, mutex_init,
-    mutex_lock, mutex_unlock, output_init, output_release,
+    condition_broadcast, condition_destroy, condition_init, condition_wait, error_clear, error_set, mutex_destroy,
+    mutex_init, mutex_lock, mutex_unlock, output_init, output_release,
 )
 from pynori_core.documents cimport (
-    VECTOR_ENTRIES_MAX, VECTOR_TEXT_MAX, FrameHeader, VectorEntry, frame_of_changes, position_read, position_write,
-    tables_vector, vector_format,
+    COMMAND_EXTEND, COMMAND_KNOWN, COMMAND_POSITION, COMMAND_PURGE, FRAME_BYTES_MAX, ITEM_FROM_INDEX, ITEM_NOTE,
+    ITEM_REVISION, VECTOR_ENTRIES_MAX, VECTOR_TEXT_MAX, Command, ExtensionOrder, FrameHeader, VectorEntry,
+    command_decode, frame_of_changes, position_read, position_write, tables_vector, vector_format,
 )
 
 cdef enum:
     RUN_AGAIN = -1                     # in place of an ErrorCode: the transaction has ended, and nobody is answered yet
-    OFFER_BYTES_MAX = 8388608          # An offer becomes one entry of a Raft log.
+    RUN_SINGLY = -2                    # the same, and the batches are too large for one offer
     POSITION_KEY_SIZE = 6
 
 cdef const char* POSITION_KEY = "strong"
@@ -39,7 +44,9 @@ cdef struct GateState:
     Condition decided
     GateStage stage
     int verdict                        # OK, RUN_AGAIN, or the ErrorCode that the callers get
+    ErrorDetail reason                 # of a verdict that is an ErrorCode
     bint is_closed
+    bint is_settled
     int wake_fd
     # The offer. The writer changes it only while the gate is idle.
     uint64_t position
@@ -47,6 +54,9 @@ cdef struct GateState:
     bint has_changes
     Output frame
     Output receipts
+    Output effects
+    uint64_t ticket
+    uint64_t loss_count                # how often these batches have been told to run again
     int vector_count
     VectorEntry vector[VECTOR_ENTRIES_MAX]
 
@@ -61,17 +71,57 @@ cdef int strong_position_write(Writer* writer, uint64_t position) noexcept nogil
     return position_write(&writer.tables, <const uint8_t*>POSITION_KEY, POSITION_KEY_SIZE, <const uint8_t*>&position)
 
 
-cdef int gate_pass(GateState* gate, Writer* writer, uint64_t since, ErrorDetail* error) noexcept nogil:
+cdef bint is_local_command(const Command* command) noexcept nogil:
+    cdef const ExtensionOrder* order = <const ExtensionOrder*>command.body
+    if command.header.kind == COMMAND_POSITION:
+        return not is_shared_position(command)
+    if command.header.kind != COMMAND_EXTEND:
+        return command.header.kind in (COMMAND_PURGE, COMMAND_KNOWN) or command.header.flags & ITEM_FROM_INDEX
+    if order.kind == ITEM_REVISION and command.header.body_size > sizeof(ExtensionOrder):
+        return command.body[sizeof(ExtensionOrder)] == REVISIONS_CONFIGURE
+    return order.kind == ITEM_NOTE
+
+
+cdef bint is_local(const UserTxn* user) noexcept nogil:
+    cdef Command command
+    cdef size_t offset = 0
+    while offset < user.commands_size:
+        command_decode(user.commands + offset, &command)
+        if not is_local_command(&command):
+            return False
+        offset += command.header.size
+    return user.ticket == 0
+
+
+cdef bint are_all_local(const UserTxn* user) noexcept nogil:
+    while user != NULL and is_local(user):
+        user = user.next
+    return user == NULL
+
+
+cdef int gate_pass(GateState* gate, Writer* writer, const UserTxn* users, uint64_t since,
+                   ErrorDetail* error) noexcept nogil:
     """Offer the rows after the etag `since`, and return OK if the transaction may commit and its callers be told."""
+    gate.ticket = users.ticket if users.failure.code == OK else 0
     cdef int code = writer_flush(writer) or gate_prepare(gate, writer, since)
+    if code == E_TOO_LARGE and users.next != NULL:
+        return RUN_SINGLY
     if code == E_TOO_LARGE:
-        error_set(error, code, b"a commit of a strong database must have at most 8 MB")
+        error_set(error, code, b"in a strong database, a transaction must change at most 127 MB and 1,310,720 items, "
+                  b"including revisions and deleted extensions")
     if code != OK:
         error_set(error, code, b"the changes of the transaction cannot be read")
         return code
+    if not gate.has_changes and are_all_local(users):
+        return OK
+    error_clear(&gate.reason)
     code = gate_await_verdict(gate)
+    error[0] = gate.reason
     if code == OK and gate.has_changes and strong_position_write(writer, gate.position + 1) != OK:
         code = E_UNKNOWN_OUTCOME
+    if gate.has_changes and code in (OK, E_UNKNOWN_OUTCOME):
+        gate.is_settled = code == OK
+    gate.loss_count += code == RUN_AGAIN
     if code == E_UNKNOWN_OUTCOME:
         error_set(error, code, b"the write may or may not be stored by the members of the database")
     elif code != OK and code != RUN_AGAIN:
@@ -80,10 +130,12 @@ cdef int gate_pass(GateState* gate, Writer* writer, uint64_t since, ErrorDetail*
 
 
 cdef int gate_prepare(GateState* gate, Writer* writer, uint64_t since) noexcept nogil:
-    cdef int code = gate.receipts.failure or strong_position_read(writer, &gate.position)
+    cdef int code = gate.receipts.failure or gate.effects.failure or strong_position_read(writer, &gate.position)
     code = code or frame_of_changes(&writer.tables, since, &gate.frame)
     gate.last_etag = writer.state.last_etag
-    gate.has_changes = gate.frame.size > sizeof(FrameHeader) or gate.receipts.size != 0
+    gate.has_changes = gate.frame.size > sizeof(FrameHeader) or gate.receipts.size != 0 or gate.effects.size != 0
+    if gate.ticket or (gate.last_etag != since and not gate.is_settled):
+        gate.has_changes = True
     gate.vector_count = tables_vector(&writer.tables, gate.vector)
     return code or -min(gate.vector_count, 0)
 
@@ -117,7 +169,10 @@ cdef class Offer:
     cdef readonly bint has_changes
     cdef readonly bytes frame
     cdef readonly bytes receipts
+    cdef readonly bytes effects
     cdef readonly str vector
+    cdef readonly uint64_t ticket
+    cdef readonly uint64_t loss_count
 
 
 @cython.final
@@ -130,8 +185,9 @@ cdef class Gate:
     def __cinit__(self):
         mutex_init(&self.state.lock)
         condition_init(&self.state.decided)
-        output_init(&self.state.frame, OFFER_BYTES_MAX)
-        output_init(&self.state.receipts, OFFER_BYTES_MAX)
+        output_init(&self.state.frame, FRAME_BYTES_MAX)
+        output_init(&self.state.receipts, FRAME_BYTES_MAX)
+        output_init(&self.state.effects, FRAME_BYTES_MAX)
         self.state.wake_fd = wake_open()
         if self.state.wake_fd < 0:
             raise OSError("cannot create a descriptor to wake the event loop")
@@ -141,6 +197,7 @@ cdef class Gate:
             wake_close(self.state.wake_fd)
         output_release(&self.state.frame)
         output_release(&self.state.receipts)
+        output_release(&self.state.effects)
         condition_destroy(&self.state.decided)
         mutex_destroy(&self.state.lock)
 
@@ -163,6 +220,9 @@ cdef class Gate:
             offer.has_changes = gate.has_changes
             offer.frame = gate.frame.data[:gate.frame.size]
             offer.receipts = gate.receipts.data[:gate.receipts.size] if gate.receipts.size else b""
+            offer.effects = gate.effects.data[:gate.effects.size] if gate.effects.size else b""
+            offer.ticket = gate.ticket
+            offer.loss_count = gate.loss_count
             offer.vector = text[:vector_format(gate.vector, gate.vector_count, text)].decode()
             gate.stage = GATE_TAKEN
             return offer
@@ -171,19 +231,22 @@ cdef class Gate:
 
     def accept(self):
         """Commit: the offer is the next commit of the sequence or, if it has no changes, its position is the latest."""
-        self.decide(OK)
+        self.decide(OK, NULL)
 
     def retry(self):
         """Roll back, write the agreed batches that wait, and execute the offer's batches again."""
-        self.decide(RUN_AGAIN)
+        self.decide(RUN_AGAIN, NULL)
 
-    def fail(self, bint may_be_agreed):
+    def fail(self, bint may_be_agreed, str reason not None):
         """Roll back, and tell the callers that nothing was written, or that the outcome is not known."""
-        self.decide(E_UNKNOWN_OUTCOME if may_be_agreed else E_BUSY)
+        cdef bytes text = reason.encode()
+        self.decide(E_UNKNOWN_OUTCOME if may_be_agreed else E_BUSY, text)
 
-    cdef void decide(self, int verdict) noexcept:
+    cdef void decide(self, int verdict, const char* reason) noexcept:
         mutex_lock(&self.state.lock)
         if self.state.stage == GATE_TAKEN:
+            if reason != NULL:
+                error_set(&self.state.reason, verdict, b"%s", reason)
             gate_release(&self.state, verdict)
         mutex_unlock(&self.state.lock)
 

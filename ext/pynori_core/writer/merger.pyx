@@ -287,7 +287,10 @@ cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
             code = txn_savepoint(txn)
         if code != OK:
             return code
-    if merger.gate == NULL:
+    if merger.gate == NULL and user.ticket:
+        code = user.failure.code = E_BUSY
+        error_set(&user.failure.detail, code, b"nothing was written, because the database is no longer strong")
+    elif merger.gate == NULL:
         code = writes_execute(writer, user.commands, user.commands_size, &user.results, &user.failure)
     elif user.sequence:
         code = execute_agreed(writer, user)
@@ -312,11 +315,13 @@ cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
 
 
 cdef int execute_for_offer(Writer* writer, UserTxn* user) noexcept nogil:
-    """Execute a batch, and take its receipt out of the offer if it is refused."""
+    """Execute a batch, and take its receipt and its effects out of the offer if it is refused."""
     cdef size_t receipts_size = writer.new_receipts.size
+    cdef size_t effects_size = writer.new_effects.size
     cdef int code = writes_execute(writer, user.commands, user.commands_size, &user.results, &user.failure)
     if code != OK:
         writer.new_receipts.size = receipts_size
+        writer.new_effects.size = effects_size
     return code
 
 
@@ -331,7 +336,9 @@ cdef int execute_agreed(Writer* writer, UserTxn* user) noexcept nogil:
         error_set(&user.failure.detail, E_INVALID, b"an agreed commit has come before the one that precedes it")
         return E_INVALID
     writer.state.last_etag = max64(writer.state.last_etag, user.etag_floor)
+    writer.is_following = True
     code = writes_execute(writer, user.commands, user.commands_size, &user.results, &user.failure)
+    writer.is_following = False
     return code or strong_position_write(writer, user.sequence)
 
 
@@ -411,22 +418,49 @@ cdef int adoption_commit(Merger* merger, Txn* txn, ErrorDetail* error) noexcept 
 
 cdef void merger_run(Merger* merger, UserList* users, bint may_seal) noexcept nogil:
     """Execute and commit a list; each is answered, now or by the journal's thread. The caller has the role."""
-    cdef UserList agreed
-    if merger.gate == NULL:
-        while run_attempt(merger, users, may_seal) == RUN_AGAIN:
-            pass
+    if merger.gate != NULL:
+        run_offers(merger, users, False)
         return
-    while True:
-        # Agreed commits overtake the other batches, whose offer would be outdated without them.
-        list_clear(&agreed)
-        list_move_agreed(users, &agreed)
-        mutex_lock(&merger.lock)
-        merger.queue_count -= list_move_agreed(&merger.queue, &agreed)
-        mutex_unlock(&merger.lock)
-        while run_attempt(merger, &agreed, False) == RUN_AGAIN:
-            pass
-        if run_attempt(merger, users, False) != RUN_AGAIN:
-            return
+    while run_attempt(merger, users, may_seal) == RUN_AGAIN:
+        pass
+
+
+cdef void run_offers(Merger* merger, UserList* users, bint is_singly) noexcept nogil:
+    """Run the batches of a strong database in their order, in as few offers as their tickets and sizes allow."""
+    cdef UserList offered
+    cdef UserTxn* next
+    run_agreed(merger, users)
+    cdef UserTxn* user = users.first
+    list_clear(&offered)
+    while user != NULL:
+        next = user.next
+        list_add(&offered, user)
+        if next == NULL or is_singly or user.ticket or next.ticket:
+            run_offer(merger, &offered)
+            list_clear(&offered)
+        user = next
+
+
+cdef void run_offer(Merger* merger, UserList* users) noexcept nogil:
+    merger.gate.loss_count = 0
+    cdef int code = run_attempt(merger, users, False)
+    while code == RUN_AGAIN:
+        run_agreed(merger, users)
+        code = run_attempt(merger, users, False)
+    if code == RUN_SINGLY:
+        run_offers(merger, users, True)
+
+
+cdef void run_agreed(Merger* merger, UserList* users) noexcept nogil:
+    """Write the agreed commits of a list and of the queue first, since an offer would be outdated without them."""
+    cdef UserList agreed
+    list_clear(&agreed)
+    list_move_agreed(users, &agreed)
+    mutex_lock(&merger.lock)
+    merger.queue_count -= list_move_agreed(&merger.queue, &agreed)
+    mutex_unlock(&merger.lock)
+    while run_attempt(merger, &agreed, False) == RUN_AGAIN:
+        pass
 
 
 cdef int run_attempt(Merger* merger, UserList* users, bint may_seal) noexcept nogil:
@@ -451,7 +485,7 @@ cdef int run_attempt(Merger* merger, UserList* users, bint may_seal) noexcept no
         return OK
     broke = NULL
     code = run_transaction(merger, &txn, users, may_seal, &broke)
-    if code == OK or code == RUN_AGAIN:
+    if code in (OK, RUN_AGAIN, RUN_SINGLY):
         return code
     error_take(&error, &txn, code)
     env_abort(&txn)
@@ -484,6 +518,7 @@ cdef int run_transaction(Merger* merger, Txn* txn, UserList* users, bint may_sea
     cdef uint64_t etag_before = merger.writer.state.last_etag
     if merger.gate != NULL:
         output_clear(&merger.gate.receipts)
+        output_clear(&merger.gate.effects)
     if code == OK:
         code = execute_list(merger, txn, users.first, broke)
     while code == OK and may_seal and not env_journal_idle(merger.env):
@@ -527,19 +562,37 @@ cdef int run_gated(Merger* merger, Txn* txn, UserList* users, uint64_t first, ui
     if code != OK:
         return code
     error_clear(&error)
-    code = gate_pass(merger.gate, merger.writer, etag_before, &error)
+    code = gate_pass(merger.gate, merger.writer, users.first, etag_before, &error)
     if code != OK or not has_writes:
         env_abort(txn)
-        if code == RUN_AGAIN:
+        if code in (RUN_AGAIN, RUN_SINGLY):
             return code
+        if code != OK and not are_all_local(users.first):
+            fail_all_but_local(merger, users, &error)
+            return RUN_AGAIN
     else:
         txn.user_txn_first = first
         txn.user_txn_last = merger.next_user_txn - 1
         atomic_add64(&merger.counters.commits, 1)
         if env_commit(txn, &error) != OK:
             error.code = E_UNKNOWN_OUTCOME  # The other members have it.
+            merger.gate.is_settled = False
     complete(merger, users, &error)
     return OK
+
+
+cdef void fail_all_but_local(Merger* merger, UserList* users, const ErrorDetail* error) noexcept nogil:
+    """Answer the batches that needed the other members, and leave the rest in the list."""
+    cdef UserList failed
+    cdef UserTxn* user = users.first
+    cdef UserTxn* next
+    list_clear(&failed)
+    list_clear(users)
+    while user != NULL:
+        next = user.next
+        list_add(users if is_local(user) else &failed, user)
+        user = next
+    complete(merger, &failed, error)
 
 
 cdef bint run_more(Merger* merger, Txn* txn, UserList* users, UserTxn** broke, int* code) noexcept nogil:
@@ -818,13 +871,15 @@ cdef void execute_inline(Merger* merger, UserTxn* user) noexcept nogil:
 
 
 cdef void merger_use_gate(Merger* merger, GateState* gate) noexcept nogil:
-    """Wait until no transaction is open, and make all later ones pass a gate."""
+    """Wait until no transaction is open, and make all later ones pass a gate, or none if it is NULL."""
     mutex_lock(&merger.lock)
     while merger.writing or merger.sealed:
         condition_wait(&merger.settled, &merger.lock)
     merger.gate = gate
-    merger.writer.is_strong = True
-    merger.writer.new_receipts = &gate.receipts
+    merger.writer.is_strong = gate != NULL
+    if gate != NULL:
+        merger.writer.new_receipts = &gate.receipts
+        merger.writer.new_effects = &gate.effects
     mutex_unlock(&merger.lock)
 
 

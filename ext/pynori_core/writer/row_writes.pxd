@@ -90,7 +90,9 @@ cdef struct Writer:
     uint32_t expires                   # expiration is enabled; atomic
     uint64_t host_now                  # ticks by which expiry is judged if the host has another clock, or 0; atomic
     bint is_strong                     # Commits pass a gate, so only their author applies the rules of revisions.
-    Output* new_receipts               # where that gate collects the receipts of the transaction
+    bint is_following                  # The batch is an agreed commit, whose author has made all decisions.
+    Output* new_effects                # where the gate collects what `effects.pyx` lists
+    Output* new_receipts               # where the gate collects the receipts of the transaction
     UniqueState unique
 
 cdef struct Subject:                   # the item a command is about, and what is stored of it

@@ -470,6 +470,8 @@ cdef bint was_brought(Writer* writer, const VectorEntry* vector, int vector_coun
     cdef VectorEntry seen[VECTOR_ENTRIES_MAX]
     cdef VectorEntry own
     cdef int count = writer.known_count
+    if writer.is_following:  # Each agreed commit comes once, and members purge at different times.
+        return False
     if count == 0 and writer.state.purged_etag == 0:
         return False
     memcpy(seen, writer.known, <size_t>count * sizeof(VectorEntry))

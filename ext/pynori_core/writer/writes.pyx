@@ -253,6 +253,7 @@ cdef int check(Writer* writer, const Command* command, Output* results, CommandF
 
 cdef int note_position(Writer* writer, const Command* command, Output* results) noexcept nogil:
     cdef int code = position_write(&writer.tables, command.key, command.header.key_size, command.body)
+    effect_of_position(writer, command)
     return code if code != OK else result_nothing(command, results)
 
 

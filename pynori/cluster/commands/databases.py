@@ -20,6 +20,7 @@ from pynori.cluster.commands import (
     indexes,
     instance_files,
     kept_files,
+    strong_groups,
     subscriptions,
     task_statuses,
     tokens,
@@ -62,6 +63,12 @@ def create(view: View, fields: Fields, index: int) -> None:
     kept_files.forget(view, record["DatabaseName"], members)
     view.put_record(with_stamped(record, placed, index), index)
     view.put("creating", record["DatabaseName"].lower(), {"nodes": members})
+
+
+def create_strong(view: View, fields: Fields, index: int) -> None:
+    """Create a database as `create` does, with a sequence of commits that starts empty (version 3)."""
+    create(view, fields, index)
+    strong_groups.begin_sequence(view, view.record(fields["record"]["DatabaseName"]), (), index)
 
 
 def new_record(view: View, fields: Fields) -> Record:
@@ -213,6 +220,7 @@ def _forget_database(view: View, record: Record, keeps_permissions: bool = False
     key = record["DatabaseName"].lower()
     view.delete("records", key)
     view.delete("creating", key)
+    strong_groups.end_sequence(view, record)
     view.delete(task_statuses.STATUSES, key)
     subscriptions.forget_database(view, key)
     if sharding.is_shard(record):

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model import database_topology, sharding, strong
 from pynori.cluster.model.database_topology import Topology
 from pynori.errors import InvalidArgument, InvalidName
 
@@ -133,7 +133,7 @@ def new_record(given: Mapping[str, Any], named: list[str], ids: tuple[str, str])
     """
     check_name(given.get("DatabaseName"))
     checked_lock_mode(given.get("LockMode") or "Unlock")
-    given = sharding.without_sharding(given)
+    given = {name: value for name, value in sharding.without_sharding(given).items() if name != strong.FIELD}
     record = complete({**given, ENCRYPTED_FILES: True} if given.get("Encrypted") else given)
     return database_topology.in_record(record, database_topology.new(named, ids, Topology.of_record(given).is_dynamic))
 

@@ -120,7 +120,7 @@ class DatabaseRecords:
     # ------------------------------------------------------------ changing
 
     async def create(
-        self, given: dict[str, Any], replication_factor: int, holders: Sequence[str] = ()
+        self, given: dict[str, Any], replication_factor: int, holders: Sequence[str] = (), is_strong: bool = False
     ) -> tuple[int, Record]:
         """Create a database on the nodes that `given` names, and on others up to the replication factor.
 
@@ -146,7 +146,8 @@ class DatabaseRecords:
         fields = {"record": record, "factor": replication_factor, "candidates": candidates, "away": replica.away()}
         if holders:
             fields["holders"] = list(holders)
-        index, _ = await replica.driver.propose("database.create", fields, 2)
+        version = 3 if is_strong else 2
+        index, _ = await replica.driver.propose("database.create", fields, version)
         return index, records.complete(replica.record(record["DatabaseName"]))
 
     async def update(self, name: str, change: Callable[[Record], None]) -> int:

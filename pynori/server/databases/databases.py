@@ -24,7 +24,7 @@ from pynori_core.base import EngineError
 
 from pynori import limits
 from pynori.cluster.commands.sharding import refuse_retired
-from pynori.cluster.model import database_topology, sharding, topology
+from pynori.cluster.model import database_topology, sharding, strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import Record, check_name, instances
@@ -169,7 +169,8 @@ class Databases(OpenDatabases):
                 record = await self.keys.placed(record, replication_factor)
             await self.loading.make_room(name, open_files.needed_by(1 + len(record["Indexes"]), is_encrypted))
         async with self.turn(name):
-            raft_index, stored_record = await self._state.records.create(record, replication_factor, holders)
+            is_strong = strong.setting_of(record) == strong.STRONG
+            raft_index, stored_record = await self._state.records.create(record, replication_factor, holders, is_strong)
             await self._create_here(stored_record)
         if not stored_record["Disabled"]:
             await self.made_elsewhere(name)

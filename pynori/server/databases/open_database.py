@@ -20,6 +20,7 @@ from typing import Any
 
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, group_id
+from pynori.cluster.model.strong import is_strong
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseStatistics
 from pynori.documents.series.deleted_ranges import DeletedRanges
@@ -44,6 +45,7 @@ from pynori.server.parts.indexes import DatabaseIndexes
 from pynori.server.parts.replication import DatabaseReplication
 from pynori.server.parts.replication_health import ReplicationHealth
 from pynori.server.parts.sharding.instance import DatabaseShard, ShardHost
+from pynori.server.parts.strong.instance import StrongInstance, StrongNode
 from pynori.server.parts.tenants.part import DatabaseLimits, Tenants
 from pynori.server.parts.unique_rules import DatabaseUniqueRules
 from pynori.server.tasks.backups.part import DatabaseBackups
@@ -74,7 +76,7 @@ class OpenDatabase:
     def __init__(
         self, database: Database, record: Record, state: ClusterState, index_path: Path | None, threads: IndexThreads,
         clock: Clock, tenants: Tenants | None = None, etl_folders: Folders | None = None,
-        shard_host: ShardHost | None = None,
+        shard_host: ShardHost | None = None, strong_node: StrongNode | None = None,
     ) -> None:  # fmt: skip
         self.database = database
         self.name: str = record["DatabaseName"]
@@ -91,10 +93,16 @@ class OpenDatabase:
         self.running_queries = RunningQueries()  # A query ends when the snapshots that it reads are closed.
         self.deleted_ranges = DeletedRanges(database, clock)
         self._record_problems: list[Problem] = []  # why parts could not follow the record as it is now
+        self.strong: StrongInstance | None = None
+        if is_strong(record):
+            assert strong_node is not None
+            self.strong = StrongInstance(database, record, state, strong_node)
         self._parts = parts = Parts(database, ClusterHost(database, state, clock))
         self.time_rules = parts.time_rules
         self.tasks = parts.tasks
         self.revisions = parts.revisions
+        if self.strong is not None:
+            parts.add(self.strong)
         self.unique = parts.add(DatabaseUniqueRules(database, record, state))
         parts.add(FirstCopy(database, record, state.node_tag, clock))
         self.shard = parts.add(DatabaseShard(database, record, state, shard_host))
@@ -122,6 +130,8 @@ class OpenDatabase:
     async def open(self) -> None:
         """Open the indexes. When that fails the database is closed."""
         try:
+            if self.strong is not None:
+                await self.strong.open()
             await self.shard.open()
             self.holds.recover()
             await self.indexes.open()
@@ -149,7 +159,7 @@ class OpenDatabase:
             return
         topology = Topology.of_record(record)
         self.is_retired = topology.is_retired(self._state.node_tag)
-        self.database.precedence.is_replicated = len(topology.instances) > 1
+        self.database.precedence.is_replicated = len(topology.instances) > 1 and self.strong is None
         cannot_reopen = self.database.directory is None or bool(self.files_lost)  # closing would lose unsent writes
         self.is_sealed = self.is_retired and (self.is_sealed or cannot_reopen)
         self._seal_in_memory()

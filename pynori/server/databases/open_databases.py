@@ -38,6 +38,7 @@ from pynori.server.databases.files import DatabaseFiles
 from pynori.server.databases.open_database import OpenDatabase, UnloadedDatabase
 from pynori.server.databases.record_checks import why_failed
 from pynori.server.parts.sharding.instance import ShardHost
+from pynori.server.parts.strong.instance import StrongNode
 from pynori.server.parts.tenants.part import Tenants
 from pynori.server.process import open_files
 
@@ -65,6 +66,7 @@ class OpenDatabases:
         self._open_listeners: list[Callable[[Database], None]] = []
         self._admission_listeners: list[Callable[[OpenDatabase], None]] = []
         self._shard_host: ShardHost | None = None
+        self._strong_node: StrongNode | None = None
 
     # ------------------------------------------------------------ registration, by services that need this object
 
@@ -83,6 +85,10 @@ class OpenDatabases:
     def register_shard_host(self, host: ShardHost) -> None:
         """Take what the instances of shards need of their node. Call it before the first database is opened."""
         self._shard_host = host
+
+    def register_strong_node(self, node: StrongNode) -> None:
+        """Take what the instances of strong databases need. Call it before the first database is opened."""
+        self._strong_node = node
 
     # ------------------------------------------------------------ reading
 
@@ -190,6 +196,7 @@ class OpenDatabases:
             opened = OpenDatabase(
                 database, record, self._state, self.files.index_path(name), self._index_threads, self._clock,
                 tenants=self.tenants, etl_folders=self.etl_folders, shard_host=self._shard_host,
+                strong_node=self._strong_node,
             )  # fmt: skip
         except BaseException:
             await database.close()

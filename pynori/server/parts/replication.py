@@ -24,6 +24,7 @@ from pynori.cluster.model import topology
 from pynori.cluster.model.database_topology import ALL_NODES, Topology
 from pynori.cluster.model.records import Record, group_id
 from pynori.cluster.model.sharding import REPLACED, State, state_of
+from pynori.cluster.model.strong import is_strong
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.replica import PASSIVE_TAG
@@ -71,6 +72,7 @@ class DatabaseReplication(Replication, Part):
         self._runner = tasks
         self._transactions = transactions
         self._is_replaced = False
+        self._is_strong = is_strong(record)  # Its instances then have no links to each other.
         # By the id of a sender: the etag of its last purged tombstone when it was compared.
         self._deletions_from: dict[str, int] = {}
         self._comparing: set[str] = set()  # The ids of the senders whose forks or deletions are being examined.
@@ -87,7 +89,7 @@ class DatabaseReplication(Replication, Part):
     def _joins_late(self) -> bool:
         """Return whether this instance is new, and its group may have documents that only replication can bring."""
         name = self._database.name
-        if not self._state.records.has(name) or len(self._topology.instances) == 1:
+        if not self._state.records.has(name) or len(self._topology.instances) == 1 or self._is_strong:
             return False
         is_empty = not self._database.last_etag and not self._transactions.last_applied
         if not self._topology.is_founder(self._state.node_tag):
@@ -120,6 +122,8 @@ class DatabaseReplication(Replication, Part):
 
     def _is_shut_out(self, hello: Mapping[str, Any]) -> bool:
         """Return whether a sender has left the group, and this instance may have promised to take nothing from it."""
+        if self._is_strong:
+            return hello.get("kind") == INTERNAL
         has_left = hello.get("kind") == INTERNAL and hello.get("node") not in self._topology.instances
         return has_left and self.completeness.has_waited
 
@@ -141,12 +145,13 @@ class DatabaseReplication(Replication, Part):
         node = self._state.node_tag
         urls = self._state.node_urls("")
         group = Topology.of_record(record)
+        self._is_strong = is_strong(record)
+        siblings = [] if self._is_strong else [tag for tag in group.instances if tag != node]
         destinations = [
             Destination(tag, record["DatabaseName"], (urls[tag],), bytes_per_second=move_rate(record, tag))
             for tag in group.destinations(node)
-            if urls.get(tag)
+            if urls.get(tag) and tag in siblings
         ]
-        siblings = [tag for tag in group.instances if tag != node]
         receivers = [owner_of(tag) for tag in siblings]
         for task in external_replication.replication_tasks(record):
             if responsible_node(record, task.id) == node:
@@ -166,7 +171,7 @@ class DatabaseReplication(Replication, Part):
         self.is_paused = lambda to: (
             bool(paused_nodes & {ALL_NODES, node}) or (to.is_internal and to.name in paused_nodes)
         )
-        self.link_to(destinations, ConflictRules.of_record(record), receivers, holders - {node})
+        self.link_to(destinations, ConflictRules.of_record(record), receivers, holders.intersection(siblings))
         self._topology = group
         self._follow_topology()
 

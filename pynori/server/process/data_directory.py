@@ -22,6 +22,7 @@ from pynori.runtime.files.folders import sync_directory
 
 FORMAT = 1
 SHARDS = "Shards"
+STRONG_LOGS = "StrongLogs"
 AUDIT = "Audit"  # the folder of a secured server's audit log, unless a setting names another one
 
 

@@ -1,0 +1,1 @@
+"""The parts of an open database that make it a member of a strong one."""

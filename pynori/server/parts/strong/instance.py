@@ -1,0 +1,126 @@
+"""Makes an open database a member of the sequence that its record names, and is that member's link to the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Protocol
+
+from pynori_core.base import EngineError
+
+from pynori import limits
+from pynori.cluster.model import strong, topology
+from pynori.cluster.model.database_topology import Topology
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database
+from pynori.errors import PynoriError, Unavailable
+from pynori.keyvalue.host import Host
+from pynori.parts.part import Part, Record
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.strong.host import MemberHost
+from pynori.strong.member import Member
+from pynori.strong.messages import Head, Report
+from pynori.strong.sequence import CommitSequence, Sequences
+
+
+class StrongNode(Protocol):
+    """What the instances of strong databases need of their node."""
+
+    sequences: Sequences
+
+    @property
+    def host(self) -> Host | None: ...
+
+
+class StrongInstance(Part, MemberHost):
+    """One instance of a strong database. Create it before anything writes to the database."""
+
+    def __init__(self, database: Database, record: Record, state: ClusterState, node: StrongNode) -> None:
+        sequence = strong.sequence_of(record)
+        assert sequence is not None
+        self.sequence = sequence
+        self._database = database
+        self._state = state
+        self._node = node
+        self._topology = Topology.of_record(record)
+        self._record_index = 0  # of the record that the parts follow
+        self._has_new_record = asyncio.Event()
+        self._tasks = Tasks()
+        self._is_reporting = False
+        self._is_source = database.id in sequence.sources if sequence.sources else not database.last_etag
+        commits = CommitSequence(node.sequences, sequence.group_number, sequence.epoch, self._explain_silence)
+        self.member = Member(database, commits, self)
+        database.contents.share(is_swept_here=False)
+
+    async def open(self) -> None:
+        if self.member.follower.needs_copy and self._is_source:
+            await self.member.adopt_files()
+
+    def follow(self, record: Record) -> None:
+        if not self._record_index:
+            self.member.follower.catch_up_soon()
+        self._topology = Topology.of_record(record)
+        self._record_index = record["Etag"]
+        self._has_new_record.set()
+        self._database.contents.share(is_swept_here=self._topology.members[:1] == [self._state.node_tag])
+
+    async def close(self) -> None:
+        await self._tasks.cancel()
+        await self.member.close()
+
+    @property
+    def leader_tag(self) -> str:
+        """The node that leads the Raft group as far as this one knows, or "". It may be a witness."""
+        host = self._node.host
+        return "" if host is None else topology.tag_of(self._state.topology, host.leader_of(self.sequence.group_number))
+
+    def head(self) -> Head | None:
+        """Return the state of the sequence as this node's replica has it, or None if it has none."""
+        if self._node.host is None:
+            return None
+        try:
+            return self._node.sequences.machine.head_of(self.sequence.group_number, self.sequence.epoch)
+        except EngineError:
+            return None
+
+    def _explain_silence(self) -> str:
+        state = self._state
+        voters = strong.voter_tags(self._topology, state.topology)
+        text = f"no majority of the nodes {', '.join(sorted(voters))} responds to node {state.node_tag}"
+        return f"{text}, which the strong database '{self._database.name}' needs"
+
+    # ---- for the member
+
+    def has_record(self, record_index: int) -> bool:
+        return record_index <= self._record_index
+
+    async def wait_for_record(self, record_index: int) -> None:
+        try:
+            async with asyncio.timeout(self._node.sequences.timeout_s):
+                while not self.has_record(record_index):
+                    self._has_new_record.clear()
+                    await self._has_new_record.wait()
+        except TimeoutError:
+            name = self._database.name
+            raise Unavailable(f"node {self._state.node_tag} lacks the latest settings of database '{name}'") from None
+
+    def note_head(self, head: Head, position: int) -> None:
+        """Report the position of this instance if the sequence has another one, so that it can be trimmed."""
+        if head.trimmed == head.last_number == position or self._is_reporting:
+            return
+        tag = self._state.node_tag
+        instances = strong.staying_instances(self._topology)
+        if tag not in instances or (head.positions.get(tag) == position and head.positions.keys() == set(instances)):
+            return
+        majority = topology.quorum(len(strong.voter_tags(self._topology, self._state.topology)))
+        copies_min = min(majority, len(instances))
+        report = Report(head.epoch, tag, position, instances, copies_min, limits.STRONG_BACKLOG_SIZE_BYTES_MAX)
+        self._is_reporting = True
+        self._tasks.start(f"position of {self._database.name}", self._send_report(report))
+
+    async def _send_report(self, report: Report) -> None:
+        try:
+            with suppress(PynoriError):  # The next `note_head` repeats it.
+                await self.member.sequence.apply(report)
+        finally:
+            self._is_reporting = False

@@ -1,0 +1,59 @@
+"""Reads from the cluster's state where the Raft group of each strong database belongs."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pynori.cluster.consensus.store import Changed
+from pynori.cluster.model import strong, topology
+from pynori.cluster.state import ClusterState
+from pynori.keyvalue.types import Placement
+
+
+class GroupTable:
+    """The groups as this node's copy of the state has them. The values belong to the state."""
+
+    def __init__(self, state: ClusterState) -> None:
+        self._state = state
+        self.entries: dict[int, dict[str, Any]] = {}  # by number
+        self.voters: dict[int, tuple[int, ...]] = {}  # that each should have, the preferred leader first
+        self.follow({("cluster", key) for key in state.tables["cluster"]})
+
+    def follow(self, changed: Changed) -> bool:
+        """Take in some changes of the state, and return whether they concern a group."""
+        numbers = set(self.entries) if topology.KEY in changed else set()
+        for table, key in changed:
+            if table == "cluster" and key.startswith(strong.GROUP):
+                numbers.add(int(key.removeprefix(strong.GROUP)))
+            elif table == "records" and (sequence := strong.sequence_of(self._state.tables[table].get(key, {}))):
+                numbers.add(sequence.group_number)
+        changes = [self._read(number) for number in sorted(numbers)]
+        return any(changes) or (bool(numbers) and topology.KEY in changed)
+
+    def _read(self, number: int) -> bool:
+        """Read the entry and the voters of one group again, and return whether they have changed."""
+        state = self._state
+        before = self.entries.pop(number, None), self.voters.pop(number, None)
+        if (entry := state.tables["cluster"].get(strong.group_key(number))) is None:
+            return True
+        if state.records.has(entry["database"]):
+            voters = strong.voter_ids(state.records.topology(entry["database"]), state.topology)
+        else:
+            voters = [node_id for node_id in entry["voters"] if topology.tag_of(state.topology, node_id)]
+        self.entries[number] = entry
+        self.voters[number] = tuple(voters)
+        return before != (entry, self.voters[number])
+
+    def placement(self) -> Placement:
+        founders: list[tuple[int, ...]] = [()] * strong.GROUPS_MAX
+        replicas: list[tuple[int, ...]] = [()] * strong.GROUPS_MAX
+        for number, entry in self.entries.items():
+            founders[number] = tuple(entry["founders"])
+            replicas[number] = self.voters[number]
+        nodes = frozenset(node["id"] for node in topology.nodes(self._state.topology).values())
+        return Placement(founders, replicas, nodes)
+
+    def ended(self) -> dict[int, int]:
+        """Return the epoch of each group that still has the commits of a sequence which no database uses."""
+        entries = self.entries.items()
+        return {number: entry["epoch"] for number, entry in entries if entry["epoch"] and not entry["database"]}

@@ -1,0 +1,114 @@
+"""Opens the host of the strong databases' Raft groups with its files and links, and tells it about the other nodes.
+
+It is a second `Host` beside that of the key-value service, with a folder and channels of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from pynori import limits
+from pynori.cluster.membership.swim_types import Liveness
+from pynori.cluster.model import strong, topology
+from pynori.cluster.state import ClusterState
+from pynori.config import Settings
+from pynori.keyvalue.disk import LsmDisk
+from pynori.keyvalue.host import Host
+from pynori.keyvalue.links import Links
+from pynori.keyvalue.types import HostOptions
+from pynori.runtime.time.clock import Clock
+from pynori.security.keys import Key
+from pynori.server.keyvalue.files import folder_of, open_disk
+from pynori.server.keyvalue.recovery import ShardRecovery, open_and_assess
+from pynori.server.strong.groups import GroupTable
+from pynori.strong.sequence import Sequences
+
+OPERATION: Final = "strong"
+_LOGS_SIZE_BYTES: Final = 64 * limits.MIB  # The state machine keeps what an instance lacks, so logs can be short.
+
+
+@dataclass(frozen=True, slots=True)
+class Surroundings:
+    """What a host gets from its server."""
+
+    state: ClusterState
+    table: GroupTable
+    sequences: Sequences
+    settings: Settings
+    clock: Clock
+    directory: Path | None  # None: the logs are in memory
+    key: Key | None
+    started_ms: float  # when the node started
+    earlier_groups: set[int]  # in which an earlier process of this node may have voted
+
+
+class Hosting:
+    """One open host. Create it with `open`."""
+
+    def __init__(self, around: Surroundings, node_id: int, folder: Path | None, disk: LsmDisk) -> None:
+        state = around.state
+        self.node_id = node_id
+        self.folder = folder
+        self.links = Links(state.driver.transport.hello, state.tls, OPERATION)
+        self.host = Host(
+            node_id,
+            around.table.placement(),
+            disk,
+            self.links,
+            asyncio.get_running_loop(),
+            around.sequences.rand,
+            wall_ms=lambda: 0,  # Nothing in a sequence expires.
+            options=HostOptions(election_ms=around.settings.election_timeout_ms, log_size_bytes=_LOGS_SIZE_BYTES),
+            machine=around.sequences.machine,
+            earlier_shards=dict.fromkeys(around.earlier_groups, 1),
+        )
+        self.host.name_nodes(lambda node_id: topology.tag_of(state.topology, node_id))
+        self.links.attach(self.host)
+        self.recovery = ShardRecovery(self.host, folder, state, around.clock)
+        self._state = state
+        self._disk = disk
+        self._peers: dict[int, str] = {}
+        self._failed: set[int] = set()
+
+    @classmethod
+    async def open(cls, around: Surroundings) -> Hosting:
+        """Open the logs, and start the host. Raises PynoriError, EngineError or OSError."""
+        driver = around.state.driver
+        node_id = driver.node_id
+        folder = None if around.directory is None else folder_of(around.directory, node_id, strong.GROUPS_MAX)
+        open_files = partial(open_disk, folder, around.key, around.settings)
+        has_replicas = bool(around.earlier_groups)
+        disk, age = await asyncio.to_thread(open_and_assess, folder, open_files, has_replicas, driver.is_alone)
+        try:
+            hosting = cls(around, node_id, folder, disk)
+        except BaseException:
+            await disk.close()
+            raise
+        hosting.recovery.start(age, around.started_ms)
+        hosting.follow_nodes()
+        return hosting
+
+    async def close(self) -> None:
+        self.host.close()
+        await self.links.close()
+        await self._disk.close()
+        await self.recovery.close()
+
+    def follow_nodes(self) -> None:
+        """Tell the host where the other nodes are, which of them have failed, and whether this node's files are old."""
+        state = self._state
+        others = [node for node in topology.nodes(state.topology).values() if node["id"] != self.node_id]
+        peers = {node["id"]: state.driver.transport.url(node["id"]) or node["url"] for node in others}
+        if state.url and peers != self._peers:
+            self._peers = peers
+            self.links.set_peers(peers)
+        sights = {node_id: state.gossip.sight(node_id) for node_id in peers}
+        failed = {node_id for node_id, sight in sights.items() if sight is not None and sight.state is Liveness.FAILED}
+        for node_id in sorted(failed ^ self._failed):
+            self.host.set_alive(node_id, node_id in peers and node_id not in failed)
+        self._failed = failed
+        self.recovery.follow_cluster_state()

@@ -1,0 +1,226 @@
+"""Brings the agreed commits to the writer of one instance, and tells readers when they see all of them.
+
+The writer itself ignores an agreed commit that it has, and refuses one after a gap (`writer/gate.pyx`). So what is
+counted here only saves work. While the writer waits for a verdict it writes nothing, so `fetch`, on which a verdict
+depends, never waits for a write.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from pynori_core.documents import Applied, Batch
+from pynori_core.writer import STRONG_POSITION
+
+from pynori.documents.database import Database
+from pynori.errors import DatabaseClosed, PynoriError, Unavailable
+from pynori.runtime.scheduling import gil
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.strong.commits import decode_commit
+from pynori.strong.host import Decision, MemberHost, NeedsCopy, SequenceEnded
+from pynori.strong.messages import Entry, Page, Pending, Resolve
+from pynori.strong.sequence import CommitSequence
+
+_UNWRITTEN_MAX: Final = 64  # commits that wait for the writer, beyond which new ones are fetched later
+_OWN_COMMIT_WAIT_S: Final = 0.1  # after which a reader no longer counts on the writer to finish its own commit
+
+
+class Follower:
+    """The reading side of a member. `is_of_epoch` says that the instance's files are a prefix of this sequence."""
+
+    def __init__(self, database: Database, sequence: CommitSequence, host: MemberHost, is_of_epoch: bool) -> None:
+        self.needs_copy = not is_of_epoch
+        self.write_failure: BaseException | None = None  # of the last agreed commit
+        self.own_number = 0  # of an agreed commit that the writer has executed itself, and need not be given
+        self.known_number = 0  # the highest number that is known to be agreed
+        self._database = database
+        self._sequence = sequence
+        self._host = host
+        self._loop = asyncio.get_running_loop()
+        self._tasks = Tasks()
+        self._unwritten: deque[tuple[int, asyncio.Future[Applied]]] = deque()  # by number
+        self._readers: list[asyncio.Future[None]] = []  # that wait for the next round to begin
+        self._is_reading = False
+        self._is_closed = False
+
+    async def close(self) -> None:
+        self._is_closed = True
+        await self._tasks.cancel()
+        _release(self._readers, self._closed_error())
+
+    def _closed_error(self) -> DatabaseClosed:
+        return DatabaseClosed(f"the database '{self._database.name}' is closed")
+
+    @property
+    def position(self) -> int:
+        """The number of the last commit that readers see."""
+        return self._database.position(STRONG_POSITION)
+
+    @property
+    def last_queued(self) -> int:
+        """The number of the last commit that the writer has."""
+        return max(self.position, self.own_number, self._unwritten[-1][0] if self._unwritten else 0)
+
+    # ---- readers
+
+    def read_barrier(self) -> asyncio.Future[None]:
+        """Return a future that ends when readers see every commit that was agreed before this call."""
+        if self._is_closed:
+            raise self._closed_error()
+        reader = self._loop.create_future()
+        self._readers.append(reader)
+        self.catch_up_soon()
+        return reader
+
+    def catch_up_soon(self) -> None:
+        if not self._is_reading and not self._is_closed:
+            self._is_reading = True
+            self._tasks.start("read barrier", self._serve_readers())
+
+    async def _serve_readers(self) -> None:
+        """Run one round at a time, for all readers that came before it began."""
+        try:
+            await self._run_round()
+            while self._readers:
+                await self._run_round()
+        finally:
+            self._is_reading = False
+
+    async def _run_round(self) -> None:
+        readers = self._readers
+        self._readers = []
+        try:
+            page = await self.catch_up()
+            self.refuse_ended(page)
+        except PynoriError as error:
+            _release(readers, error)
+            # Those that came meanwhile would wait just as long again.
+            _release(self._readers, error)
+        except BaseException:
+            _release(readers, self._closed_error())
+            raise
+        else:
+            _release(readers, None)
+
+    def refuse_ended(self, page: Page) -> None:
+        if page.is_ended:
+            raise SequenceEnded(f"the database '{self._database.name}' is being converted or deleted. Try again.")
+
+    async def catch_up(self) -> Page:
+        """Write all commits that were agreed before this call, and return the page that has named the last one."""
+        page = await self.fetch()
+        while self.position < page.last_number:
+            if self._unwritten:
+                _, written = self._unwritten[0]
+                await asyncio.wait([written])
+                written.result()
+            elif self.own_number > self.position:
+                await self._wait_for_own_commit()
+            else:
+                self._refuse_replaced(await self.fetch(), page)
+        return page
+
+    def _refuse_replaced(self, page: Page, earlier: Page) -> None:
+        if page.last_number < earlier.last_number:
+            self.refuse_ended(page)
+
+    async def _wait_for_own_commit(self) -> None:
+        number = self.own_number
+        committed = asyncio.Event()
+        self._database.listen(committed.set)
+        try:
+            async with asyncio.timeout(_OWN_COMMIT_WAIT_S):
+                while self.position < number:
+                    await committed.wait()
+                    committed.clear()
+        except TimeoutError:  # Its disk may have failed. The commit is now fetched like any other.
+            self.own_number = 0
+        finally:
+            self._database.unlisten(committed.set)
+
+    # ---- agreed commits
+
+    def take_commit(self, number: int, entry: Entry) -> None:
+        """Give the writer a commit that this node's replica has just applied, or else have it fetched."""
+        last_queued = self.last_queued
+        if self.needs_copy or number <= last_queued:
+            return
+        is_simple = not entry.part_count and self._host.has_record(entry.record_index)
+        if is_simple and number == last_queued + 1 and len(self._unwritten) < _UNWRITTEN_MAX:
+            with suppress(PynoriError):  # The next read or write fetches it, and reports the error.
+                self._queue(number, entry, *decode_commit(entry.body, self._database.options.key))
+        else:
+            self.catch_up_soon()
+
+    async def fetch(self) -> Page:
+        """Read the sequence linearizably, and give the writer a page of the commits that it lacks."""
+        self.check_files()
+        position = self.last_queued
+        page = await self._sequence.read_after(position)
+        if page.pending is not None:  # Its condition may have taken effect already. A later one cannot have.
+            await self.resolve(page.pending)
+            page = await self._sequence.read_after(position)
+        if page.last_number < position and not page.is_ended:
+            name = self._database.name
+            raise Unavailable(f"the log of database '{name}' lacks commits that this node has: its files were lost")
+        self.known_number = max(self.known_number, page.last_number)
+        if self.last_queued < page.trimmed:
+            self.refuse_ended(page)
+            self.needs_copy = True
+            self.check_files()
+        for number, entry in enumerate(page.entries, position + 1):
+            if number == self.last_queued + 1:
+                await self._fetch_commit(number, entry)
+        return page
+
+    def check_files(self) -> None:
+        """Raise NeedsCopy unless the sequence can bring the files up to date."""
+        if self.needs_copy:
+            self._host.request_copy()
+            database = self._database
+            raise NeedsCopy(f"node {database.node_tag} is getting a copy of database '{database.name}'")
+
+    async def resolve(self, pending: Pending) -> Decision | None:
+        """Have a pending commit decided, and tell the sequence. Return None if others have done so long ago."""
+        decision = await self._host.decide(pending)
+        if decision is not None:
+            await self._sequence.apply(Resolve(self._sequence.epoch, pending.id, decision.holds))
+        return decision
+
+    async def _fetch_commit(self, number: int, entry: Entry) -> None:
+        if not self._host.has_record(entry.record_index):
+            await self._host.wait_for_record(entry.record_index)
+        if (body := await self._sequence.read_body(number, entry)) is None:
+            return
+        batch, last_etag = await gil.run(entry.part_count > 0, partial(decode_commit, body, self._database.options.key))
+        if number == self.last_queued + 1:
+            self._queue(number, entry, batch, last_etag)
+
+    def _queue(self, number: int, entry: Entry, batch: Batch, last_etag: int) -> None:
+        # An author that has rolled its commit back must not use those etags again, since change vectors name them.
+        etag_floor = last_etag if entry.author == self._database.id else 0
+        written = self._database.admission.submit_agreed(batch, number, etag_floor)
+        self._unwritten.append((number, written))
+        written.add_done_callback(partial(self._note_written, number))
+
+    def _note_written(self, number: int, written: asyncio.Future[Applied]) -> None:
+        self._unwritten.remove((number, written))
+        self.write_failure = written.exception()
+        if self.write_failure is not None:
+            self.own_number = 0
+
+
+def _release(readers: list[asyncio.Future[None]], error: PynoriError | None) -> None:
+    """End the futures of some readers, and empty their list."""
+    for reader in readers:
+        if reader.done():
+            continue
+        if error is None:
+            reader.set_result(None)
+        else:
+            reader.set_exception(error)
+    readers.clear()
