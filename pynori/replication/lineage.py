@@ -205,17 +205,17 @@ def last_purged(database: Database) -> int:
 # ---------------------------------------------------------------- a new id
 
 
-async def fill_from(old: Database, shared: int, check: Callable[[], None], store: DocumentStore) -> None:
+async def fill_from(old: Database, shared: int, is_fed: bool, check: Callable[[], None], store: DocumentStore) -> None:
     """Copy everything that the instance `old` has into a new store. Nothing may write to `old` meanwhile.
 
     `shared` is the etag up to which the old id's items are the same here as at other instances. `check` is called
-    between steps, and raises to stop the copy.
+    between steps, and raises to stop the copy. Unless links will feed the copy, it keeps the whole change vector.
     """
-    await asyncio.get_running_loop().run_in_executor(None, _fill, old, shared, check, store)
+    await asyncio.get_running_loop().run_in_executor(None, _fill, old, shared, is_fed, check, store)
 
 
 @with_our_errors
-def _fill(old: Database, shared: int, check: Callable[[], None], store: DocumentStore) -> None:
+def _fill(old: Database, shared: int, is_fed: bool, check: Callable[[], None], store: DocumentStore) -> None:
     with closing(DocumentSnapshot(old.store)) as snapshot:
         count = 0
         for rows in _rows(snapshot):
@@ -230,13 +230,13 @@ def _fill(old: Database, shared: int, check: Callable[[], None], store: Document
                 copied = [record for record in records if not record[0].startswith(skipped_prefix)]
                 restore_records(store, of_collections, copied)
                 start = records[-1][0] + b"\0"  # just after the last key
-    new_positions = {_FORMER + old.id: shared, _RECOVERING: 1}
+    new_positions = {_FORMER + old.id: shared, _RECOVERING: int(is_fed)}
     restore_records(
         store, False, [(_POSITION + key_of(name), struct.pack("<Q", value)) for name, value in new_positions.items()]
     )
     # In the new change vector, the old id counts only as far as the other instances share its history.
     entries = [(tag, etag, format_database_id(id)) for tag, etag, id in parse_vector(old.store.change_vector)]
-    new_entries = ((tag, shared if id == old.id else etag, id) for tag, etag, id in entries)
+    new_entries = ((tag, shared if is_fed and id == old.id else etag, id) for tag, etag, id in entries)
     restore_state(store, ", ".join(f"{tag}:{etag}-{id}" for tag, etag, id in new_entries if etag).encode(), count)
 
 

@@ -87,7 +87,7 @@ class DatabaseFiles:
             return await self.copies.check(await self._open(name, path), self.index_path(name), may_make)
         database = await Database.create(path, name, self._options_now(name), clock=self._clock, rand=self._rand)
         try:
-            if was_forgotten:
+            if was_forgotten and not self.copies.is_strong(name):
                 await begin_recovery(database)
             if path is not None:
                 await self.copies.mark(name, group, path)

@@ -31,6 +31,7 @@ from pynori.runtime.time.clock import Clock
 async def reopen_with_new_id(
     old: Database,
     shared_etag: int,
+    is_fed: bool,
     indexes: Path | None,
     clock: Clock,
     rand: Rand,
@@ -39,7 +40,8 @@ async def reopen_with_new_id(
     """Close an instance that is not served, and return its copy with a new id.
 
     Up to `shared_etag`, the receivers know the old id's history as these files have it. `indexes` is the folder of the
-    instance's indexes. `check_running` raises to stop the copy.
+    instance's indexes. `check_running` raises to stop the copy. An instance of a strong database is not fed by links,
+    and its copy is exact.
     """
     path = old.directory
     assert path is not None
@@ -47,11 +49,11 @@ async def reopen_with_new_id(
     await asyncio.to_thread(shutil.rmtree, copy, ignore_errors=True)
     await asyncio.to_thread(_require_space_for_copy, old.name, path)
     try:
-        fill = partial(fill_from, old, shared_etag, check_running)
+        fill = partial(fill_from, old, shared_etag, is_fed, check_running)
         new = await Database.create(copy, old.name, old.options, clock=clock, rand=rand, fill=fill)
         try:
-            # The receivers have other writes under the later etags, and would take these for known.
-            await forks.publish_again(new, old.id, shared_etag, from_etag=shared_etag)
+            if is_fed:  # The receivers have other writes under the later etags, and would take these for known.
+                await forks.publish_again(new, old.id, shared_etag, from_etag=shared_etag)
         finally:
             await new.close()
         await old.close()

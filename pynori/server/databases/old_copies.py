@@ -23,6 +23,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.model.records import Record, group_id
+from pynori.cluster.model.strong import is_strong
 from pynori.cluster.recovery.file_age import Evidence, FileAge, assess_closed_files, assess_files, gather_evidence
 from pynori.cluster.recovery.folder_marks import DETACHED, Origin, read_mark, write_mark
 from pynori.cluster.state import ClusterState
@@ -72,21 +73,31 @@ class OldCopies:
 
     def lacks_mark(self, name: str, group: str) -> bool:
         """Return whether an open instance has got its first receiver, so that its folder needs a mark now."""
-        return group not in self._marked and self._has_receivers(name)
+        return group not in self._marked and self._is_known_to_others(name)
 
     async def mark(self, name: str, group: str, path: Path) -> None:
         """Mark the files of an instance as current. One that nobody else knows needs no mark."""
         self.held.add(group)
-        if self._has_receivers(name):
+        if self._is_known_to_others(name):
             self._marked.add(group)
             await asyncio.to_thread(write_mark, path, group)
 
-    def _has_receivers(self, name: str) -> bool:
+    def _is_known_to_others(self, name: str) -> bool:
         records = self._state.records
-        return records.has(name) and bool(self._receivers.of_record(records.shared(name)))
+        if not records.has(name):
+            return False
+        return self._has_other_instances(name) or bool(self._receivers.of_record(records.shared(name)))
 
     def _has_other_instances(self, name: str) -> bool:
         return len(self._state.records.instances(name)) > 1
+
+    def _has_sibling_links(self, name: str) -> bool:
+        return self._has_other_instances(name) and not self.is_strong(name)
+
+    def is_strong(self, name: str) -> bool:
+        """Return whether the files of a database may change only by its agreed commits."""
+        records = self._state.records
+        return records.has(name) and is_strong(records.shared(name))
 
     # ------------------------------------------------------------ before the files are opened
 
@@ -95,7 +106,7 @@ class OldCopies:
 
         Those may be waiting for this node in turn, so the server must accept connections before such a check.
         """
-        if path is None or not self._has_other_instances(name):
+        if path is None or not self._has_sibling_links(name):
             return False
         group = self._state.records.group_id(name)
         evidence = await asyncio.to_thread(gather_evidence, path, group)
@@ -106,7 +117,7 @@ class OldCopies:
 
     def _can_be_witnessed(self, name: str, group: str, evidence: Evidence) -> bool:
         """Return whether the files should have a high-water mark, and another instance can vouch for them instead."""
-        return evidence.mark.group == group and self._has_other_instances(name)
+        return evidence.mark.group == group and self._has_sibling_links(name)
 
     async def was_forgotten(self, name: str, path: Path, is_new: bool) -> bool:
         """Return whether this node's files were copied before it created this instance, so that it must do so again.
@@ -203,7 +214,10 @@ class OldCopies:
         return suspicion
 
     async def _take_new_id(self, database: Database, shared_etag: int, indexes: Path | None) -> Database:
-        return await reopen_with_new_id(database, shared_etag, indexes, self._clock, self._rand, self._check_running)
+        is_fed = not self.is_strong(database.name)
+        return await reopen_with_new_id(
+            database, shared_etag, is_fed, indexes, self._clock, self._rand, self._check_running
+        )
 
 
 async def begin_recovery(database: Database) -> None:

@@ -2,6 +2,7 @@
 
 The *receivers* are the other instances of its group or, if there are none, the targets of its replication tasks. A
 receiver that has a later etag of the instance's id than the instance itself proves that the files are an old copy.
+The instances of a strong database are not receivers of each other, since old files are a valid prefix of its commits.
 
 Who is asked, and for how long, depends on the `FileAge`, which is what this node could tell about the files by itself.
 See the table in `cluster/recovery/DESIGN.md`.
@@ -18,6 +19,7 @@ from pynori_core.base import EngineError
 
 from pynori import limits
 from pynori.cluster.model.records import Record, group_id, instances
+from pynori.cluster.model.strong import is_strong
 from pynori.cluster.recovery.file_age import FileAge
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
@@ -51,7 +53,7 @@ class Receivers:
         """Return the receivers of this node's instance of a database."""
         urls = self._state.node_urls("")
         other_tags = [tag for tag in instances(record) if tag != self._state.node_tag]
-        if other_tags:
+        if other_tags and not is_strong(record):
             return [Destination(tag, record["DatabaseName"], (urls.get(tag, ""),)) for tag in other_tags]
         tasks = external_replication.replication_tasks(record)
         return [external_replication.destination_of(record, task) for task in tasks if not task.is_disabled]
