@@ -83,6 +83,7 @@ from pynori.http.handlers import (
 )
 from pynori.http.sharding import administration as sharding
 from pynori.http.sharding.table import with_sharding
+from pynori.http.strong.table import with_strong_rule
 from pynori.limits import CERTIFICATE_FILE_SIZE_BYTES_MAX, RPC_MESSAGE_SIZE_BYTES_MAX
 
 NONE, READ, WRITE = Permission.NONE, Permission.READ, Permission.WRITE
@@ -447,4 +448,6 @@ _ROWS: tuple[Route, ...] = (
     Route("GET", "/studio/{file}", studio.get, NONE),
     Route("GET", "/topology", topology.database, READ),
 )
-ROUTES: tuple[Route, ...] = tuple(with_sharding(definitions.with_conditions(route)) for route in _ROWS)
+ROUTES: tuple[Route, ...] = tuple(
+    with_strong_rule(with_sharding(definitions.with_conditions(route))) for route in _ROWS
+)

@@ -115,6 +115,7 @@ class Listener:
         self.limits = limits
         self.unloaded: Collection[str] = ()
         self.sharded: Mapping[str, ShardMap] = {}
+        self.strong_groups: Collection[int] = ()
         self.gates: Mapping[str, Gate] = {}
         size_bytes = limits.budget_bytes or budget_bytes(Settings()) // BUDGET_PARTS
         self.bodies = Budget(size_bytes, "request bodies", limits.budget_wait_ms)
@@ -452,6 +453,7 @@ async def listen(server: Server, address: Address, limits: ListenerLimits | None
     listener = Listener(server, Router(ROUTES), replace(limits, budget_bytes=size_bytes))
     listener.unloaded = server.databases.unloaded
     listener.sharded = server.state.sharded.maps
+    listener.strong_groups = server.strong.table.entries
     register_calls(listener)
     listener.gates = server.databases.tenants.gates.by_name
     listener.audit = server.audit

@@ -74,7 +74,7 @@ def preparing(route: Route, make_body: Callable[[Request], Awaitable[bytes]]) ->
         await read_values(request, claim_of(request))
         return await settle(route.call(request))
 
-    return replace(route, handler=handler, body=Body.STREAM, sharding=None)
+    return replace(route, handler=handler, body=Body.STREAM, sharding=None, strong=None)
 
 
 async def joined(buffers: list[BufferedBody], request: Request) -> bytes:

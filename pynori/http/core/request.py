@@ -6,6 +6,7 @@ inside it. It checks the caller's permission and writes the audit log. It also d
 - A write with an idempotency key reaches its handler only the first time.
 - A request for a sharded database goes to the route's sharding rule first.
 - A request for an unloaded database waits until the database is loaded.
+- A request for a strong database goes through the route's rule for those, which mostly waits at a read barrier.
 - RavenDB accepts NaN and single quotes in JSON. If a handler refuses a body that has them, the body is rewritten as
   strict JSON and the handler is called again.
 - A handler may refuse a request only because this node's copy of the cluster's state is behind. The handler is then
@@ -67,6 +68,7 @@ from pynori.runtime.scheduling.memory_budget import Budget, Claim
 from pynori.server.base.operations import Operation, Operations
 from pynori.server.databases.databases import Followed
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.parts.strong.instance import StrongInstance
 from pynori.server.security.audit import AuditLog
 from pynori.server.server import Server
 
@@ -88,6 +90,7 @@ def _plain(origin: bytes) -> bytes:
 
 Form = TypeVar("Form")
 Handler = Callable[["Request"], Reply]
+StrongRule = Callable[["Request", StrongInstance, Handler], Reply]
 
 REQUEST_ID = "raft-request-id"  # the query key with the client's id for a change, by which a retry is recognized
 LITERAL_IDS = LITERAL_IDS_FIELD.lower().encode()
@@ -146,6 +149,7 @@ class Route:
     reads_values: bool = False  # its handler asks for `Request.json`, so a thread reads a long body beforehand
     loads: bool = True  # an idle database is loaded first; else only when the handler asks for it
     sharding: Sharding | None = None  # how a route of a database serves a sharded one; see `http/sharding/table.py`
+    strong: StrongRule | None = None  # how it serves a strong one; see `http/strong/table.py`
 
     def __post_init__(self) -> None:
         if self.permission >= Permission.DATABASE_ADMIN and self.method != "GET":
@@ -174,6 +178,19 @@ class Route:
         unloaded = request.listener.unloaded
         if unloaded and self.loads and request.database_name.lower() in unloaded:
             return self._watch(request, self._call_loaded(request, request.database_name))
+        if request.listener.strong_groups:
+            return self._run_by_rule(request, self._run_handler)
+        return self._run_handler(request)
+
+    def _run_by_rule(self, request: Request, run: Handler) -> Reply:
+        """Call `run`, through the route's rule if the database is strong."""
+        if self.strong is not None:
+            opened, _ = request.listener.server.databases.look_up(request.database_name.lower())
+            if opened is not None and opened.strong is not None:
+                return self.strong(request, opened.strong, run)
+        return run(request)
+
+    def _run_handler(self, request: Request) -> Reply:
         try:
             reply = self.handler(request)
         except DatabaseNotLoaded as error:  # one that the request names elsewhere than in its path
@@ -212,7 +229,7 @@ class Route:
         """Run a request again if it was refused for JSON that is not strict."""
         if not (self._may_be_lenient(request, refusal) and await request.make_strict()):
             raise refusal
-        return await settle(self._orchestrate(request) or self.handler(request))
+        return await settle(self._orchestrate(request) or self._run_by_rule(request, self.handler))
 
     def _runs_once(self, request: Request) -> bool:
         """Whether the idempotency key of a request applies to this call."""
@@ -269,7 +286,7 @@ class Route:
 
     async def _call_loaded(self, request: Request, database_name: str) -> Answer:
         await request.server.databases.loading.load(database_name)
-        return await settle(self._orchestrate(request) or self.handler(request))
+        return await settle(self._orchestrate(request) or self._run_by_rule(request, self.handler))
 
     async def _call_again(self, request: Request, refusal: PynoriError | Response, followed: Followed) -> Answer:
         """Run the handler again if this node was behind the cluster when it refused; else the refusal holds.
@@ -320,6 +337,7 @@ class RequestListener(Protocol):
     routes: tuple[Route, ...]
     unloaded: Collection[str]  # the lower-case names of the databases that a request has to load first
     sharded: Mapping[str, ShardMap]  # by the lower-case names of sharded databases, and of their shards
+    strong_groups: Collection[int]  # empty until the cluster has its first strong database
     audit: AuditLog | None
     bodies: Budget
     answers: Budget
@@ -339,6 +357,7 @@ class Request(RequestBase):
 
     __slots__ = ()
     is_routed: ClassVar[bool] = False  # true if an orchestrator has already directed the request to one shard
+    is_inner: ClassVar[bool] = False  # true for a request within a multi-get
 
     listener: RequestListener
     caller: Caller

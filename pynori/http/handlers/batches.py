@@ -60,6 +60,7 @@ from pynori.http.handlers.identities import write_identified
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES, WAIT_FOR_REPLICAS, Waits
 from pynori.http.handlers.transactions import ServerCommitter, outline_of, patience_of
 from pynori.http.handlers.unique import check_marks
+from pynori.http.strong.barriers import after_barrier
 from pynori.limits import GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
 
@@ -202,6 +203,12 @@ class _Saving:
         """Take a parsed batch through the remaining steps, as its kind demands."""
         if receipt is not None and not batch.is_repeatable:
             raise InvalidArgument("a batch with 'requestId' cannot be cluster-wide or delete by prefix")
+        request = self._request
+        if request.listener.strong_groups and (instance := request.open_database().strong) is not None:
+            return after_barrier(request, instance, partial(self._write_by_kind, batch, receipt))
+        return self._write_by_kind(batch, receipt)
+
+    def _write_by_kind(self, batch: ParsedBatch, receipt: Receipt | None) -> Reply:
         match batch.kind:
             case BatchKind.ORDINARY:
                 return self._write_ordinary(batch, receipt)

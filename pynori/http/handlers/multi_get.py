@@ -55,6 +55,13 @@ class Entries(msgspec.Struct, rename="pascal", gc=False):
     requests: list[Entry]
 
 
+class InnerRequest(Request):
+    """A request within a multi-get."""
+
+    __slots__ = ()
+    is_inner = True
+
+
 decode_entries = msgspec.json.Decoder(Entries).decode
 
 
@@ -213,7 +220,7 @@ def inner_request(outer: Request, entry: Entry) -> Request:
         body = msgspec.json.decode(body).encode()
     query = str(entry.query or "").removeprefix("?")
     lowered = lowered_fields(outer, fields) if fields else {}
-    return Request(listener, outer.caller, method, path, query, lowered, route, database_name, body)
+    return InnerRequest(listener, outer.caller, method, path, query, lowered, route, database_name, body)
 
 
 def lowered_fields(outer: Request, fields: dict[str, Any]) -> dict[bytes, bytes]:

@@ -1,0 +1,38 @@
+"""Lets a handler read a strong database only when its instance has every commit that was agreed before."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from pynori.errors import InvalidArgument
+from pynori.http.core.request import Request
+from pynori.http.core.response import Answer, Deferred, Reply, settle
+from pynori.server.parts.strong.instance import StrongInstance
+
+READ_CONSISTENCY: Final = b"pynori-read-consistency"
+
+
+def accepts_stale(request: Request) -> bool:
+    """Return whether a read asks for what this instance has, without a word with the other members."""
+    value = request.fields.get(READ_CONSISTENCY)
+    if value is None or value.lower() == b"strong":
+        return False
+    if value.lower() != b"stale":
+        given = value[:100].decode("latin-1")
+        raise InvalidArgument(f"the header 'Pynori-Read-Consistency' must be 'stale' or 'strong', got '{given}'")
+    return True
+
+
+def after_barrier(request: Request, instance: StrongInstance, run: Callable[[], Reply]) -> Reply:
+    """Return the reply of `run`, which is called after a read barrier."""
+    barrier = instance.member.read_barrier()
+    if request.audit_line is not None:  # The audit log would take the end of a deferred future for the outcome.
+        return _run_after(barrier, run)
+    return Deferred(barrier, lambda _: run())
+
+
+async def _run_after(barrier: asyncio.Future[None], run: Callable[[], Reply]) -> Answer:
+    await barrier
+    return await settle(run())

@@ -1,0 +1,61 @@
+"""Gives each route of a database the rule by which it serves a strong one. A route that is not listed has a barrier."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Route, StrongRule
+from pynori.http.strong import rules
+
+_DATABASE_PATH: Final = "/databases/{db}"
+
+# These are about one node, or are needed to repair a database, so they work in a minority. So do all routes that do not
+# load their database.
+LOCAL: Final = frozenset(
+    {
+        "POST /admin/checkpoint",
+        "PUT /admin/configuration/settings",
+        "POST /admin/indexes/start",
+        "POST /admin/indexes/stop",
+        "PUT /admin/journals",
+        "GET /admin/record",
+        "GET /changes",
+        "GET /configuration/client",
+        "POST /debug/queries/kill",
+        "GET /debug/queries/running",
+        "GET /debug/storage/report",
+        "GET /etl/stats",
+        "GET /healthcheck",
+        "GET /indexes/performance",
+        "GET /indexes/progress",
+        "GET /indexes/status",
+        "GET /info/tcp",
+        "POST /operations/kill",
+        "GET /operations/next-operation-id",
+        "GET /operations/state",
+        "POST /queries/snapshots/query",  # Its snapshots were taken after a barrier.
+        "POST /queries/snapshots/release",
+        "GET /replication/active-connections",
+        "GET /stats",
+        "GET /stats/detailed",
+        "GET /stats/essential",
+        "GET /subscriptions/worker",
+    }
+)
+
+RULES: Final[dict[str, StrongRule]] = {
+    "POST /bulk_docs": rules.save,
+    "DELETE /docs": rules.save,
+    "PUT /docs": rules.save,
+}
+
+
+def with_strong_rule(route: Route) -> Route:
+    """Return a route with its rule, if it needs one."""
+    key = f"{route.method} {route.path.removeprefix(_DATABASE_PATH)}"
+    if not route.path.startswith(_DATABASE_PATH) or not route.loads or key in LOCAL:
+        return route
+    is_read = route.method == "GET" or route.permission <= Permission.READ
+    return replace(route, strong=RULES.get(key, rules.read if is_read else rules.change))
