@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from pynori.cli import exit_codes, maintenance, sharding
+from pynori.cli import consistency, exit_codes, maintenance, sharding
 from pynori.cli.caution import DRY_RUN, YES, confirm, is_at_terminal, say_losses, show_dry_run
 from pynori.cli.keys import given_key, key_option
 from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
@@ -14,6 +14,7 @@ from pynori.cli.server import URL, server_at
 from pynori.cli.sharding_option import SHARD
 from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, with_query
+from pynori.cluster.model import strong
 from pynori.errors import RouteNotFound
 from pynori.runtime.sharding.shard_names import describe_group, split_name
 
@@ -26,7 +27,7 @@ def command() -> None:
 
     \b
     pynori database list
-    pynori database create crm --replication-factor 3
+    pynori database create crm --replication-factor 3 --consistency strong
     pynori database create crm --node A --node C            clients prefer the first node
     pynori database add-node crm                            copies it to the node with the fewest databases
     pynori database remove-node crm C                       deletes the copy on that node
@@ -51,6 +52,10 @@ def list_all(url: str) -> None:
         ]
         if database.get("IsSharded"):
             roles.insert(0, f"{database['ShardCount']} shards, replication factor {database['ReplicationFactor']}")
+        if database.get("IsConverting"):
+            roles.append("its consistency is being converted")
+        elif database.get("Consistency") == strong.STRONG:
+            roles.append("strong")
         show(f"{database['Name']:24} {database['State']:28} {'; '.join(roles)}")
         for tag, status in groups["Status"].items():
             if status["LastError"]:
@@ -70,21 +75,36 @@ def list_all(url: str) -> None:
 )
 @click.option("--dynamic", is_flag=True, help="Replace a node that stays unreachable by another one.")
 @click.option("--shards", type=sharding.COUNT, help="Divide the database among so many shards.")
+@click.option(
+    "--consistency",
+    "mode",
+    type=click.Choice(["strong", "eventual"], case_sensitive=False),
+    help="Whether the copies act as one server, or each takes writes alone. By default, the server's setting decides.",
+)
 @key_option("--key-file", "Encrypt the database with this key.")
-def create(url: str, name: str, replication_factor: int, nodes: tuple[str, ...], dynamic: bool, shards: int) -> None:
+def create(
+    url: str, name: str, replication_factor: int, nodes: tuple[str, ...], dynamic: bool, shards: int, mode: str | None
+) -> None:
     """Create database NAME."""
     topology = {"Members": list(nodes), "DynamicNodesDistribution": dynamic}
     record: dict[str, Any] = {"DatabaseName": name, "Topology": topology}
     if shards:
         record["Sharding"] = {"Shards": dict.fromkeys(map(str, range(shards)), topology)}
+    if mode:
+        record["Settings"] = {strong.SETTING: mode.capitalize()}
     with server_at(url) as client:
+        if mode == "strong":
+            consistency.require_support(client)
         if (key := given_key("--key-file")) is not None:
             if not client.is_secure:
                 raise click.UsageError("--key-file needs an https address")
             client.request("POST", with_query("/admin/secrets", name=name), key.text().encode())
         path = with_query("/admin/databases", name=name, replicationFactor=replication_factor)
         created = client.call("PUT", path, {**record, "Encrypted": key is not None})
-    say(f"{name} is on {names_of(created['Topology']['Members'])}")
+        members = created["Topology"]["Members"]
+        say(f"{name} is on {names_of(members)}")
+        if not shards and (mode or len(members) > 1):
+            consistency.say_choice(client, name)
 
 
 @command.command()

@@ -54,6 +54,7 @@ class Settings:
     trust_power_cuts: bool = True
     rotate_after_seconds: int = 5
     default_shard_count: int = 0
+    consistency: str = "Eventual"
     rehab_after_seconds: int = 60
     replace_after_seconds: int = 900
     compare_exchange_expiry_seconds: int = 60
@@ -560,6 +561,13 @@ OPTIONS: tuple[Option, ...] = (
         _integer(0, limits.DATABASE_SHARDS_MAX),
         ("default-shards",),
         "The number of shards of a new database whose record names neither shards nor nodes. With 0 it is not sharded.",
+    ),
+    Option(
+        "Replication.Consistency",
+        "consistency",
+        _one_of("Eventual", "Strong"),
+        ("consistency",),
+        "The consistency of a new unsharded database whose record does not have this setting.",
     ),
     Option(
         "Cluster.TimeBeforeMovingToRehabInSec",

@@ -20,6 +20,7 @@ from pynori.cluster.commands import (
     indexes,
     instance_files,
     kept_files,
+    levels,
     strong_groups,
     subscriptions,
     task_statuses,
@@ -66,9 +67,16 @@ def create(view: View, fields: Fields, index: int) -> None:
 
 
 def create_strong(view: View, fields: Fields, index: int) -> None:
-    """Create a database as `create` does, with a sequence of commits that starts empty (version 3)."""
+    """Create a database as `create` does, with a sequence of commits that starts empty (version 3).
+
+    One that may take over kept files gets no sequence. Its setting has it converted, with their documents.
+    """
+    name = fields["record"]["DatabaseName"]
+    holders = {*fields.get("holders", ()), *(view.get("cluster", kept_files.PREFIX + name) or ())}
     create(view, fields, index)
-    strong_groups.begin_sequence(view, view.record(fields["record"]["DatabaseName"]), (), index)
+    levels.note_level(view, levels.Feature.STRONG_DATABASES)
+    if holders.isdisjoint(instances(view.record(name))):
+        strong_groups.begin_sequence(view, view.record(name), (), index)
 
 
 def new_record(view: View, fields: Fields) -> Record:

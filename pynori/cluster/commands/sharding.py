@@ -28,6 +28,7 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.model.shardable import CORRECTIONS, Corrections, index_refusals
 from pynori.cluster.model.sharding import KEPT_SHARDS, ORIGINAL, SHARD, SHARDED_DATABASE, Shard, ShardMap, State
+from pynori.cluster.model.strong import refuse_sharding
 from pynori.errors import InvalidArgument, LimitExceeded, NotSupportedInSharding, OperationFailed, RaftConcurrency
 from pynori.runtime.reporting.commands import format_command
 
@@ -82,7 +83,10 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
     conversion may also have CORRECTIONS.
     """
     if not view.groups(fields["database"]):
-        _convert(view, view.record(fields["database"]), fields.get(CORRECTIONS, {}), index)
+        record = view.record(fields["database"])
+        if (view.get("cluster", levels.KEY) or 0) >= Feature.STRONG_DATABASES:  # An older node would not refuse.
+            refuse_sharding(record)
+        _convert(view, record, fields.get(CORRECTIONS, {}), index)
     shard_map = _map(view, fields["database"])
     if shard_map.resharding is not None:
         raise busy_error(shard_map)

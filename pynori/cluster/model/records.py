@@ -133,7 +133,7 @@ def new_record(given: Mapping[str, Any], named: list[str], ids: tuple[str, str])
     """
     check_name(given.get("DatabaseName"))
     checked_lock_mode(given.get("LockMode") or "Unlock")
-    given = {name: value for name, value in sharding.without_sharding(given).items() if name != strong.FIELD}
+    given = {name: value for name, value in sharding.without_sharding(given).items() if name not in strong.OWN_FIELDS}
     record = complete({**given, ENCRYPTED_FILES: True} if given.get("Encrypted") else given)
     return database_topology.in_record(record, database_topology.new(named, ids, Topology.of_record(given).is_dynamic))
 

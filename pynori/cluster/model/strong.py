@@ -11,13 +11,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from pynori.cluster.model import topology
+from pynori.cluster.model import sharding, topology
 from pynori.cluster.model.database_topology import Topology
+from pynori.errors import InvalidArgument, NotSupportedInSharding
 
 SETTING: Final = "Replication.Consistency"
 STRONG: Final = "Strong"
 EVENTUAL: Final = "Eventual"
 FIELD: Final = "StrongSequence"
+CONVERSION: Final = "StrongConversion"
+OWN_FIELDS: Final = (FIELD, CONVERSION)  # of a record. They describe the files of one group, and no client sets them.
 PREFIX: Final = "strong/"
 GROUP: Final = "strong/group/"
 GROUP_COUNT: Final = "strong/groups"  # how many numbers have been given out
@@ -48,8 +51,44 @@ def setting_of(record: Mapping[str, Any]) -> str:
     settings = record.get("Settings")
     if not isinstance(settings, dict):
         return ""
-    value = next((value for name, value in settings.items() if name.lower() == SETTING.lower()), None)
+    value = next((value for name, value in settings.items() if _is_setting(name)), None)
     return str(value or "").strip().capitalize()
+
+
+def _is_setting(name: str) -> bool:
+    return name.strip().lower() == SETTING.lower()
+
+
+def is_wanted(record: Mapping[str, Any]) -> bool:
+    return setting_of(record) == STRONG
+
+
+def is_converting(record: Mapping[str, Any]) -> bool:
+    """Return whether a database has yet to reach the mode that its setting asks for."""
+    return CONVERSION in record or (is_wanted(record) != is_strong(record) and not sharding.is_shard(record))
+
+
+def with_setting(settings: Mapping[str, Any] | None, mode: str) -> dict[str, Any]:
+    """Return a copy of a database's settings that asks for a mode."""
+    return {name: value for name, value in (settings or {}).items() if not _is_setting(name)} | {SETTING: mode}
+
+
+def normalize_setting(settings: dict[str, Any]) -> dict[str, Any]:
+    """Return a database's settings with the mode in its usual spelling, or raise InvalidArgument."""
+    values = [str(value) for name, value in settings.items() if _is_setting(name) and value is not None]
+    modes = {value.strip().capitalize() for value in values}
+    if len(modes) > 1 or not modes <= {STRONG, EVENTUAL}:
+        given = " and ".join(f"'{value[:40]}'" for value in values[:2])
+        raise InvalidArgument(f"the setting {SETTING} must be {STRONG} or {EVENTUAL}, got {given}")
+    return with_setting(settings, modes.pop()) if modes else settings
+
+
+def refuse_sharding(record: Mapping[str, Any]) -> None:
+    """Raise NotSupportedInSharding if a database is strong, or is to become so."""
+    if is_wanted(record) or any(field in record for field in OWN_FIELDS):
+        raise NotSupportedInSharding(
+            f"a database cannot be both sharded and strong. Its setting {SETTING} must be {EVENTUAL} to have shards."
+        )
 
 
 def group_key(number: int) -> str:

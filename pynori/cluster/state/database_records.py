@@ -10,7 +10,7 @@ from weakref import WeakValueDictionary
 from pynori import limits
 from pynori.cluster.commands import kept_files, supervisor
 from pynori.cluster.commands.levels import Feature
-from pynori.cluster.model import database_topology, records, sharding, topology
+from pynori.cluster.model import database_topology, records, sharding, strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Delete, Terms
 from pynori.cluster.model.records import Record
@@ -132,6 +132,8 @@ class DatabaseRecords:
         self.check_creation()
         replica = self._replica
         await replica.found()
+        if is_strong:
+            await self.require_strong_support()
         ids = (base64_id(self._rand), base64_id(self._rand))
         named = database_topology.named_members(Topology.of_record(given))
         nodes = topology.nodes(replica.topology)
@@ -159,7 +161,9 @@ class DatabaseRecords:
             for tries_left in reversed(range(limits.RECORD_UPDATE_TRIES_MAX)):
                 record = records.complete(self._replica.record(name))
                 expected_index = record["Etag"]
+                earlier_mode = strong.setting_of(record)
                 change(record)
+                await self._settle_mode(record, earlier_mode)
                 fields = {"name": name, "record": record, "expected_index": expected_index}
                 try:
                     index, _ = await self._replica.driver.propose("database.update", fields)
@@ -169,6 +173,23 @@ class DatabaseRecords:
                 else:
                     return index
         raise AssertionError("RECORD_UPDATE_TRIES_MAX is at least 1")
+
+    async def _settle_mode(self, changed: Record, earlier_mode: str) -> None:
+        """Keep the consistency of a changed record that names none, and refuse one that it cannot have."""
+        if earlier_mode == strong.STRONG and not strong.setting_of(changed):
+            changed["Settings"] = strong.with_setting(changed["Settings"], earlier_mode)
+        elif earlier_mode != strong.STRONG and strong.is_wanted(changed):
+            if sharding.is_shard(changed):
+                strong.refuse_sharding(changed)
+            await self.require_strong_support()
+
+    async def require_strong_support(self) -> None:
+        """Raise OperationFailed unless every node is known to apply the commands of strong databases."""
+        if not (await self._supports(Feature.STRONG_DATABASES) or self._were_all_upgraded(Feature.STRONG_DATABASES)):
+            raise OperationFailed(
+                "a strong database needs version 0.4.0 or later on every node, but a node runs an older version or "
+                "has not told its version. Upgrade or start it first; `pynori cluster status` lists the nodes."
+            )
 
     async def change_topology(self, name: str, change: Callable[[Topology], Topology]) -> int:
         """Store the topology that `change` returns for the current one, and return the raft index.

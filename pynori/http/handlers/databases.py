@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.model import database_topology, topology
+from pynori.cluster.model import database_topology, strong, topology
 from pynori.cluster.model.database_topology import LISTS_OF_NODES, Topology
 from pynori.cluster.model.hand_over import Terms, note_departures
 from pynori.cluster.model.records import DEFAULTS, NULLABLE, Record
@@ -164,7 +164,8 @@ async def create(request: Request) -> Response:
         updated = {"RaftCommandIndex": index, "Name": name, "Topology": existing["Topology"], "NodesAddedTo": []}
         return json_response(updated, status=201)
     copies = await _choose_replication_factor(request)
-    record = with_default_shards(record, request.server.settings.default_shard_count)
+    if not strong.is_wanted(record):
+        record = with_default_shards(record, request.server.settings.default_shard_count)
     holders: list[str] = []
     if not records.has(name):
         state, network = request.server.state, request.server.sharding.network
@@ -172,6 +173,8 @@ async def create(request: Request) -> Response:
             record, copies = with_shards(record, earlier_shards), 1
         elif asks_for_shards(record):
             await refuse_unsharded_folder(state, network, name)
+        elif strong.is_wanted(record := _with_default_mode(record, request.server.settings.consistency)):
+            holders = await find_holders(state, network, name, is_patient=True)
         elif max(len(Topology.of_record(record).members), copies) > 1:
             holders = await find_holders(state, network, name)
     if asks_for_shards(record):
@@ -187,6 +190,14 @@ async def create(request: Request) -> Response:
         },
         status=201,
     )
+
+
+def _with_default_mode(record: Record, mode: str) -> Record:
+    """Return the record of a new unsharded database with the server's consistency, unless it names its own."""
+    if mode == strong.EVENTUAL or strong.setting_of(record):
+        return record
+    settings = checked_settings(typed(record, Settings=OBJECT).get("Settings") or {})
+    return {**record, "Settings": strong.with_setting(settings, mode)}
 
 
 def addresses(request: Request, tags: list[str]) -> list[str]:
@@ -359,6 +370,8 @@ def database_info(request: Request, name: str) -> dict[str, Any]:
         "Disabled": bool(stored["Disabled"]),
         "IsEncrypted": state.records.is_encrypted(name),
         "LockMode": stored["LockMode"],
+        "Consistency": strong.STRONG if strong.is_strong(stored) else strong.EVENTUAL,
+        "IsConverting": strong.is_converting(stored),
         "NodesTopology": nodes_topology(request, Topology.of_record(stored)),
         "DeletionInProgress": dict.fromkeys(state.files.deletions(name), "HardDelete"),
         "IsHere": state.records.is_here(name),

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori.cluster.model.records import DEFAULTS, NULLABLE, RESTORED_AT, RESTORING_ON, Record
+from pynori.cluster.model.strong import normalize_setting
 from pynori.cluster.state.client_configuration import is_separator
 from pynori.documents.time_rules import TIME_RULES
 from pynori.errors import InvalidArgument, OperationFailed
@@ -144,7 +145,7 @@ def checked_settings(given: Mapping[str, Any]) -> dict[str, Any]:
     check_database_settings(settings)
     check_limits(settings)
     checked_balancing(settings)
-    return settings
+    return normalize_setting(settings)
 
 
 def checked_client(given: Mapping[str, Any]) -> dict[str, Any]:

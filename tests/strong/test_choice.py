@@ -1,0 +1,51 @@
+"""Choosing the consistency of a database, and what cannot change it."""
+
+import pytest
+
+from tests.sharding.databases import Refused, running_cluster
+from tests.strong.clusters import STRONG
+
+SETTING = "Replication.Consistency"
+
+
+def record_of(database):
+    return database.server.ask("GET", "/admin/databases", name=database.name)
+
+
+def test_the_setting_is_case_insensitive(cluster):
+    with cluster.database(Settings={SETTING.lower(): "STRONG"}) as database:
+        assert record_of(database)["Settings"] == STRONG
+        assert "StrongSequence" in record_of(database)
+
+
+@pytest.mark.parametrize("settings", [{SETTING: "weak"}, {SETTING: ""}, {**STRONG, SETTING.upper(): "Eventual"}])
+def test_another_value_is_refused(cluster, settings):
+    with pytest.raises(Refused, match="must be Strong or Eventual, got '"):
+        cluster.create(Settings=settings)
+
+
+def test_the_setting_of_the_server_is_the_default_of_unsharded_databases(tmp_path):
+    with running_cluster(tmp_path, 1, "--consistency", "strong") as cluster:
+        assert "StrongSequence" in record_of(cluster.create())
+        assert "StrongSequence" not in record_of(cluster.create(Settings={SETTING: "eventual"}))
+        assert record_of(cluster.create(2))["Settings"] == {}
+
+
+def test_no_database_is_both_sharded_and_strong(cluster, db):
+    with pytest.raises(Refused, match="both sharded and strong"):
+        cluster.create(2, Settings=STRONG)
+    with pytest.raises(Refused, match="both sharded and strong"):
+        db.reshard("divide", shards=2)
+    with cluster.database(2) as sharded, pytest.raises(Refused, match="both sharded and strong"):
+        sharded.ask("PUT", "/admin/configuration/settings", STRONG)
+
+
+def test_records_and_settings_that_do_not_name_the_mode_keep_it(cluster, db):
+    sequence = record_of(db)["StrongSequence"]
+    db.ask("PUT", "/admin/configuration/settings", {})
+    changed = {**record_of(db), "Settings": {SETTING: None}, "StrongSequence": None}
+    assert db.server.send("PUT", "/admin/databases", changed, {"ETag": str(changed["Etag"])}).status == 201
+    assert record_of(db)["Settings"] == STRONG
+    assert record_of(db)["StrongSequence"] == sequence
+    with cluster.database(StrongSequence=sequence, StrongConversion={}) as other:
+        assert not {"StrongSequence", "StrongConversion"} & record_of(other).keys()
