@@ -1,0 +1,247 @@
+"""The clients of a strong database, for drills and for the simulation: transfers, claims and unique values.
+
+All of them are transactions on lists (`append_history`). An account lists the transfers that have changed it. A claim
+of a job, or a registration of an address, finds its list empty and appends to it.
+
+An *act* is a generator that yields requests and is sent their responses, so its caller chooses the nodes and the I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable, Sequence
+from http import HTTPStatus
+from itertools import count
+from random import Random
+from typing import Any, NamedTuple
+
+from pynori.documents.unique_rules import UniqueRule
+from pynori.drill.append_history import Numbers, Outcome, Transaction, anomalies
+
+UNIQUE_RULE = UniqueRule("Users", (("Address",),))
+_ACCOUNT_COUNT = 4
+_NUMBERS_PER_BANK = 300  # after which clients go on to new accounts, so that lists stay short
+_NUMBERS_PER_PRIZE = 25  # for which they compete for one job and one address
+_LOAD_IDS_MAX = 100
+_REFUSALS = (HTTPStatus.GONE, HTTPStatus.SERVICE_UNAVAILABLE)  # Clients repeat these, so nothing may be written.
+_TRANSFER_SCRIPTS = (
+    "this.Balance += args.amount; this.Log.push(args.number);",
+    "this.Balance += args.amount; this.Log = this.Log.map(number => number).concat([args.number]);",  # not native
+)
+_CREATE_SCRIPT = "this.Balance = args.amount; this.Log = [args.number];"
+_CLAIM_SCRIPT = "if (this.Log.length == 0) this.Log.push(args.number);"
+
+Document = dict[str, Any]
+
+
+class Request(NamedTuple):
+    method: str
+    path: str  # below that of the database
+    body: Any = None
+
+
+class Response(NamedTuple):
+    status: int  # 0: there was none
+    body: Any = None
+
+
+Act = Generator[Request, Response, None]
+
+
+class StrongClients:
+    """One history, whose ids all contain `name`. Several threads may run its acts."""
+
+    def __init__(self, name: str, now: Callable[[], float]) -> None:
+        self.history: list[Transaction] = []
+        self.acts: dict[str, Callable[[Random], Act]] = {
+            "audit": self._audit,
+            "put transfer": self._put_transfer,
+            "patch transfer": self._patch_transfer,
+            "cluster transfer": self._cluster_transfer,
+            "claim": self._claim,
+            "register": self._register,
+        }
+        self._name = name
+        self._now = now
+        self._numbers = count(1)
+        self._versions: dict[tuple[str, str], Numbers] = {}  # by id and change vector
+        self._problems: list[str] = []
+
+    def problems(self) -> list[str]:
+        """Describe what one server would not have done."""
+        return anomalies(self.history) + self._problems
+
+    def begin(self, kind: str) -> Transaction:
+        transaction = Transaction(next(self._numbers), self._now(), kind=kind)
+        self.history.append(transaction)
+        return transaction
+
+    def end(self, transaction: Transaction, outcome: Outcome) -> None:
+        transaction.end = self._now()
+        transaction.outcome = outcome
+
+    def accounts(self) -> list[str]:
+        """Return the ids of the accounts that are in use now. Their balances add up to zero."""
+        bank = len(self.history) // _NUMBERS_PER_BANK
+        return [f"accounts/{self._name}-{bank}-{number}" for number in range(_ACCOUNT_COUNT)]
+
+    # ---- steps
+
+    def _load(self, ids: Sequence[str]) -> Generator[Request, Response, dict[str, Document] | None]:
+        """Read documents in one transaction. A missing one is like a new account."""
+        read = self.begin("load")
+        response = yield Request("GET", "/docs?" + "&".join(f"id={id}" for id in ids))
+        if (documents := _documents(ids, response)) is None:
+            return None
+        for id, document in documents.items():
+            numbers = read.reads[id] = tuple(document["Log"])
+            if self._versions.setdefault((id, _vector(document)), numbers) != numbers:
+                self._problems.append(f"two versions of {id} have the change vector {_vector(document)}")
+        self.end(read, Outcome.COMMITTED)
+        return documents
+
+    def _read_value(self, key: str) -> Generator[Request, Response, tuple[Numbers, int] | None]:
+        """Read the list in a compare-exchange value, and its index."""
+        read = self.begin("read of a value")
+        response = yield Request("GET", f"/cmpxchg?key={key}")
+        if response.status not in (HTTPStatus.OK, HTTPStatus.NOT_FOUND):
+            return None
+        value = next(iter(response.body["Results"]), None) if response.status == HTTPStatus.OK else None
+        read.reads[key] = tuple(value["Value"]["Object"]) if value else ()
+        self.end(read, Outcome.COMMITTED)
+        return read.reads[key], value["Index"] if value else 0
+
+    def _commit(self, transaction: Transaction, commands: list[Document], mode: str = "SingleNode") -> Act:
+        response = yield Request("POST", "/bulk_docs", {"Commands": commands, "TransactionMode": mode})
+        if response.status == HTTPStatus.CREATED:
+            has_no_effect = response.body["Results"][0].get("PatchStatus") == "NotModified"
+            self.end(transaction, Outcome.OUTDATED if has_no_effect else Outcome.COMMITTED)
+        elif response.status == HTTPStatus.CONFLICT:
+            self.end(transaction, Outcome.OUTDATED)
+        else:
+            self.end(transaction, Outcome.FAILED if response.status in _REFUSALS else Outcome.UNKNOWN)
+
+    # ---- transfers
+
+    def _audit(self, random: Random) -> Act:
+        accounts = yield from self._load(self.accounts())
+        if accounts and (total := sum(account["Balance"] for account in accounts.values())):
+            self._problems.append(f"the balances of {', '.join(accounts)} add up to {total} at {self._now():.3f}")
+
+    def _put_transfer(self, random: Random) -> Act:
+        accounts = yield from self._load(random.sample(self.accounts(), 2))
+        if accounts is None:
+            return
+        transfer = self.begin("put transfer")
+        puts = _transfer_puts(transfer, accounts, "ChangeVector")
+        # A repeated put makes a commit that has fewer rows than it has taken etags.
+        repetitions = [puts[0] | {"ChangeVector": None}] * random.choice((0, 1, 8))
+        yield from self._commit(transfer, puts + repetitions)
+
+    def _patch_transfer(self, random: Random) -> Act:
+        transfer = self.begin("patch transfer")
+        payer, payee = transfer.appends = tuple(random.sample(self.accounts(), 2))
+        script = random.choice(_TRANSFER_SCRIPTS)
+        number = transfer.number
+        yield from self._commit(
+            transfer, [_patch(payer, script, number, -number), _patch(payee, script, number, number)]
+        )
+
+    def _cluster_transfer(self, random: Random) -> Act:
+        """Make a transfer that is also appended to a compare-exchange value."""
+        key = f"values/{self._name}-{len(self.history) // _NUMBERS_PER_BANK}"
+        value = yield from self._read_value(key)
+        accounts = yield from self._load(random.sample(self.accounts(), 2))
+        if value is None or accounts is None:
+            return
+        numbers, index = value
+        transfer = self.begin("cluster transfer")
+        puts = _transfer_puts(transfer, accounts, "OriginalChangeVector")
+        transfer.reads[key] = numbers
+        transfer.appends += (key,)
+        changed = {"Object": [*numbers, transfer.number]}
+        exchange = {"Type": "CompareExchangePUT", "Id": key, "Index": index, "Document": changed}
+        yield from self._commit(transfer, [*puts, exchange], "ClusterWide")
+
+    # ---- what only one client may get
+
+    def _compete(self, kind: str, collection: str) -> tuple[Transaction, str]:
+        attempt = self.begin(kind)
+        key = f"{collection}/{self._name}-{attempt.number // _NUMBERS_PER_PRIZE}"
+        attempt.reads[key] = ()
+        attempt.appends = (key,)
+        return attempt, key
+
+    def _claim(self, random: Random) -> Act:
+        claim, id = self._compete("claim", "jobs")
+        creation = put_command(id, {"Log": [claim.number]}) | {"ChangeVector": ""}
+        yield from self._commit(claim, [random.choice((creation, _patch(id, _CLAIM_SCRIPT, claim.number, 0)))])
+
+    def _register(self, random: Random) -> Act:
+        registration, address = self._compete("registration", "addresses")
+        user = {"Address": address, "Log": [registration.number], "@metadata": {"@collection": UNIQUE_RULE.collection}}
+        yield from self._commit(registration, [put_command(self._user_id(registration), user)])
+
+    def _user_id(self, registration: Transaction) -> str:
+        return f"users/{self._name}-{registration.number}"
+
+    # ---- the end
+
+    def read_everything(self) -> Act:
+        """Read all lists. The caller sees to it that each request succeeds."""
+        writers: dict[str, list[Transaction]] = {}
+        for transaction in self.history:
+            for key in transaction.appends:
+                writers.setdefault(key, []).append(transaction)
+        ids = [key for key in writers if key.startswith(("accounts/", "jobs/"))]
+        for start in range(0, len(ids), _LOAD_IDS_MAX):
+            yield from self._load(ids[start : start + _LOAD_IDS_MAX])
+        for key, transactions in writers.items():
+            if key.startswith("values/"):
+                yield from self._read_value(key)
+            elif key.startswith("addresses/"):
+                yield from self._read_owners(key, transactions)
+
+    def _read_owners(self, address: str, registrations: Iterable[Transaction]) -> Act:
+        read = self.begin("read of owners")
+        ids = [self._user_id(registration) for registration in registrations]
+        users = _documents(ids, (yield Request("POST", "/docs", {"Ids": ids})))
+        if users is not None:
+            read.reads[address] = tuple(number for user in users.values() for number in user["Log"])
+            self.end(read, Outcome.COMMITTED)
+
+
+def put_command(id: str, document: Document) -> Document:
+    return {"Type": "PUT", "Id": id, "Document": document}
+
+
+def _patch(id: str, script: str, number: int, amount: int) -> Document:
+    values = {"number": number, "amount": amount}
+    creation = {"Script": _CREATE_SCRIPT, "Values": values}
+    return {"Type": "PATCH", "Id": id, "Patch": {"Script": script, "Values": values}, "PatchIfMissing": creation}
+
+
+def _vector(document: Document) -> str:
+    return str(document["@metadata"]["@change-vector"])
+
+
+def _documents(ids: Sequence[str], response: Response) -> dict[str, Document] | None:
+    if response.status not in (HTTPStatus.OK, HTTPStatus.NOT_FOUND):
+        return None
+    results = response.body["Results"] if response.status == HTTPStatus.OK else [None]
+    missing = {"Balance": 0, "Log": [], "@metadata": {"@change-vector": ""}}
+    return {id: document or missing for id, document in zip(ids, results, strict=True)}
+
+
+def apply_transfer(transfer: Transaction, accounts: dict[str, Document]) -> dict[str, Document]:
+    """Note that a transfer has read two accounts and appends to them, and return their new contents."""
+    transfer.reads = {id: tuple(account["Log"]) for id, account in accounts.items()}
+    transfer.appends = tuple(accounts)
+    return {
+        id: {"Balance": account["Balance"] + sign * transfer.number, "Log": [*account["Log"], transfer.number]}
+        for sign, (id, account) in zip((-1, 1), accounts.items(), strict=True)
+    }
+
+
+def _transfer_puts(transfer: Transaction, accounts: dict[str, Document], condition: str) -> list[Document]:
+    changed = apply_transfer(transfer, accounts)
+    return [put_command(id, changed[id]) | {condition: _vector(account)} for id, account in accounts.items()]
