@@ -29,6 +29,14 @@ TASKS = ("promotion of nodes", "DatabaseService", "Supervision", "DiskWatch")
 
 def not_well(world: World) -> list[str]:
     """Return the reasons why the cluster has not recovered yet, or an empty list if it has."""
+    if reasons := cluster_not_well(world):
+        return reasons
+    members = _members(world)
+    return [reason for name in _state(members[0]).records.names() for reason in _unlike_instances(world, members, name)]
+
+
+def cluster_not_well(world: World) -> list[str]:
+    """Return those reasons of `not_well` that do not concern the instances of a database."""
     if world.clients.pending:
         return [f"no end of {world.clients.pending}"]
     down = [node.name for node in world.nodes if node.server is None]
@@ -38,11 +46,7 @@ def not_well(world: World) -> list[str]:
     waiting = [node.name for node in world.nodes if node.waits]
     if not members or waiting:
         return [f"of {len(members)} nodes there is a cluster, {waiting} wait for it"]
-    reasons = [*_unlike_states(members), *(world.operator.undone() if world.plan.is_operated else ())]
-    if not reasons:
-        for name in _state(members[0]).records.names():
-            reasons += _unlike_instances(world, members, name)
-    return reasons
+    return [*_unlike_states(members), *(world.operator.undone() if world.plan.is_operated else ())]
 
 
 def _members(world: World) -> list[Node]:

@@ -99,6 +99,7 @@ class NodeLoop(asyncio.BaseEventLoop):
         self._paused = False
         self._held: list[Callable[[], None]] = []  # what came while it stood still
         self._observe = observe
+        self._readers: dict[int, Callable[[], None]] = {}  # by descriptor
         self.set_exception_handler(self._failed)
         time.loops.append(self)
 
@@ -157,6 +158,11 @@ class NodeLoop(asyncio.BaseEventLoop):
             self._held.append(act)
         elif not self.is_dead:
             self.call_soon(act)
+
+    def report_readable(self, descriptor: int) -> None:
+        """Call the reader of a descriptor, if it has one. The loop itself watches none."""
+        if reader := self._readers.get(descriptor):
+            reader()
 
     def later(self, delay_s: float, act: Callable[[], None]) -> None:
         """Have something outside of the loop happen, as in a thread: not while the process stands still."""
@@ -220,6 +226,12 @@ class NodeLoop(asyncio.BaseEventLoop):
         self, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int, backlog: int = 0
     ) -> Any:
         return self.network.listen(self, protocol_factory, host, port)
+
+    def add_reader(self, descriptor: int, callback: Callable[[], None]) -> None:
+        self._readers[descriptor] = callback
+
+    def remove_reader(self, descriptor: int) -> None:
+        self._readers.pop(descriptor, None)
 
     def _process_events(self, event_list: list[Any]) -> None:
         assert not event_list

@@ -54,6 +54,7 @@ class Plan:
     imbalance: str = ""  # what the balancer finds there: "nodes" (all shards on the same ones) or "size"
     isolates: bool = False  # the first node that loses a shard to another is cut off for long
     loses_node: bool = False  # a node dies for good during some commits, and an operator removes it
+    is_strong: bool = False  # at the beginning of a run of `strong_world.py`
 
     @classmethod
     def draw(cls, chance: random.Random) -> Plan:
@@ -149,6 +150,41 @@ class Plan:
         if factor > 1 and chance.random() < 0.4:  # what it checks is promised only while nothing else fails
             return replace(plan, armed=(), isolates=False, loses_node=True)
         return plan
+
+    @classmethod
+    def draw_strong(cls, chance: random.Random, commands: dict[str, float]) -> Plan:
+        """Draw a run on a strong database. Beside its faults it may have an operator, conversions or lost files."""
+        theme = chance.choice(("faults", "faults", "old copy", "emptied node", "operator", "conversions"))
+        weights = {"audit": 3.0, "put transfer": 3.0, "patch transfer": 2.0, "claim": 2.0, "register": 2.0, "note": 2.0}
+        if chance.random() < 0.5:
+            weights["cluster transfer"] = 2.0
+        armed = (chance.choice(("kill", "power", "partition", "pause")),)
+        armed += tuple(kind for kind in FAULTS + DISK_FAULTS if kind != "old copy" and chance.random() < 0.2)
+        if theme == "old copy":
+            armed += ("old copy",) * (1 + len(armed) // 2)
+        elif theme == "operator":
+            weights |= {name: weight / 40 for name, weight in commands.items() if chance.random() < 0.6}
+        elif theme == "conversions":
+            weights["convert"] = 0.3
+        machines = chance.choice((3, 3, 4, 5))
+        return cls(
+            machines=machines,
+            nodes=machines,
+            nodes_min=1,
+            factor=chance.choice((2, 3, 3, machines)),
+            rule="latest",
+            is_dynamic=chance.random() < 0.3,
+            armed=armed,
+            weights=weights,
+            active_s=chance.choice((8.0, 16.0)),
+            acts_per_s=chance.choice((8.0, 20.0)),
+            faults_per_s=chance.choice((0.2, 0.5, 1.0)),
+            purge_ms=chance.choice((300_000, 3_000)),
+            log_kept=chance.choice((8_192, 8_192, 60)),
+            is_operated=theme in ("operator", "emptied node"),
+            mishap=theme if theme == "emptied node" else "",
+            is_strong=theme != "conversions" or chance.random() < 0.5,
+        )
 
     def record(self, name: str) -> dict[str, Any]:
         """What a client gives as the record of a new database."""

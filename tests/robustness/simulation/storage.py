@@ -294,6 +294,9 @@ class Writer:
         self.real.counters()  # raises when it is closed
         self._dispatcher = dispatcher
         self.waiting.append((batch, future, answer, self.real.growth_refused, timestamp))
+        self._schedule()
+
+    def _schedule(self) -> None:
         if not self._is_due:
             self._is_due = True
             loop, storage = self._threads.loop, self._threads.storage

@@ -58,6 +58,28 @@ class Transfer:
         return {self.payer: -amount, self.payee: amount}
 
 
+async def send(world: World, node: Node, method: str, path: str, body: Any = None) -> Response:
+    """Send a request. The status is 0 if there is no response."""
+    data = b"" if body is None else json.dumps(body).encode()
+    head = f"{method} {path} HTTP/1.1\r\nHost: {node.name}:8080\r\nContent-Length: {len(data)}\r\n\r\n"
+    transport = response = None
+    try:
+        async with asyncio.timeout(RESPONSE_S):
+            transport, exchange = await world.stories.loop.create_connection(Exchange, node.name, 8080)
+            assert isinstance(exchange, Exchange)
+            transport.write(head.encode() + data)
+            starts = node.starts
+            while not exchange.ended.done() and node.starts == starts:  # a power cut resets no connection
+                await asyncio.wait([exchange.ended], timeout=1.0)
+            response = exchange.ended.result() if exchange.ended.done() else None
+    except (TimeoutError, ConnectionError):
+        pass
+    finally:
+        if transport is not None:
+            transport.abort()
+    return response or Response(0, {}, b"")
+
+
 class Transfers:
     """The acts of one run, and their checks."""
 
@@ -74,27 +96,6 @@ class Transfers:
             "reshard": self.reshard,
         }
 
-    async def _send(self, node: Node, method: str, path: str, body: Any = None) -> Response:
-        """Send a request. The status is 0 if there is no response."""
-        data = b"" if body is None else json.dumps(body).encode()
-        head = f"{method} {path} HTTP/1.1\r\nHost: {node.name}:8080\r\nContent-Length: {len(data)}\r\n\r\n"
-        transport = response = None
-        try:
-            async with asyncio.timeout(RESPONSE_S):
-                transport, exchange = await self._world.stories.loop.create_connection(Exchange, node.name, 8080)
-                assert isinstance(exchange, Exchange)
-                transport.write(head.encode() + data)
-                starts = node.starts
-                while not exchange.ended.done() and node.starts == starts:  # a power cut resets no connection
-                    await asyncio.wait([exchange.ended], timeout=1.0)
-                response = exchange.ended.result() if exchange.ended.done() else None
-        except (TimeoutError, ConnectionError):
-            pass
-        finally:
-            if transport is not None:
-                transport.abort()
-        return response or Response(0, {}, b"")
-
     def _result(self, response: Response, has_conditions: bool = False) -> Any:
         """Return the JSON of a successful response. Raises OperationFailed."""
         if response.status in (200, 201):
@@ -109,7 +110,7 @@ class Transfers:
         if not self._world.plan.armed:
             first = self._without_conflicts(first)
         for node in (first, *self._world.nodes, first):
-            response = await self._send(node, method, f"/databases/{self._world.db}{path}", body)
+            response = await send(self._world, node, method, f"/databases/{self._world.db}{path}", body)
             if response.status != HTTPStatus.GONE:
                 break
         return response
@@ -202,13 +203,13 @@ class Transfers:
             await self._command(node, "cancel", "")
 
     async def _command(self, node: Node, action: str, query: str) -> None:
-        response = await self._send(node, "POST", f"/admin/resharding/{action}?name={self._world.db}{query}")
+        response = await send(self._world, node, "POST", f"/admin/resharding/{action}?name={self._world.db}{query}")
         if not 200 <= response.status < 300:
             raise OperationFailed(f"{action}{query}: {response.status} {response.body[:300]!r}")
         self._world.clients.work.counts[action] += 1
 
     async def remove_node(self, node: Node, tag: str) -> None:
-        await self._send(node, "DELETE", f"/admin/cluster/node?nodeTag={tag}&force=true")
+        await send(self._world, node, "DELETE", f"/admin/cluster/node?nodeTag={tag}&force=true")
 
     # ---- the end
 

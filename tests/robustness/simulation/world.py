@@ -153,11 +153,11 @@ class World:
         for node in self.nodes[1 : self.plan.nodes]:
             await first.nodes.add(node.url)
         await self._create(first)
-        if self.plan.is_operated:
-            await self.operator.prepare(self.nodes[0])
 
     async def _create(self, server: Server) -> None:
         await server.databases.create(self.plan.record(DB), self.plan.factor)
+        if self.plan.is_operated:
+            await self.operator.prepare(self.nodes[0])
 
     def _work(self) -> None:
         self.note("", f"work begins: {self.plan}")
