@@ -585,6 +585,7 @@ DATABASE_MADE_WAIT_MS: Final = 10_000  # for other nodes to make the files of a 
 DATABASE_DELETED_WAIT_MS: Final = 15_000  # for other nodes to remove the files of a deleted one
 DATABASE_NAME_SIZE_MAX: Final = 128  # characters; the name is also the name of a folder
 DATABASES_MAX: Final = 10_000  # each shard counts as one
+CONVERSION_WRITE_WAIT_MS: Final = 60_000  # for which a write waits while its database changes its consistency
 STRONG_TIMEOUT_MS: Final = 10_000  # for which a request to a strong database waits for a majority
 STRONG_BACKLOG_SIZE_BYTES_MAX: Final = 1024 * MIB  # of commits kept for an absent member, which then needs a new copy
 STRONG_CONTENT_KEPT_MS: Final = 600_000  # for which a strong database keeps a content that no attachment refers to

@@ -2,13 +2,90 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+import click
+
 from pynori.cli import exit_codes
-from pynori.cli.terminal import end, say
+from pynori.cli.columns import table
+from pynori.cli.nodes import name_of, with_names
+from pynori.cli.server import URL, server_at
+from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, with_query
 from pynori.cluster.model.strong import STRONG
 from pynori.errors import RouteNotFound
+from pynori.runtime.scheduling import threads
+from pynori.runtime.time.clock import SystemClock
 
 PATH = "/admin/databases/consistency"
+_POLL_MS = 200
+_STATES = {"Ready": "ready", "Converting": "converting", "NeedsCopy": "needs a copy", "Unavailable": "unavailable"}
+
+Status = dict[str, Any]
+
+
+@click.command("consistency")
+@URL
+@click.argument("name")
+@click.argument("mode", type=click.Choice(["strong", "eventual"], case_sensitive=False), required=False)
+@click.option("--no-wait", is_flag=True, help="Only start the conversion.")
+@click.option("--timeout", type=click.IntRange(1), help="Stop waiting after so many seconds. The conversion goes on.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+def command(url: str, name: str, mode: str | None, no_wait: bool, timeout: int | None, as_json: bool) -> None:
+    """Show the consistency, the leader and the members' lag of database NAME, or convert it to another mode.
+
+    The database stays in use, but its writes wait during the last step. To cancel a conversion, ask for the mode that
+    the database still has.
+    """
+    path = with_query(PATH, name=name)
+    with server_at(url) as client:
+        require_support(client)
+        if mode:
+            client.request("POST", with_query(PATH, name=name, mode=mode))
+        status = _wait_for(client, path, mode.capitalize(), timeout) if mode and not no_wait else client.get_json(path)
+    if as_json:
+        print_json(**status)
+    else:
+        show(*_describe(status))
+
+
+def _wait_for(client: HttpClient, path: str, mode: str, timeout_s: int | None) -> Status:
+    """Return the status when the database has a mode, and say meanwhile what it waits for."""
+    clock = SystemClock()
+    started_ms = clock.monotonic_ms()
+    last_reason = None
+    while True:
+        status: Status = client.get_json(path)
+        if status["Wanted"] != mode:
+            end(exit_codes.FAILED, "the conversion was cancelled")
+        if not status["IsConverting"]:
+            return status
+        if status["WaitsFor"] not in (None, last_reason):
+            last_reason = status["WaitsFor"]
+            say(f"waiting: {with_names(last_reason)}")
+        if timeout_s and clock.monotonic_ms() - started_ms > timeout_s * 1_000:
+            end(exit_codes.FAILED, f"the conversion has not finished in {timeout_s} s. It goes on in the cluster.")
+        threads.sleep(_POLL_MS)
+
+
+def _describe(status: Status) -> list[str]:
+    is_strong = status["Consistency"] == STRONG
+    lines = [f"{status['Name']} is {'strong' if is_strong else 'eventually consistent'}"]
+    if status["IsConverting"]:
+        reason = f", and waits: {with_names(status['WaitsFor'])}" if status["WaitsFor"] else ""
+        lines.append(f"it is being converted to {status['Wanted'].lower()} consistency{reason}")
+    if not is_strong:
+        return lines
+    if not status["HasMajority"]:
+        lines.append("it has no majority, and refuses requests")
+    lines.append(f"leader: {name_of(status['Leader']) if status['Leader'] else 'none'}")
+    if status["Witness"]:
+        lines.append(f"witness: {name_of(status['Witness'])}")
+    rows = (
+        (name_of(member["NodeTag"]), _STATES[member["State"]], member["Position"], member["Lag"])
+        for member in status["Members"]
+    )
+    return lines + table(("node", "state", "last commit", "lag"), rows)
 
 
 def require_support(client: HttpClient) -> None:

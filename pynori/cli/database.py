@@ -32,6 +32,7 @@ def command() -> None:
     pynori database add-node crm                            copies it to the node with the fewest databases
     pynori database remove-node crm C                       deletes the copy on that node
     pynori database shard status crm                        shows the shards of a sharded database
+    pynori database consistency crm strong                  converts it; without a mode, shows its leader
     pynori database verify crm                              compares the copies
     pynori database verify crm --shard 2                    compares those of one shard
     """
@@ -281,7 +282,7 @@ def verify(url: str, name: str, repair: bool, missing: str | None, as_json: bool
     say(f"the members of {describe_group(name)} are equal: {repaired}")
 
 
-for subcommand in (*maintenance.OF_DATABASE, sharding.command):
+for subcommand in (*maintenance.OF_DATABASE, consistency.command, sharding.command):
     command.add_command(subcommand)
 
 

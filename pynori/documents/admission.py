@@ -21,6 +21,7 @@ from pynori_core.documents import Applied, Batch, CommandResult, StoredDocument
 from pynori_core.writer import Dispatcher, DocumentWriter, Gate, first_patched_id
 
 from pynori.documents.edits import EditDeclined
+from pynori.documents.fence import Holding, WriteFence
 from pynori.documents.guards import NOT_ON_SHARDS
 from pynori.documents.locks import Lock, Locks
 from pynori.documents.other_shards import Neighbours
@@ -54,6 +55,9 @@ class WriteAdmission:
         self._precedence = database.precedence
         self._writer = writer
         self._dispatcher = dispatcher
+        self.fence = WriteFence(writer)
+        self._own_queue: DocumentWriter | WriteFence = writer
+        self._accepted_queue: DocumentWriter | WriteFence = writer
         self._loop = asyncio.get_running_loop()
         self._growth_refused: str | None = writer.growth_refused
         self._size_refused: str | None = None
@@ -70,9 +74,28 @@ class WriteAdmission:
 
     async def close(self) -> None:
         """Finish the batches that wait, and end the validator."""
+        self.fence.close()
+        await self.finish_waiting_batches()
+        self._schema_child.close()
+
+    async def finish_waiting_batches(self) -> None:
+        """Wait for the batches that now await their validation, a lock or a transaction."""
         if self._waiting_batches:
             await asyncio.wait(self._waiting_batches)
-        self._schema_child.close()
+
+    def hold(self, holding: Holding) -> None:
+        """Set which batches wait at the fence. When none do any more, the writer gets those that have waited."""
+        self._own_queue = self._writer if holding is Holding.NOTHING else self.fence
+        self._accepted_queue = self.fence if holding is Holding.EVERYTHING else self._writer
+        if holding is Holding.NOTHING:
+            self.fence.release()
+
+    def submit_past_fence(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
+        """Write a batch of a conversion itself, ahead of those that wait at the fence."""
+        future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
+        with self._beyond_size_limit():
+            with_our_errors(self._writer.submit)(batch, future, self._dispatcher, False, True)
+        return future
 
     # ---- room
 
@@ -199,8 +222,9 @@ class WriteAdmission:
         if self._schemas is not None and not skips_validation and not self._schemas.is_quick(batch):
             return self._start_waiting(self._validate_and_submit(batch, is_accepted))
         future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
+        queue = self._accepted_queue if is_accepted else self._own_queue
         try:
-            self._writer.submit(batch, future, self._dispatcher, False, skips_validation)
+            queue.submit(batch, future, self._dispatcher, False, skips_validation)
         except EngineError as error:
             raise from_engine(error) from error
         return future
@@ -217,9 +241,10 @@ class WriteAdmission:
         """
         self.check_writable()
         future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
+        queue = self._accepted_queue if is_accepted else self._own_queue
         try:
             with self._beyond_size_limit() if is_accepted else nullcontext():
-                self._writer.submit(batch, future, self._dispatcher, False, True, timestamp)
+                queue.submit(batch, future, self._dispatcher, False, True, timestamp)
         except EngineError as error:
             raise from_engine(error) from error
         return future
@@ -319,7 +344,7 @@ class WriteAdmission:
         if self._schemas is not None and not self._schemas.is_quick(batch):
             return self._start_waiting(self._validate_and_submit_single(batch))
         future: asyncio.Future[CommandResult] = self._loop.create_future()
-        self._writer.submit(batch, future, self._dispatcher, True)
+        self._own_queue.submit(batch, future, self._dispatcher, True)
         return future
 
     async def _validate_and_submit_single(self, batch: Batch) -> CommandResult:
@@ -332,7 +357,7 @@ class WriteAdmission:
             return self._loop.create_task(_only(self._submit_held_back(batch, True)))
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         with self._beyond_size_limit():
-            self._writer.submit(batch, future, self._dispatcher, True)
+            self._accepted_queue.submit(batch, future, self._dispatcher, True)
         return future
 
     # ---- frames of other instances
@@ -358,7 +383,7 @@ class WriteAdmission:
         future: asyncio.Future[Applied] = self._loop.create_future()
         try:
             with self._beyond_size_limit():
-                self._writer.submit_frame(batch, future, self._dispatcher)
+                self._accepted_queue.submit_frame(batch, future, self._dispatcher)
         except EngineError as error:
             raise from_engine(error) from error
         return future

@@ -127,6 +127,13 @@ class Contents:
         self._is_swept_here = True
         self._swept_etags = None
 
+    def held_digests(self) -> set[bytes]:
+        return set(self._held)
+
+    @property
+    def is_unswept(self) -> bool:
+        return self._pauses > 0
+
     def _is_droppable(self, digest: bytes, unused_since_etag: int) -> bool:
         return digest not in self._held and (self._swept_etags is None or unused_since_etag <= self._swept_etags[0])
 

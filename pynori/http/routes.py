@@ -136,6 +136,7 @@ _ROWS: tuple[Route, ...] = (
     Route("GET", "/admin/databases", databases.record, OPERATOR),
     whole("PUT", "/admin/databases", databases.create, OPERATOR),
     Route("GET", "/admin/databases/consistency", consistency.get, OPERATOR),
+    Route("POST", "/admin/databases/consistency", consistency.put, OPERATOR),
     Route("GET", "/admin/databases/delete/preview", databases.preview_deletion, OPERATOR),
     whole("POST", "/admin/databases/disable", databases.disable, OPERATOR),
     Route("POST", "/admin/databases/dynamic-node-distribution", databases.set_dynamic_distribution, OPERATOR),

@@ -49,6 +49,7 @@ class Standing(msgspec.Struct):
     first_command: int  # the number of the first command of a cluster-wide transaction that it has not applied
     raft_index: int
     is_complete: bool  # it is not still being filled or catching up
+    commit: tuple[int, int] | None = None  # in a strong database, the epoch and the number of its last commit
 
 
 class Side(Protocol):

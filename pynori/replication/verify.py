@@ -128,6 +128,8 @@ async def _catch_up(sides: Mapping[str, Side]) -> tuple[dict[str, Standing], lis
 
 def _has(standing: Standing, goal: Standing) -> bool:
     """Return whether an instance is complete, and has all writes and transactions that `goal` has."""
+    if standing.commit is not None and goal.commit is not None:
+        return standing.commit >= goal.commit
     is_covered = compare_vectors(standing.vector, goal.vector) in ("equal", "newer")
     return is_covered and standing.is_complete and standing.first_command >= goal.first_command
 

@@ -69,7 +69,9 @@ from pynori.server.services.supervision import Supervision
 from pynori.server.sharding import network as shard_network
 from pynori.server.sharding.service import ShardingService
 from pynori.server.strong import hosting as strong_hosting
+from pynori.server.strong.conversions import Conversions
 from pynori.server.strong.service import StrongService
+from pynori.server.strong.status import ConsistencyStatus
 from pynori.server.tasks.cdc_slots import CdcSlots
 from pynori.vectors.embedder import Embedder
 from pynori.vectors.service import EmbeddingService
@@ -242,6 +244,8 @@ class Server:
             EtlService(self.databases, self.state),
             self.sharding,
             self.strong,
+            self.conversions,
+            self.consistency,
             self.cdc_slots,
             self.scrubber,
             self.backups,
@@ -285,6 +289,8 @@ class Server:
         key = None if ring is None else ring.system
         self.strong = StrongService(self.state, self.settings, self.clock, self.rand, folder, key)
         self.databases.register_strong_node(self.strong)
+        self.conversions = Conversions(self.databases, self.state, self.sharding.network, self.sharding.calls)
+        self.consistency = ConsistencyStatus(self.databases, self.state, self.sharding.network, self.sharding.calls)
 
     def _add_monitor(self, ring: KeyRing | None) -> None:
         folder = None if self.data_directory is None else self.data_directory.path

@@ -84,7 +84,7 @@ class Member:
 
     async def adopt_files(self) -> None:
         """Make the present files the start of the sequence. All instances that do so must have the same content."""
-        await self._database.submit_here(adoption_batch(self.sequence.epoch), is_accepted=True)
+        await self._database.admission.submit_past_fence(adoption_batch(self.sequence.epoch))
         self.follower.needs_copy = False
 
     async def publish_record(self, record_index: int) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass
+from enum import StrEnum
 from typing import Any, Final
 
 from pynori.cluster.model import sharding, topology
@@ -20,7 +21,8 @@ STRONG: Final = "Strong"
 EVENTUAL: Final = "Eventual"
 FIELD: Final = "StrongSequence"
 CONVERSION: Final = "StrongConversion"
-OWN_FIELDS: Final = (FIELD, CONVERSION)  # of a record. They describe the files of one group, and no client sets them.
+END: Final = "StrongEnd"
+OWN_FIELDS: Final = (FIELD, CONVERSION, END)  # of a record. They describe one group's files, and no client sets them.
 PREFIX: Final = "strong/"
 GROUP: Final = "strong/group/"
 GROUP_COUNT: Final = "strong/groups"  # how many numbers have been given out
@@ -34,12 +36,52 @@ class Sequence:
     group_number: int
     epoch: int  # the raft index at which it began
     sources: tuple[str, ...]  # the ids of the instances whose files are its start. Without any, it starts empty.
+    seal: int = 0  # the id of the conversion that has compared those files, if one has
+
+
+class Stage(StrEnum):
+    PREPARING = "Preparing"  # The database works as before.
+    FENCED = "Fenced"  # It is about to become strong, and its writes wait.
+    ENDING = "Ending"  # Its sequence is being ended, which cannot be cancelled.
+
+
+@dataclass(frozen=True, slots=True)
+class ConversionState:
+    """How far a database has come towards the mode of its setting. Without a conversion, it has no stage."""
+
+    id: int = 0  # the raft index at which the stage began
+    stage: Stage | None = None
+    waits_for: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class SequenceEnd:
+    """The sequence that a database had until it became eventually consistent."""
+
+    epoch: int
+    last_number: int
+    behind: tuple[str, ...]  # the tags of the instances that did not confirm the last commit
+
+
+def conversion_of(record: Mapping[str, Any]) -> ConversionState:
+    if (stored := record.get(CONVERSION)) is None:
+        return ConversionState()
+    return ConversionState(stored["Id"], Stage(stored["Stage"]), stored["WaitsFor"])
+
+
+def end_of(record: Mapping[str, Any]) -> SequenceEnd | None:
+    """Return the ended sequence of a group. Shards that have inherited the field have none."""
+    stored = record.get(END)
+    if stored is None or stored["GroupId"] != Topology.of_record(record).group_id:
+        return None
+    return SequenceEnd(stored["Epoch"], stored["LastNumber"], tuple(stored["Behind"]))
 
 
 def sequence_of(record: Mapping[str, Any]) -> Sequence | None:
     """Return the sequence of a strong database, or None for any other."""
-    stored = record.get(FIELD)
-    return None if stored is None else Sequence(stored["Group"], stored["Epoch"], tuple(stored["Sources"]))
+    if (stored := record.get(FIELD)) is None:
+        return None
+    return Sequence(stored["Group"], stored["Epoch"], tuple(stored["Sources"]), stored.get("Seal", 0))
 
 
 def is_strong(record: Mapping[str, Any]) -> bool:
@@ -85,7 +127,7 @@ def normalize_setting(settings: dict[str, Any]) -> dict[str, Any]:
 
 def refuse_sharding(record: Mapping[str, Any]) -> None:
     """Raise NotSupportedInSharding if a database is strong, or is to become so."""
-    if is_wanted(record) or any(field in record for field in OWN_FIELDS):
+    if is_wanted(record) or is_strong(record) or CONVERSION in record:
         raise NotSupportedInSharding(
             f"a database cannot be both sharded and strong. Its setting {SETTING} must be {EVENTUAL} to have shards."
         )

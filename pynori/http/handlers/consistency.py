@@ -3,12 +3,30 @@
 from __future__ import annotations
 
 from pynori.cluster.model import strong
+from pynori.cluster.model.records import Record
+from pynori.errors import NotSupportedInSharding
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.databases import named_record
 
 
-def get(request: Request) -> Response:
-    """Return the consistency of database `name`."""
-    record = named_record(request, request.named_database())
-    return json_response({"Consistency": strong.STRONG if strong.is_strong(record) else strong.EVENTUAL})
+async def get(request: Request) -> Response:
+    """Return the consistency of database `name`, its conversion, its leader and witness, and each member's lag."""
+    name = request.named_database()
+    if request.server.state.sharded.get(name) is not None:
+        raise NotSupportedInSharding(f"database '{name}' is sharded, and so is eventually consistent")
+    return json_response(await request.server.consistency.describe(named_record(request, name)["DatabaseName"]))
+
+
+async def put(request: Request) -> Response:
+    """Start converting database `name` to the `mode` `strong` or `eventual`. Its present mode cancels a conversion."""
+    state = request.server.state
+    name = state.sharded.record_name(request.named_database())
+    mode = strong.normalize_setting({strong.SETTING: request.required("mode")})[strong.SETTING]
+    request.note(mode=mode)
+    named_record(request, name)
+
+    def change(record: Record) -> None:
+        record["Settings"] = strong.with_setting(record["Settings"], mode)
+
+    return json_response({"RaftCommandIndex": await state.records.update(name, change)})

@@ -16,6 +16,7 @@ from pynori.cluster.model import database_topology
 from pynori.cluster.model.database_topology import ALL_NODES, Topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import Record
+from pynori.cluster.model.strong import is_strong
 from pynori.cluster.model.task_definitions import json_to_edit
 from pynori.errors import InvalidArgument, NodesNotReachable, OperationFailed
 from pynori.http.core.request import Request
@@ -141,6 +142,8 @@ async def pause_replication(request: Request) -> Response:
     """Pause all replication of the database, or that to and from `node`; with `value=false`, resume it."""
     state, node, pauses = request.server.state, request.tag_of(request.text("node")), request.flag("value", True)
     state.require_upgraded("pausing replication", Feature.MAINTENANCE)
+    if pauses and is_strong(record_of(request)):
+        raise OperationFailed("the replication of a strong database cannot be paused, because every write needs it")
 
     def change(topology: Topology) -> Topology:
         paused = set(topology.paused)

@@ -137,7 +137,7 @@ class Instances:
             is_another = not self.is_wanted(key) or opened.group_id != self._state.records.group_id(key)
             is_seal_outdated = opened.is_retired != opened.is_sealed
             needs_new_id = opened.group_id in self._files.copies.set_back_to
-            return is_another or is_seal_outdated or needs_new_id
+            return is_another or is_seal_outdated or needs_new_id or opened.mode.needs_reopening
         return self.is_wanted(key) and failure is None
 
     async def follow(self, key: str) -> None:

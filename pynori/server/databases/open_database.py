@@ -20,7 +20,6 @@ from typing import Any
 
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, group_id
-from pynori.cluster.model.strong import is_strong
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseStatistics
 from pynori.documents.series.deleted_ranges import DeletedRanges
@@ -46,6 +45,7 @@ from pynori.server.parts.replication import DatabaseReplication
 from pynori.server.parts.replication_health import ReplicationHealth
 from pynori.server.parts.sharding.instance import DatabaseShard, ShardHost
 from pynori.server.parts.strong.instance import StrongInstance, StrongNode
+from pynori.server.parts.strong.mode import Mode
 from pynori.server.parts.tenants.part import DatabaseLimits, Tenants
 from pynori.server.parts.unique_rules import DatabaseUniqueRules
 from pynori.server.tasks.backups.part import DatabaseBackups
@@ -93,16 +93,14 @@ class OpenDatabase:
         self.running_queries = RunningQueries()  # A query ends when the snapshots that it reads are closed.
         self.deleted_ranges = DeletedRanges(database, clock)
         self._record_problems: list[Problem] = []  # why parts could not follow the record as it is now
-        self.strong: StrongInstance | None = None
-        if is_strong(record):
-            assert strong_node is not None
-            self.strong = StrongInstance(database, record, state, strong_node)
+        self._strong_node = strong_node
+        self.mode = Mode(database, record, state, self._make_strong_instance, self._follow_switch)
+        self.strong = self.mode.instance  # A conversion changes it while the database is open.
         self._parts = parts = Parts(database, ClusterHost(database, state, clock))
         self.time_rules = parts.time_rules
         self.tasks = parts.tasks
         self.revisions = parts.revisions
-        if self.strong is not None:
-            parts.add(self.strong)
+        parts.add(self.mode)
         self.unique = parts.add(DatabaseUniqueRules(database, record, state))
         parts.add(FirstCopy(database, record, state.node_tag, clock))
         self.shard = parts.add(DatabaseShard(database, record, state, shard_host))
@@ -126,6 +124,14 @@ class OpenDatabase:
         self.subscriptions = parts.add(Subscriptions(database, self.tasks, store))
         site = Site(database, self.group_id, state, clock, etl_folders or Folders(), self.replication.complete_etags)
         self.etl = parts.add(DatabaseEtl(site, self.tasks))
+
+    def _make_strong_instance(self, record: Record) -> StrongInstance:
+        assert self._strong_node is not None
+        return StrongInstance(self.database, record, self._state, self._strong_node)
+
+    def _follow_switch(self) -> None:
+        self.strong = self.mode.instance
+        self.follow()
 
     async def open(self) -> None:
         """Open the indexes. When that fails the database is closed."""
@@ -157,6 +163,7 @@ class OpenDatabase:
         # Ignore the record of a later database of the same name. This one is about to be closed.
         if record is None or group_id(record) != self.group_id:
             return
+        record = self.mode.take_record(record)
         topology = Topology.of_record(record)
         self.is_retired = topology.is_retired(self._state.node_tag)
         self.database.precedence.is_replicated = len(topology.instances) > 1 and self.strong is None
@@ -247,6 +254,7 @@ class OpenDatabase:
 
     async def close(self) -> None:
         """Close the parts, the last one first, then the files."""
+        self.mode.begin_closing()
         self.database.precedence.end_transactions()  # Parts finish their writes, which must not wait for those.
         self.held_moments.close()
         await self._parts.close()

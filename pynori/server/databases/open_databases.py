@@ -35,6 +35,7 @@ from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.time.clock import Clock
 from pynori.server.databases.files import DatabaseFiles
+from pynori.server.databases.left_behind import open_instance
 from pynori.server.databases.open_database import OpenDatabase, UnloadedDatabase
 from pynori.server.databases.record_checks import why_failed
 from pynori.server.parts.sharding.instance import ShardHost
@@ -176,7 +177,7 @@ class OpenDatabases:
             return
         name = record["DatabaseName"]
         try:
-            await self.serve(name, await self.files.open(name, may_make))
+            await self.serve(name, await open_instance(self.files, record, may_make))
         except Exception as error:  # whatever it is, the other databases and the server go on
             self.unloaded.pop(name.lower(), None)
             if self._state.records.has(name) and not self.is_closing:

@@ -20,16 +20,18 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import Any
 
+from pynori_core.writer import STRONG_POSITION
+
 from pynori.cluster.model import topology
 from pynori.cluster.model.database_topology import ALL_NODES, Topology
 from pynori.cluster.model.records import Record, group_id
 from pynori.cluster.model.sharding import REPLACED, State, state_of
-from pynori.cluster.model.strong import is_strong
+from pynori.cluster.model.strong import Stage, conversion_of, is_strong
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.replica import PASSIVE_TAG
 from pynori.documents.database import Database
-from pynori.errors import Forbidden, InvalidArgument, PynoriError, Unavailable
+from pynori.errors import Forbidden, InvalidArgument, OperationFailed, PynoriError, Unavailable
 from pynori.parts.part import Part
 from pynori.parts.runner import TaskRunner
 from pynori.replication.conflicts import ConflictRules
@@ -53,8 +55,10 @@ from pynori.server.parts.completeness import Completeness
 from pynori.server.parts.sharding.feeds import feeds, move_rate
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.responsible import responsible_node
+from pynori.strong.member import EPOCH_POSITION
 
 NOT_IN_GROUP = "the sender is not an instance of the database, as far as the receiver knows"
+_FENCED = "the consistency of the database is being converted"
 
 
 class DatabaseReplication(Replication, Part):
@@ -73,6 +77,7 @@ class DatabaseReplication(Replication, Part):
         self._transactions = transactions
         self._is_replaced = False
         self._is_strong = is_strong(record)  # Its instances then have no links to each other.
+        self._is_fenced = False
         # By the id of a sender: the etag of its last purged tombstone when it was compared.
         self._deletions_from: dict[str, int] = {}
         self._comparing: set[str] = set()  # The ids of the senders whose forks or deletions are being examined.
@@ -163,6 +168,7 @@ class DatabaseReplication(Replication, Part):
         if (shard_map := self._state.sharded.maps.get(record["DatabaseName"].lower())) is not None:
             destinations += feeds(shard_map, record["DatabaseName"], node, self._state.node_urls(self._state.url))
         self._follow_retirement(state_of(record) is State.RETIRED)
+        self._follow_fence(conversion_of(record).stage is Stage.FENCED)
         self._members = frozenset(group.members)
         holders = {*group.members, *group.rehabs}
         if receivers:
@@ -181,6 +187,13 @@ class DatabaseReplication(Replication, Part):
         for link in self.incoming:
             if is_replaced and link.hello.get("kind") != INTERNAL:
                 self._tasks.start("end of a link to a retired shard", link.close(REPLACED))
+
+    def _follow_fence(self, is_fenced: bool) -> None:
+        """Let external senders wait while the instances come to rest for a conversion."""
+        self._is_fenced = is_fenced
+        for link in self.incoming:
+            if is_fenced and link.hello.get("kind") != INTERNAL:
+                self._tasks.start("end of a link to a fenced database", link.close(_FENCED))
 
     def is_busy(self) -> bool:
         return bool(self.incoming or self.outgoing)
@@ -217,6 +230,8 @@ class DatabaseReplication(Replication, Part):
             self._check_group(hello)
         elif self._is_replaced:
             raise Unavailable(REPLACED)
+        elif self._is_fenced and not hello.get("asks"):
+            raise Unavailable(_FENCED)
         elif "successor" in hello:
             self._check_group({**hello, "group": hello["successor"]})
         elif "shard" in hello:
@@ -361,6 +376,7 @@ class DatabaseReplication(Replication, Part):
             self._transactions.first_command,
             self._state.raft_index,
             self.completeness.is_complete,
+            (database.position(EPOCH_POSITION), database.position(STRONG_POSITION)) if self._is_strong else None,
         )
 
 
@@ -379,6 +395,11 @@ async def verify_members(
     instance on this node.
     """
     record = state.records.shared(name)
+    if repairs and is_strong(record):
+        raise OperationFailed(
+            f"database '{name}' is strong, so its members cannot be repaired item by item. To replace the files of a "
+            f"member that differs, run: {format_group_command('repair', name, 'NODE')}"
+        )
     sides: dict[str, Side] = {}
     unreached: dict[str, str] = {}
     group = Topology.of_record(record)

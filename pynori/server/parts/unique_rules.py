@@ -15,7 +15,7 @@ from pynori_core.writer import CollectionFilter, first_duplicate
 
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.records import instances
-from pynori.cluster.model.strong import is_strong
+from pynori.cluster.model.strong import Stage, conversion_of, is_strong
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.time_rules import EXPIRATION
@@ -47,7 +47,8 @@ class DatabaseUniqueRules(Part):
         indexes = record.get("Indexes") or {}
         self.rules = rules_of(indexes.values())
         self.marks = marks_of(indexes)
-        self._is_replicated = len(instances(record)) > 1 and not is_strong(record)
+        stays_strong = is_strong(record) and conversion_of(record).stage is not Stage.ENDING
+        self._is_replicated = len(instances(record)) > 1 and not stays_strong
         self._expires = EXPIRATION in expiration.rules_of(record)
         enforced = self.rules if self._database.options.buckets is None else []
         if enforced == self._enforced:

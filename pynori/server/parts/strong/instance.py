@@ -17,6 +17,7 @@ from pynori.errors import PynoriError, Unavailable
 from pynori.keyvalue.host import Host
 from pynori.parts.part import Part, Record
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.parts.strong.marks import has_seal_of
 from pynori.strong.host import MemberHost
 from pynori.strong.member import Member
 from pynori.strong.messages import Head, Report
@@ -48,6 +49,7 @@ class StrongInstance(Part, MemberHost):
         self._tasks = Tasks()
         self._is_reporting = False
         self._is_source = database.id in sequence.sources if sequence.sources else not database.last_etag
+        self._is_source &= has_seal_of(database, sequence)
         commits = CommitSequence(node.sequences, sequence.group_number, sequence.epoch, self._explain_silence)
         self.member = Member(database, commits, self)
         database.contents.share(is_swept_here=False)

@@ -1,0 +1,149 @@
+"""Reports the consistency of a database, its leader and the lag of its members, on request and as metrics."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from pynori.cluster.model import strong, topology
+from pynori.cluster.state import ClusterState
+from pynori.errors import PynoriError
+from pynori.runtime.net.calls import Items
+from pynori.runtime.reporting.problems import Problem
+from pynori.server.base.service import Service
+from pynori.server.databases.databases import Databases
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.sharding.calls import ShardCalls
+from pynori.server.strong.steps import find_instance
+from pynori.sharding.shards import Instance, Network, together
+
+_CALL: Final = "consistency"
+_RESPONSE_S_MAX: Final = 2.0
+_GAUGES: Final = {
+    "leader": "1 if this node leads the strong database, else 0.",
+    "majority": "1 if this node is connected to a majority of the strong database's voters, else 0.",
+    "position": "The number of the last commit that this instance of the strong database has.",
+    "lag_commits": "How many agreed commits this instance is known to lack.",
+}
+
+
+class _Report(msgspec.Struct):
+    """What one instance says about itself."""
+
+    state: str
+    consistency: str | None = None
+    leader: str = ""
+    position: int | None = None
+    last_number: int = 0  # of the sequence, as far as its node knows
+
+
+def _report_of(opened: OpenDatabase) -> _Report:
+    state = "Converting" if opened.mode.is_switching else "Ready"
+    if (instance := opened.strong) is None:
+        return _Report(state, strong.EVENTUAL)
+    follower = instance.member.follower
+    head = instance.head()
+    last_number = max(follower.known_number, 0 if head is None else head.last_number)
+    if follower.needs_copy:
+        return _Report("NeedsCopy", strong.STRONG, instance.leader_tag, None, last_number)
+    position = follower.position
+    return _Report(state, strong.STRONG, instance.leader_tag, position, max(position, last_number))
+
+
+class ConsistencyStatus(Service):
+    def __init__(self, databases: Databases, state: ClusterState, network: Network, calls: ShardCalls) -> None:
+        self._databases = databases
+        self._state = state
+        self._network = network
+        calls.register_for_node(_CALL, self._serve)
+
+    async def _serve(self, name: str, group_id: str, input: Items | None) -> _Report:
+        return _report_of(await find_instance(self._databases, name, group_id))
+
+    async def _ask(self, instance: Instance) -> _Report:
+        with suppress(PynoriError, TimeoutError):
+            async with asyncio.timeout(_RESPONSE_S_MAX):
+                return msgspec.convert(await self._network.send(instance, _CALL, ()), _Report)
+        return _Report("Unavailable")
+
+    async def describe(self, name: str) -> dict[str, Any]:
+        """Ask the instances of a database, and return its status as docs/strong-conversion.md describes it."""
+        record = self._state.records.shared(name)
+        group = self._state.records.topology(name)
+        is_strong = strong.is_strong(record)
+        mode = strong.STRONG if is_strong else strong.EVENTUAL
+        reports = await together(self._ask(Instance(tag, name, group.group_id)) for tag in group.instances)
+        last_number = max(report.last_number for report in reports)
+        reported_positions = self._reported_positions(name)
+        members = []
+        for tag, report in zip(group.instances, reports, strict=True):
+            position = report.position if report.consistency else reported_positions.get(tag)
+            lag = None if position is None else max(0, last_number - position)
+            state = report.state if report.consistency in (mode, None) else "Converting"
+            members.append({"NodeTag": tag, "State": state, "Position": position, "Lag": lag})
+        conversion = strong.conversion_of(record)
+        voters = strong.voter_tags(group, self._state.topology)
+        has_majority = _is_majority_left(voters, self._state.away())
+        leaders = [report.leader for report in reports if report.leader]
+        return {
+            "Name": record["DatabaseName"],
+            "Consistency": mode,
+            "Wanted": strong.STRONG if strong.is_wanted(record) else strong.EVENTUAL,
+            "IsConverting": strong.is_converting(record) or any(member["State"] == "Converting" for member in members),
+            "Stage": conversion.stage,
+            "WaitsFor": conversion.waits_for or None,
+            "Leader": max(leaders, key=leaders.count, default=None) if is_strong and has_majority else None,
+            "Witness": (is_strong and strong.witness_of(group, self._state.topology)) or None,
+            "HasMajority": has_majority if is_strong else None,
+            "LastCommit": last_number if is_strong else None,
+            "Members": members,
+        }
+
+    def _reported_positions(self, name: str) -> dict[str, int]:
+        """Return what the instances last told the sequence, which stands in for those that do not respond."""
+        opened, _ = self._databases.look_up(name.lower())
+        head = None if opened is None or opened.strong is None else opened.strong.head()
+        return {} if head is None else head.positions
+
+    def _strong_databases(self) -> Iterator[tuple[OpenDatabase, list[str]]]:
+        """Yield each open strong database with its voters."""
+        state = self._state
+        for opened in self._databases.open_databases():
+            if opened.strong is not None and state.records.has(opened.name):
+                yield opened, strong.voter_tags(state.records.topology(opened.name), state.topology)
+
+    def problems(self) -> list[Problem]:
+        problems = []
+        away = self._state.away()
+        for opened, voters in self._strong_databases():
+            if not _is_majority_left(voters, away):
+                absent = ", ".join(sorted(set(voters).intersection(away)))
+                text = f"it is strong, and refuses requests because it has no majority without node {absent}"
+                advice = "Start or reconnect those nodes."
+                problems.append(Problem("strong-majority", text, advice, database=opened.name))
+        return problems
+
+    def families(self) -> Iterator[Metric]:
+        gauges = {
+            name: GaugeMetricFamily(f"pynori_strong_{name}", sentence, labels=["database"])
+            for name, sentence in _GAUGES.items()
+        }
+        away = self._state.away()
+        for opened, voters in self._strong_databases():
+            with suppress(PynoriError):  # A database reports its own failure.
+                report = _report_of(opened)
+                position = report.position or 0
+                gauges["leader"].add_metric([opened.name], report.leader == self._state.node_tag)
+                gauges["majority"].add_metric([opened.name], _is_majority_left(voters, away))
+                gauges["position"].add_metric([opened.name], position)
+                gauges["lag_commits"].add_metric([opened.name], report.last_number - position)
+        yield from gauges.values()
+
+
+def _is_majority_left(voters: list[str], away: list[str]) -> bool:
+    return len(set(voters).difference(away)) >= topology.quorum(len(voters))

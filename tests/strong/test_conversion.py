@@ -1,0 +1,117 @@
+"""Converting a database between eventual and strong consistency while it is in use."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import pytest
+
+from tests.sharding.databases import put
+from tests.strong.clusters import STRONG
+from tests.strong.conversions import ask_for, assert_members_equal, convert, status_of, wait_for_mode
+from tests.waiting import wait_until
+
+
+@contextmanager
+def repeating(*actions):
+    """Call each action with 0, 1, 2 and so on in a thread. Yield a function that waits for more calls of each."""
+    counts = [0] * len(actions)
+    stopped = threading.Event()
+
+    def repeat(position):
+        while not stopped.is_set():
+            actions[position](counts[position])
+            counts[position] += 1
+
+    def advance():
+        for position, count in enumerate(list(counts)):
+            wait_until(lambda: counts[position] > count + 3 or futures[position].done())  # noqa: B023
+
+    with ThreadPoolExecutor(len(actions)) as pool:
+        futures = [pool.submit(repeat, position) for position in range(len(actions))]
+        try:
+            advance()
+            yield advance
+        finally:
+            stopped.set()
+    for future in futures:
+        future.result()
+
+
+def count_of(database):
+    return database.ask("GET", "/stats")["CountOfDocuments"]
+
+
+def wait_for_reason(database, text):
+    wait_until(lambda: text in (status_of(database)["WaitsFor"] or ""))
+
+
+def convert_under_load(cluster, database):
+    stored = []
+
+    def saving(node, prefix, **fields):
+        def save(number):
+            id = f"{prefix}/{number}"
+            database.through(node).save(put(id, {}), **fields)
+            stored.append(id)
+
+        return save
+
+    writers = [saving(node, tag) for node, tag in zip(cluster.nodes, cluster.tags, strict=True)]
+    with repeating(*writers) as advance:
+        for mode in ("Strong", "Eventual", "Strong"):
+            convert(database, mode)
+            advance()
+    assert [count_of(database.through(node)) for node in cluster.nodes] == [len(stored)] * len(cluster.nodes)
+    assert_members_equal(database)
+
+
+def test_no_request_fails_and_no_write_is_lost(cluster):
+    with cluster.database(0, 3) as database:
+        convert_under_load(cluster, database)
+
+
+@pytest.mark.parametrize("factor", [1, 3])
+def test_a_database_over_kept_files_becomes_strong_with_their_documents(cluster, factor):
+    with cluster.database(0, 1) as database:
+        database.store({"things/1": {}})
+        database.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [database.name]})
+        record = {"DatabaseName": database.name, "Settings": STRONG, "Topology": {"Members": cluster.tags[:factor]}}
+        database.server.ask("PUT", "/admin/databases", record)
+        wait_for_mode(database, "Strong")
+        assert database.through(cluster.nodes[factor - 1]).load("things/1")
+
+
+def test_a_conversion_says_what_it_waits_for_and_can_be_cancelled(cluster):
+    with cluster.database(0, 2) as database:
+        database.ask("POST", "/admin/replication/pause")
+        other = database.through(cluster.nodes[1])
+        database.ask("PUT", "/admin/configuration/settings", STRONG)
+        wait_for_reason(other, "replication is paused")
+        database.store({"things/1": {"by": "A"}})
+        other.store({"things/1": {"by": "B"}})
+        database.ask("POST", "/admin/replication/pause", value="false")
+        wait_for_reason(database, "in conflict")
+        wait_until(lambda: b"the conversion of its consistency waits" in database.server.send("GET", "/health").body)
+        convert(database, "Eventual")
+        ask_for(database, "Strong")
+        wait_for_reason(database, "in conflict")
+        database.store({"things/1": {"by": "both"}})
+        wait_for_mode(database, "Strong")
+        assert other.load("things/1")["by"] == "both"
+
+
+def test_a_member_that_was_down_catches_up_by_links_and_is_needed_for_the_way_back(own_cluster):
+    database = own_cluster.create(0, 3, Settings=STRONG)
+    absent = own_cluster.nodes[2]
+    database.through(absent).store({"things/1": {}, "things/2": {}})
+    absent.kill()
+    database.save({"Type": "DELETE", "Id": "things/1"}, put("things/3", {}))
+    convert(database, "Eventual")
+    database.store({"things/4": {}})
+    ask_for(database, "Strong")
+    wait_for_reason(database, "node C does not respond")
+    absent.start()
+    wait_for_mode(database, "Strong")
+    assert [bool(database.through(absent).load(f"things/{number}")) for number in range(1, 5)] == [0, 1, 1, 1]
+    assert_members_equal(database)
