@@ -28,11 +28,11 @@ class Node(MemberHost):
         self.is_cut_off = False
 
     async def start(self, timeout_s=60):
-        open_database = Database.open if self.folder.exists() else Database.create
+        open_database = Database.open if (self.folder / "db").exists() else Database.create
         self.folder.mkdir(exist_ok=True)
         self.database = await open_database(self.folder / "db", "db", DatabaseOptions(node_tag="ABC"[self.id - 1]))
         self.disk = LsmDisk.open(self.folder / "log")
-        sequences = Sequences(SystemRand(), timeout_s)
+        self.sequences = sequences = Sequences(SystemRand(), timeout_s)
         machine = sequences.machine
         loop = asyncio.get_running_loop()
         options = HostOptions(election_ms=300)
@@ -66,11 +66,18 @@ class Node(MemberHost):
         if self.host is not None and not self.is_cut_off:
             self.host.receive(node_id, frame)
 
-    def rows(self):
-        """Return the change vector and the hash of each replicated row, including deletions."""
+    def rows(self, with_deletions):
+        """Return the key, the change vector and the hash of each replicated row, and the names of the chunks."""
+        rows = set()
         with closing(self.database.snapshot()) as snapshot:
-            heads = (head for head in snapshot.heads_since(0, 100_000, True) if head.kind not in ("CONTENT", "NOTE"))
-            return {item_key(head).folded: (head.change_vector, digest_row(snapshot, head.etag)) for head in heads}
+            for head in snapshot.heads_since(0, 100_000, True):
+                if head.kind == "CONTENT":
+                    rows.add((head.id, head.name))
+                elif head.kind != "NOTE":
+                    content_hash, ticks, body = digest_row(snapshot, head.etag)
+                    if body or with_deletions:
+                        rows.add((item_key(head).folded, head.kind, head.change_vector, content_hash, ticks))
+        return rows
 
 
 @asynccontextmanager
@@ -89,11 +96,14 @@ async def running_group(folder):
         assert check(node.folder / "db") == []
 
 
-async def assert_equal(group):
+async def assert_same_rows(group, with_deletions=True):
     for node in group:
         await node.member.read_barrier()
-        assert node.database.conflict_count == 0
-    rows = [node.rows() for node in group]
-    for key in set().union(*rows):
-        versions = [member_rows.get(key) for member_rows in rows]
-        assert len(set(versions)) == 1, (key, versions)
+    first, *others = (node.rows(with_deletions) for node in group)
+    for rows in others:
+        assert rows == first, (sorted(map(str, rows - first)), sorted(map(str, first - rows)))
+
+
+async def assert_equal(group):
+    await assert_same_rows(group)
+    assert not any(node.database.conflict_count for node in group)

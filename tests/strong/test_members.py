@@ -12,12 +12,14 @@ from pynori_core.documents import Batch
 from pynori.documents import receipts
 from pynori.documents.attachments import delete_attachment, put_attachment
 from pynori.documents.counters import CounterAction, counter_command, counters_of
+from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.revisions import force_revision
 from pynori.documents.series.commands import Entry, SeriesChange
 from pynori.documents.unique_rules import UniqueRule
-from pynori.documents.uploads import Uploads
+from pynori.documents.uploads import Upload
 from pynori.errors import (
     ConcurrencyError,
+    DocumentConflict,
     DocumentDoesNotExist,
     DuplicateValue,
     InvalidArgument,
@@ -28,19 +30,9 @@ from pynori.errors import (
     UnknownOutcome,
 )
 from pynori.parts.revisions import revision_rules
-from tests.strong.group import assert_equal, running_group
+from tests.strong.group import assert_equal, assert_same_rows
 
 COUNT = counter_command("users/1", [(CounterAction.INCREMENT, "visits", 1)])
-
-
-@pytest.fixture
-def run(tmp_path):
-    async def in_group(steps):
-        async with running_group(tmp_path) as group:
-            await steps(group)
-            await assert_equal(group)
-
-    return lambda steps: asyncio.run(in_group(steps))
 
 
 def user(**fields):
@@ -51,13 +43,6 @@ async def visits_on(node):
     await node.member.read_barrier()
     with closing(node.database.snapshot()) as snapshot:
         return sum(counter.value for counter in counters_of(snapshot, "users/1"))
-
-
-async def store_content(uploads):
-    await uploads.write(b"picture")
-    upload = await uploads.finish()
-    await uploads.store()
-    return upload
 
 
 def add_random_write(batch, dice, upload):
@@ -89,9 +74,8 @@ def test_commits_carry_every_kind_of_row(run, seed, keeps_revisions):
     async def steps(group):
         dice = random.Random(seed)
         rules = revision_rules({"Revisions": {"Default": {"MinimumRevisionsToKeep": 3}}})
-        held_uploads = [Uploads(node.database.contents) for node in group]
-        for node, uploads in zip(group, held_uploads, strict=True):
-            upload = await store_content(uploads)  # Contents do not travel in commits.
+        upload = Upload.of(b"picture")
+        for node in group:
             if keeps_revisions:
                 await node.database.extend(rules.command())
         while group[0].member.position < 80:
@@ -101,10 +85,48 @@ def test_commits_carry_every_kind_of_row(run, seed, keeps_revisions):
             with suppress(DocumentDoesNotExist, OperationFailed):  # An extension or a revision needs a document.
                 await dice.choice(group).database.submit(batch)
             await assert_equal(group)
-        for uploads in held_uploads:
-            uploads.close()
 
     run(steps)
+
+
+@pytest.mark.parametrize("keeps_revisions", [False, True])
+@pytest.mark.parametrize("seed", range(int(os.environ.get("PYNORI_CASES", 4))))
+def test_members_stay_equal_beside_an_external_source(run, seed, keeps_revisions):
+    """The source writes the same ids, so there are merges and conflicts. Members purge tombstones at other times."""
+
+    async def write(database, dice):
+        batch = Batch()
+        add_random_write(batch, dice, Upload.of(b""))
+        with suppress(DocumentDoesNotExist, OperationFailed, DocumentConflict):
+            await database.submit(batch)
+
+    async def replicate(source, target):
+        outgoing = source.outgoing(target.replicated_position(source.id), "", 10_000, 1 << 24)
+        await target.apply(outgoing.frame, source.id, outgoing.last_etag, outgoing.vector)
+
+    async def steps(group):
+        dice = random.Random(seed)
+        source = await Database.create(None, "source", DatabaseOptions(node_tag="X"))
+        rules = revision_rules({"Revisions": {"Default": {"MinimumRevisionsToKeep": 3}}} if keeps_revisions else {})
+        try:
+            for database in (source, *(node.database for node in group)):
+                await database.extend(rules.command())
+            for _ in range(150):
+                member = dice.choice(group).database
+                match dice.randrange(10):
+                    case 0 | 1:
+                        await replicate(source, member)
+                    case 2:
+                        await replicate(member, source)
+                    case 3:
+                        await member.tombstones.purge()
+                    case _:
+                        await write(dice.choice([source, member]), dice)
+                await assert_same_rows(group, with_deletions=False)
+        finally:
+            await source.close()
+
+    run(steps, compares=False)
 
 
 def test_writers_on_all_members_lose_no_update(run):

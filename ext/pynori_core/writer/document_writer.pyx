@@ -267,6 +267,7 @@ cdef class DocumentWriter:
         user = user_create(batch.records.data, batch.records.size, <unsigned int>batch.count)
         if user == NULL:
             raise MemoryError
+        user.met_no_schema = self.validated is None and not skips_validation
         batch.handed_over = True
         output_init(&batch.records, batch.records.limit_bytes)
         return user

@@ -237,6 +237,9 @@ cdef int extension_accept(Writer* writer, Owner* owner, const Arrival* arrival, 
         return code
     count = item_vector(&writer.tables, &here, seen)
     order = vector_compare(arrival.vector, arrival.vector_count, seen, count)
+    if writer.is_following:  # The author has decided.
+        owner.relist |= order != VECTOR_NEWER or (here.body_size == 0) != (arrival.body_size == 0)
+        return extension_store(writer, owner, arrival)
     if order == VECTOR_OLDER or (order == VECTOR_EQUAL and arrival_order(arrival, &here) <= 0):
         return OK
     if arrival.flags & EXTENSION_EXPIRED and arrival.body_size == 0 and here.body_size:

@@ -17,11 +17,11 @@ from libc.stdint cimport uint8_t, uint64_t
 
 from pynori_core.base cimport (
     E_BUSY, E_CLOSED, E_NOT_FOUND, E_TOO_LARGE, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex, Output,
-    condition_broadcast, condition_destroy, condition_init, condition_wait, error_clear, error_set, mutex_destroy,
-    mutex_init, mutex_lock, mutex_unlock, output_init, output_release,
+    atomic_load_pointer, condition_broadcast, condition_destroy, condition_init, condition_wait, error_clear, error_set,
+    mutex_destroy, mutex_init, mutex_lock, mutex_unlock, output_init, output_release,
 )
 from pynori_core.documents cimport (
-    COMMAND_EXTEND, COMMAND_KNOWN, COMMAND_POSITION, COMMAND_PURGE, FRAME_BYTES_MAX, ITEM_FROM_INDEX, ITEM_NOTE,
+    COMMAND_EXTEND, COMMAND_POSITION, COMMAND_PURGE, COMMAND_PUT, FRAME_BYTES_MAX, ITEM_FROM_INDEX, ITEM_NOTE,
     ITEM_REVISION, VECTOR_ENTRIES_MAX, VECTOR_TEXT_MAX, Command, ExtensionOrder, FrameHeader, VectorEntry,
     command_decode, frame_of_changes, position_read, position_write, tables_vector, vector_format,
 )
@@ -76,7 +76,7 @@ cdef bint is_local_command(const Command* command) noexcept nogil:
     if command.header.kind == COMMAND_POSITION:
         return not is_shared_position(command)
     if command.header.kind != COMMAND_EXTEND:
-        return command.header.kind in (COMMAND_PURGE, COMMAND_KNOWN) or command.header.flags & ITEM_FROM_INDEX
+        return command.header.kind == COMMAND_PURGE or command.header.flags & ITEM_FROM_INDEX
     if order.kind == ITEM_REVISION and command.header.body_size > sizeof(ExtensionOrder):
         return command.body[sizeof(ExtensionOrder)] == REVISIONS_CONFIGURE
     return order.kind == ITEM_NOTE
@@ -97,6 +97,21 @@ cdef bint are_all_local(const UserTxn* user) noexcept nogil:
     while user != NULL and is_local(user):
         user = user.next
     return user == NULL
+
+
+cdef bint lacks_validation(Writer* writer, const UserTxn* user) noexcept nogil:
+    """Whether a batch puts a document under a schema that this member has learned of since it took the batch."""
+    cdef const uint8_t* keys = <const uint8_t*>atomic_load_pointer(&writer.validated_keys)
+    cdef Command command
+    cdef size_t offset = 0
+    if keys == NULL or not user.met_no_schema:
+        return False
+    while offset < user.commands_size:
+        command_decode(user.commands + offset, &command)
+        if command.header.kind == COMMAND_PUT and is_in_collections(keys, &command):
+            return True
+        offset += command.header.size
+    return False
 
 
 cdef int gate_pass(GateState* gate, Writer* writer, const UserTxn* users, uint64_t since,

@@ -316,6 +316,10 @@ cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
 
 cdef int execute_for_offer(Writer* writer, UserTxn* user) noexcept nogil:
     """Execute a batch, and take its receipt and its effects out of the offer if it is refused."""
+    if lacks_validation(writer, user):
+        user.failure.code = E_BUSY
+        error_set(&user.failure.detail, E_BUSY, b"nothing was written, because a schema was just added. Try again.")
+        return E_BUSY
     cdef size_t receipts_size = writer.new_receipts.size
     cdef size_t effects_size = writer.new_effects.size
     cdef int code = writes_execute(writer, user.commands, user.commands_size, &user.results, &user.failure)
@@ -337,6 +341,7 @@ cdef int execute_agreed(Writer* writer, UserTxn* user) noexcept nogil:
         return E_INVALID
     writer.state.last_etag = max64(writer.state.last_etag, user.etag_floor)
     writer.is_following = True
+    writer.etag_before_agreed = writer.state.last_etag
     code = writes_execute(writer, user.commands, user.commands_size, &user.results, &user.failure)
     writer.is_following = False
     return code or strong_position_write(writer, user.sequence)

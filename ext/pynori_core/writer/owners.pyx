@@ -81,6 +81,8 @@ cdef int document_write_extended(Writer* writer, Subject* subject, uint32_t coll
         format_require(writer, TABLES_FORMAT_EXTENDED)
     if code == OK:
         code = row_append(writer, subject, sole_kind(subject.body_size), collection, vector_count)
+    if writer.is_following:  # The commit has all rows that follow from this one.
+        return code
     if code == OK and origin != RELISTED and (subject.flags & ITEM_HAS_REVISIONS or subject.body_size == 0):
         code = document_follow(writer, &owner, subject, vector_count, &rule, origin, revises)
     return code
@@ -328,10 +330,12 @@ cdef bint is_own_row(Writer* writer, const Item* item) noexcept nogil:
 
 
 cdef bint is_inherited_row(Writer* writer, const Item* item) noexcept nogil:
-    """Whether a shard ends it for a writer that a resharding may have replaced.
+    """Whether this instance ends it for another member of its strong database, or for a shard that was replaced.
 
-    The shard has everything up to this row, so a later document that the row belongs to would be here.
+    The instance has everything up to this row, so a later document that the row belongs to would be here.
     """
+    if writer.is_strong:
+        return is_counted(writer, item.vector, item.header.vector_count, writer.state.last_etag)
     return writer.tables.buckets != NULL and was_brought(writer, item.vector, item.header.vector_count)
 
 
@@ -401,7 +405,7 @@ cdef int owners_settle(Writer* writer, uint64_t etag) noexcept nogil:
             continue
         if subject.exists:
             code = owner_relist(writer, &owner, RELISTED, False)
-        elif subject.entry.row_id > etag:
+        elif subject.entry.row_id > etag and not writer.is_following:
             code = owner_drop(writer, &owner, True)
     return code
 

@@ -7,6 +7,9 @@ format.
 Receipts are dropped oldest first, when they expire or take too much space. The *horizon* is the etag at which the
 last dropped receipt of this instance was stored. A request id contains the etag at which it was made. If that is
 below the horizon, the request is refused, because its receipt may already have been dropped.
+
+Any member of a strong database may get a request. Its id is *shared*: in place of an etag, it has a rising number with
+the top bit set. Those have a horizon of their own, which counts the receipts of all members.
 """
 
 from libc.stddef cimport size_t
@@ -108,11 +111,38 @@ cdef int receipts_totals(Writer* writer, ReceiptTotals* totals) noexcept nogil:
     return OK
 
 
+cdef inline bint is_shared_name(const uint8_t* name) noexcept nogil:
+    return name[0] & 0x80 and load64_be(name) != <uint64_t>-1
+
+
+cdef int shared_horizon_read(Writer* writer, uint64_t* horizon) noexcept nogil:
+    cdef Value value
+    cdef int code = tree_get(&writer.tables.database, b"receipt horizon", 15, &value)
+    horizon[0] = 0
+    if code != OK:
+        return OK if code == E_NOT_FOUND else code
+    if value.size != sizeof(uint64_t):
+        return broken(writer, b"the horizon of shared receipts")
+    memcpy(horizon, value.data, sizeof(uint64_t))
+    return OK
+
+
+cdef int shared_horizon_pass(Writer* writer, const uint8_t* name) noexcept nogil:
+    """Move the horizon of shared ids beyond a receipt that is being dropped, if its id is one of them."""
+    cdef uint64_t horizon = 0
+    if not is_shared_name(name):
+        return OK
+    cdef int code = shared_horizon_read(writer, &horizon)
+    horizon = max64(horizon, load64_be(name) + 1)
+    return code or tree_put(&writer.tables.database, b"receipt horizon", 15, &horizon, sizeof(uint64_t), PUT_UPSERT)
+
+
 cdef int receipt_own(Writer* writer, const ReceiptEntry* entry, const Output* results, uint32_t count,
                      ReceiptTotals* totals, CommandFailure* failure) noexcept nogil:
     """Store a receipt with the last `count` results only, because a batch may hold several requests."""
     cdef size_t offset = 0
     cdef size_t total = 0
+    cdef uint64_t horizon = totals.horizon
     cdef int code = E_INVALID
     while offset < results.size:
         offset += (<const ResultHeader*>(results.data + offset)).size
@@ -123,7 +153,9 @@ cdef int receipt_own(Writer* writer, const ReceiptEntry* entry, const Output* re
         total -= 1
     if entry.size + results.size - offset > RECEIPT_BYTES_MAX:
         offset = results.size
-    if load64_be(entry.name) >= totals.horizon:
+    if is_shared_name(entry.name):
+        code = shared_horizon_read(writer, &horizon) or E_INVALID
+    if code == E_INVALID and load64_be(entry.name) >= horizon:
         code = receipt_put(writer, entry, results.data + offset, results.size - offset, True, totals)
     if code == E_INVALID:
         error_set(&failure.detail, code, b"the request id is used or has expired")
@@ -188,7 +220,7 @@ cdef int receipt_drop(Writer* writer, uint64_t ticks_max, ReceiptTotals* totals)
     totals.size -= min64(order.size, totals.size)
     if order.is_own:
         totals.horizon = max64(totals.horizon, load64_be(key + 9))
-    code = tree_delete(tree, key, RECEIPT_ORDER_KEY_SIZE)
+    code = shared_horizon_pass(writer, key + 17) or tree_delete(tree, key, RECEIPT_ORDER_KEY_SIZE)
     memcpy(key + 9, b"receipt/", 8)
     if code == OK:
         code = tree_delete(tree, key + 9, RECEIPT_KEY_SIZE)

@@ -98,7 +98,7 @@ cdef int rule_of_arrival(Writer* writer, uint32_t collection, uint64_t time, Rev
     cdef uint64_t exempt_before = atomic_load64(&writer.exempt_before)
     cdef uint64_t delay = writer.now - min64(writer.now, time)
     cdef int code
-    if time < exempt_before or writer.is_strong:
+    if time < exempt_before or writer.is_following:
         memset(rule, 0, sizeof(RevisionRule))  # it keeps no new revision
         rule.removals_max = 0
         rule.enabled = True            # or the rule of conflicts would apply
@@ -473,6 +473,8 @@ cdef int revisions_receive(Writer* writer, Owner* owner, const Arrival* given) n
         arrival.name = name
     cdef int code = extension_find(&writer.tables, ITEM_REVISION, owner.key, owner.key_size, arrival.name,
                                    arrival.name_size, &here)
+    if code == OK and writer.is_following and here.body_size == 0:  # The author may have purged that deletion.
+        code = E_NOT_FOUND
     if code == OK:
         if arrival.body_size or here.body_size == 0:
             return OK
@@ -487,8 +489,9 @@ cdef int revisions_receive(Writer* writer, Owner* owner, const Arrival* given) n
     if code != OK or arrival.body_size == 0:
         return code
     code = revision_retain(writer, arrival.flags, arrival.body, arrival.body_size, 1)
-    if code == OK:
-        code = rule_of_arrival(writer, owner.collection, arrival.last_modified, &rule)
+    if code != OK or writer.is_following:
+        return code
+    code = rule_of_arrival(writer, owner.collection, arrival.last_modified, &rule)
     if code == OK and (rule.enabled or arrival.flags & (ITEM_CONFLICTED | ITEM_RESOLVED)):
         code = revisions_limit(writer, owner, &rule, False)
     return code

@@ -89,8 +89,9 @@ cdef struct Writer:
     int vector_count                   # entries of `vector` after an extension was written
     uint32_t expires                   # expiration is enabled; atomic
     uint64_t host_now                  # ticks by which expiry is judged if the host has another clock, or 0; atomic
-    bint is_strong                     # Commits pass a gate, so only their author applies the rules of revisions.
+    bint is_strong                     # Commits pass a gate, and the other members repeat only their rows.
     bint is_following                  # The batch is an agreed commit, whose author has made all decisions.
+    uint64_t etag_before_agreed        # the last etag before that batch
     Output* new_effects                # where the gate collects what `effects.pyx` lists
     Output* new_receipts               # where the gate collects the receipts of the transaction
     UniqueState unique

@@ -467,15 +467,20 @@ cdef int vector_in_full(Writer* writer, uint64_t etag, int count) noexcept nogil
 
 cdef bint was_brought(Writer* writer, const VectorEntry* vector, int vector_count) noexcept nogil:
     """Whether this version was here before: received from others, or made here before the last purged deletion."""
+    if writer.is_following:  # Each agreed commit comes once, and members purge at different times.
+        return False
+    return is_counted(writer, vector, vector_count, writer.state.purged_etag)
+
+
+cdef bint is_counted(Writer* writer, const VectorEntry* vector, int vector_count, uint64_t own_etag) noexcept nogil:
+    """Whether the database's vector covers a version, if its own entry is taken to be `own_etag`."""
     cdef VectorEntry seen[VECTOR_ENTRIES_MAX]
     cdef VectorEntry own
     cdef int count = writer.known_count
-    if writer.is_following:  # Each agreed commit comes once, and members purge at different times.
-        return False
-    if count == 0 and writer.state.purged_etag == 0:
+    if count == 0 and own_etag == 0:
         return False
     memcpy(seen, writer.known, <size_t>count * sizeof(VectorEntry))
-    own.etag = writer.state.purged_etag
+    own.etag = own_etag
     own.tag = writer.tables.tag
     memcpy(own.id, writer.tables.database_id, DATABASE_ID_SIZE)
     count = vector_merge(seen, count, VECTOR_ENTRIES_MAX, &own, 1)
