@@ -131,6 +131,8 @@ class Database:
         if options.buckets is not None:
             store.hold_only(options.buckets)
         self.neighbours: Neighbours | None = None  # The other shards, if this database is a shard.
+        # Of a strong database: waits until this instance has every commit that was agreed before the call.
+        self.read_barrier: Callable[[], Awaitable[None]] | None = None
         self.locks = Locks(self.next_timestamp)
         self.precedence = PrecedenceQueue(clock, self.head)
         self._reader = DocumentReader(store)

@@ -23,6 +23,7 @@ from pynori.strong.messages import ClaimTurn, End, Entry, Head, Pending
 from pynori.strong.sequence import PART_SIZE_BYTES, CommitSequence
 from pynori.strong.turns import Turns, patience_ms
 
+ANNOUNCE_INTERVAL_S: Final = 30.0
 EPOCH_POSITION: Final = "strong epoch"  # the position that names the sequence of which the files are a prefix
 
 
@@ -61,12 +62,16 @@ class Member:
         self._terms: dict[int, _Terms] = {}  # by ticket
         self._offered: Entry | None = None  # while its verdict is awaited
         self._confirmed_number: int | None = None  # the last number at some time since the present batches came
+        self._announced_etag = database.last_etag  # up to which the other members' vectors count this instance
+        self._announced_at_s = self._loop.time()
         self._gate = database.admission.open_gate()
         self._loop.add_reader(self._gate.fileno(), self._take_offer)
         sequence.listen(self)
+        database.read_barrier = self.read_barrier
 
     async def close(self) -> None:
         """Fail the writes that wait, and all later ones."""
+        self._database.read_barrier = None
         self.sequence.unlisten()
         self._loop.remove_reader(self._gate.fileno())
         self._gate.close()
@@ -140,6 +145,22 @@ class Member:
                 self.follower.catch_up_soon()
             if not self.follower.needs_copy:
                 self._host.note_head(head, position)
+                self._announce_etag_if_due()
+
+    def _announce_etag_if_due(self) -> None:
+        """Author an empty commit now and then, whose vector tells the others this instance's last etag.
+
+        Tasks store their progress as a vector. Its entry for this instance says which tombstones may be purged here,
+        and from where this instance would take a task over.
+        """
+        now_s = self._loop.time()
+        if now_s - self._announced_at_s > ANNOUNCE_INTERVAL_S and self._database.last_etag > self._announced_etag:
+            self._announced_at_s = now_s
+            self._tasks.start("announce an etag", self._announce_etag())
+
+    async def _announce_etag(self) -> None:
+        with suppress(PynoriError):  # The next interval repeats it.
+            await self._write_alone(barrier_batch(), _Terms())
 
     # ---- offers
 
@@ -216,6 +237,9 @@ class Member:
         finally:
             self._offered = None
             self.follower.own_number = offer.position + 1 if is_agreed else 0
+        if is_agreed:
+            self._announced_etag = offer.last_etag
+            self._announced_at_s = self._loop.time()
         return is_agreed
 
     async def _decide_condition(self, pending: Pending, terms: _Terms) -> None:

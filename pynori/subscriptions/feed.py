@@ -147,6 +147,8 @@ class Feed:
             async with self._reading:
                 if not worker.ends_when_empty:
                     await self._wait_for_news()
+                elif self._database.read_barrier is not None:
+                    await self._database.read_barrier()
                 batch = await self._read(worker)
             if batch.count:
                 await self._host.confirm_majority()

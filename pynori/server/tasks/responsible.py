@@ -86,6 +86,8 @@ class ClusterHost(Host):
     async def confirm_majority(self) -> None:
         if not self._state.driver.is_alone:
             await self._state.driver.read_barrier()
+        if self._database.read_barrier is not None:
+            await self._database.read_barrier()
 
     async def expired(self, documents: list[StoredDocument]) -> None:
         """Delete the guards that cluster-wide transactions have left for documents that have expired.

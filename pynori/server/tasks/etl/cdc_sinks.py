@@ -31,6 +31,7 @@ from pynori.cdc.undo import undo_harmful
 from pynori.cdc.writer import FailedRow, TooManyFailures, Writer
 from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.model.sharding import plain_name
+from pynori.cluster.model.strong import is_strong
 from pynori.errors import InvalidArgument, PynoriError, Unavailable
 from pynori.etl.definitions import Definition
 from pynori.etl.folders import Folders
@@ -199,7 +200,7 @@ class CdcSink(Pipeline):
         return frozenset(lower(table.collection_name) for task in others for table in parse_sink(task).tables)
 
     async def replicated_etag(self) -> int | None:
-        """Return the etag up to which all other Members have this instance's writes, or None if it is alone.
+        """Return the etag up to which all other Members have this instance's writes, or None if none can be lost.
 
         In a sharded database, this waits until they have all writes.
         """
@@ -210,7 +211,7 @@ class CdcSink(Pipeline):
         if not self._has_task():
             return 0
         topology = state.records.topology(self.site.database.name)
-        if len(topology.instances) == 1:
+        if len(topology.instances) == 1 or is_strong(state.records.shared(self.site.database.name)):
             return None
         accepted = self.site.replicated()
         member_etags = (accepted.get(tag, 0) for tag in topology.members if tag != state.node_tag)
