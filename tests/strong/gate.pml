@@ -54,7 +54,7 @@ inline write_agreed(me, number) {
 
 active [MEMBERS] proctype Writer() {
     byte me = _pid;
-    byte number, slot, reported_before;
+    byte number, slot, reported_before, confirmed;
 end:
     do
     :: atomic { last_number > 0 -> select(number: 1 .. last_number); write_agreed(me, number); number = 0 }
@@ -86,16 +86,21 @@ end:
             reported_before = 0
         }
     :: reported_before = highest_reported;  /* A refusal, which tells the value that it has found. */
-        atomic {
-            if
-#ifdef BUG_REFUSAL_WITHOUT_VERDICT
-            :: true ->
-#else
-            :: files[me].position == last_number ->
+#if defined(BUG_CONFIRMATION_OF_AN_EARLIER_OFFER)
+        confirmed = (confirmed > 0 -> confirmed : last_number);
+#elif !defined(BUG_REFUSAL_WITHOUT_VERDICT)
+        confirmed = last_number;
 #endif
-                report(files[me].value, reported_before)
-            :: else
-            fi;
+        atomic {  /* It is executed again until it has that number, whatever has been agreed since. */
+            do
+            :: files[me].position < confirmed -> number = files[me].position + 1; write_agreed(me, number)
+            :: else -> break
+            od;
+            report(files[me].value, reported_before);
+#ifndef BUG_CONFIRMATION_OF_AN_EARLIER_OFFER
+            confirmed = 0;
+#endif
+            number = 0;
             reported_before = 0
         }
     od
