@@ -9,10 +9,14 @@ PATH = Path(__file__).with_suffix(".txt")
 
 def asked(description: str | None) -> argparse.Namespace:
     """What the command line of a run asks for: `minutes` of new seeds, or one `seed`, else None."""
+    return make_parser(description).parse_args()
+
+
+def make_parser(description: str | None) -> argparse.ArgumentParser:
     arguments = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     arguments.add_argument("minutes", nargs="?", type=float, default=10.0, help="how long new seeds are tried")
     arguments.add_argument("--seed", type=int, help="repeat this seed alone, and tell what happens")
-    return arguments.parse_args()
+    return arguments
 
 
 def first_seed(run: str) -> int:

@@ -1,7 +1,7 @@
 """Runs the simulation of whole nodes with one seed after another: `ci/soak nodes [MINUTES] [--seed N]`.
 
 One process for each processor runs new seeds until the time is over, and prints what was wrong with each that fails.
-`--seed N` prints the history of one seed line by line.
+`--seed N` prints the history of one seed line by line, and `--seeds N` runs the seeds from 0 to N - 1.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 
 from tests.robustness.simulation.world import Result, run
-from tests.soak_seeds import asked, first_seed, move_on
+from tests.soak_seeds import first_seed, make_parser, move_on
 
 SEEDS_PER_JOB = 10
 
@@ -53,12 +53,31 @@ def soak(kind: str, run: Callable[..., Result], minutes: float) -> int:
     return len(failed)
 
 
+def run_first_seeds(run: Callable[..., Result], seed_count: int) -> int:
+    """Run the seeds from 0 on, and return how many have failed."""
+    counts: Counter[str] = Counter()
+    failure_count = 0
+    with ProcessPoolExecutor() as pool:
+        for result in pool.map(run, range(seed_count)):
+            counts += result.counts
+            if result.failure:
+                failure_count += 1
+                print(f"seed {result.seed}: {result.failure[:400]}", flush=True)
+    print(f"seeds 0 to {seed_count - 1}: {failure_count} failed")
+    print(", ".join(f"{name} {count}" for name, count in sorted(counts.items())))
+    return failure_count
+
+
 def main(kind: str, run: Callable[..., Result], description: str | None) -> int:
     """Run the soak, or trace the one seed on the command line.
 
     `kind` is the name under which the next seed is saved.
     """
-    given = asked(description)
+    parser = make_parser(description)
+    parser.add_argument("--seeds", type=int, help="run this many seeds from 0 on, instead of new ones")
+    given = parser.parse_args()
+    if given.seeds is not None:
+        return int(run_first_seeds(run, given.seeds) > 0)
     if given.seed is None:
         return int(soak(kind, run, given.minutes) > 0)
     result = run(given.seed, is_traced=True)
