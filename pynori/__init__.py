@@ -103,6 +103,8 @@ def open(path: os.PathLike[str] | str | Sequence[str], *more: str, **options: Un
             `"majority"` of all. Default: 0.
         cluster_wide: On a server or a cluster, commit documents by consensus, so that expected versions hold across
             nodes. Default: `False`.
+        consistency: `"strong"` refuses a database on several nodes unless it is strong, and creates a missing one as
+            strong. A folder or a single instance passes. Default: `"any"`.
         topology_cache: The folder in which cluster addresses are remembered. `True` (default) uses
             `~/.cache/pynori`, and `False` disables it.
         certificate: The client certificate file (PEM or PFX) for an `https` URL.

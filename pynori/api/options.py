@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from pynori.vectors.embedder import Embed
 
 ReadBalance = Literal["none", "round_robin", "fastest"]
+Consistency = Literal["any", "strong"]
 CacheMode = Literal["none", "checked", "aggressive"]
 
 
@@ -34,6 +35,7 @@ class Keywords(TypedDict, total=False):
     cache: CacheMode
     wait_for_replicas: int | Literal["majority"]
     cluster_wide: bool
+    consistency: Consistency
     topology_cache: bool | str | os.PathLike[str]
     certificate: str | os.PathLike[str] | None
     certificate_key: str | os.PathLike[str] | None
@@ -65,6 +67,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     cache: CacheMode = "checked"  # How a server's responses are cached.
     wait_for_replicas: int | Literal["majority"] = 0  # other instances that have a write before it returns
     cluster_wide: bool = False  # documents are written by consensus
+    consistency: Consistency = "any"  # "strong" creates a strong database, and refuses replicas that are not
     # The folder in which the addresses of nodes are cached. True means the user's cache folder, and False no cache.
     topology_cache: bool | str | os.PathLike[str] = True
     certificate: str | os.PathLike[str] | None = None  # the client's file for an https address, PEM or PFX
@@ -89,7 +92,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         replicas = self.wait_for_replicas
         if replicas != "majority" and not (type(replicas) is int and replicas >= 0):
             raise InvalidArgument(f"wait_for_replicas must be a number of replicas or 'majority', got {replicas!r:.60}")
-        for name, allowed in (("read_balance", get_args(ReadBalance)), ("cache", get_args(CacheMode))):
+        for name, choices in (("read_balance", ReadBalance), ("cache", CacheMode), ("consistency", Consistency)):
+            allowed = get_args(choices)
             if getattr(self, name) not in allowed:
                 raise InvalidArgument(f"{name} must be one of {', '.join(allowed)}, got {getattr(self, name)!r}")
 

@@ -50,6 +50,11 @@ class Topology(msgspec.Struct, rename="pascal"):
     nodes: list[Instance]
     etag: int
     shards: list[ListedShard] = []
+    consistency: str = ""
+
+    @property
+    def is_strong(self) -> bool:
+        return self.consistency == "Strong"
 
 
 def read_addresses(texts: Sequence[str]) -> tuple[list[Address], str]:
@@ -141,6 +146,11 @@ class Discovery:
         encryption, and must not write to an unencrypted database.
         """
         topology = self._ask_within(node, timeout_ms)
+        if self._options.consistency == "strong" and len(topology.nodes) > 1 and not topology.is_strong:
+            raise InvalidArgument(
+                f"consistency='strong' needs a strong database, but '{self._name}' is eventually consistent on "
+                f"{len(topology.nodes)} nodes. Convert it with `pynori database consistency`."
+            )
         if self._options.key is not None:
             reply = node.send(Call("GET", with_query("/databases", name=self._name)), self._options.timeout_ms)
             if reply.status != 200:
@@ -195,7 +205,9 @@ class Discovery:
         if reply.status == 200:
             copies = max(1, min(len(reply.json()["Topology"]["Members"]), limits.NEW_DATABASE_COPIES))
             path = with_query("/admin/databases", name=self._name, replicationFactor=copies)
-            record = {"DatabaseName": self._name, "Encrypted": key is not None}
+            record: dict[str, object] = {"DatabaseName": self._name, "Encrypted": key is not None}
+            if self._options.consistency == "strong":
+                record["Settings"] = {"Replication.Consistency": "Strong"}
             reply = node.send(Call("PUT", path, msgspec.json.encode(record)), timeout_ms)
         if reply.status >= 400 and reply.status != Conflict.status:  # at a conflict, another program was faster
             raise reply.error()

@@ -1,7 +1,8 @@
 """Sends edits (`documents/edits.py`) and upserts (`documents/upserting.py`) to a database that has one writer.
 
 Only its request id can tell what became of an edit whose response is lost. With several instances, the client keeps
-reading and writing whole documents, because those writes can go on at another node while the first is down.
+reading and writing whole documents, because those writes can go on at another node while the first is down. A
+strong database counts as one writer, and any of its members knows the outcome.
 """
 
 from __future__ import annotations
@@ -26,13 +27,16 @@ class ServerEdits:
     def __init__(self, router: Router, database: str) -> None:
         self._router = router
         self._database = database
-        self._are_refused = router.options.has_strong_writes  # also by shards, and by a server of version 0.3.0
+        self._are_refused = False  # by shards, and by a server of version 0.3.0
         self._are_upserts_refused = False
 
     @property
     def are_possible(self) -> bool:
-        nodes = self._router.nodes
-        return not self._are_refused and len(nodes) == 1 and nodes[0].ticket != "" and not self._router.is_sharded
+        router = self._router
+        if self._are_refused or router.is_sharded:
+            return False
+        nodes = router.nodes
+        return router.is_strong or (len(nodes) == 1 and nodes[0].ticket != "" and not router.options.has_strong_writes)
 
     def send(self, edit: Edit) -> Edited | None:
         """Implement `Backend.edit`."""

@@ -26,6 +26,13 @@ from pynori.runtime.net.address import Address
 from pynori.runtime.net.http_connection import END_MARK_FIELD, MARK_STREAMED, Connection
 from pynori.runtime.net.sockets import ClientTls, dial_blocking
 from pynori.runtime.threadsafe.idle_pool import IdlePool
+from pynori.runtime.time.clock import SystemClock
+
+# A member of a strong database whose response is late by the first time must show within the second that it runs.
+_LATE_MS = 1_000
+_ALIVE_MS = 2_000
+_WATCHED_SIZE_BYTES_MAX = 32 * limits.KIB  # A larger body may itself take longer to send.
+_now_ms = SystemClock().monotonic_ms
 
 # Maps the properties of an error response to the attributes of the exception.
 ATTRIBUTES = {
@@ -113,16 +120,20 @@ class Node:
 
     __del__ = close
 
-    def send(self, call: Call, timeout_ms: int, fields: Mapping[str, str] | None = None) -> Reply:
-        """Send one request to this node and return its response. Raise NoAnswer if none comes."""
+    def send(
+        self, call: Call, timeout_ms: int, fields: Mapping[str, str] | None = None, is_watched: bool = False
+    ) -> Reply:
+        """Send one request to this node and return its response. Raise NoAnswer if none comes.
+
+        With `is_watched`, the wait ends early if the node is frozen.
+        """
         fields = {**(fields or {}), END_MARK_FIELD: MARK_STREAMED}
         if call.body is not None:
             fields[LITERAL_IDS_FIELD] = "true"
         connection = self._connection(timeout_ms)
         try:
-            connection.socket.settimeout((timeout_ms + call.more_ms) / 1_000)
             with on_cancel(partial(socket.socket.shutdown, connection.socket, socket.SHUT_RDWR)):
-                reply = Reply(*connection.ask(call.method, call.path, call.body, fields), b"")
+                reply = self._ask(connection, call, fields, timeout_ms + call.more_ms, is_watched)
                 if call.streams and reply.status == 200:
                     reply.pieces = self._pieces(connection)
                     next(reply.pieces)  # Start the generator, so that closing it will close the connection.
@@ -139,6 +150,33 @@ class Node:
         if connection.is_reusable:
             self._idle.put(connection)
         return reply
+
+    def _ask(
+        self, connection: Connection, call: Call, fields: Mapping[str, str], wait_ms: int, is_watched: bool
+    ) -> Reply:
+        """Send a request, and return the head of its response. Raises OSError."""
+        body = call.body or b""
+        if not (is_watched and isinstance(body, bytes) and len(body) <= _WATCHED_SIZE_BYTES_MAX):
+            connection.socket.settimeout(wait_ms / 1_000)
+            return Reply(*connection.ask(call.method, call.path, call.body, fields), b"")
+        deadline_ms = _now_ms() + wait_ms
+
+        def keeps_waiting() -> bool:
+            return _now_ms() < deadline_ms and not self._is_frozen()
+
+        connection.socket.settimeout(min(wait_ms, _LATE_MS) / 1_000)
+        head = connection.ask(call.method, call.path, call.body, fields, keeps_waiting)
+        connection.socket.settimeout(wait_ms / 1_000)
+        return Reply(*head, b"")
+
+    def _is_frozen(self) -> bool:
+        """Return whether the node ignores a request. One that refuses it is stopping, and finishes what it has."""
+        deadline_ms = _now_ms() + _ALIVE_MS
+        try:
+            self.send(Call("GET", "/setup/alive"), _ALIVE_MS)
+        except NoAnswer:
+            return _now_ms() >= deadline_ms
+        return False
 
     def dial(self, host: str, port: int, timeout_ms: int) -> socket.socket:
         """Open a connection to another address of this node, with the same TLS settings. Raises OSError."""

@@ -12,6 +12,7 @@ While a node has failed, or while reads are balanced, a background thread *probe
 respond, how fast, and which writes they have.
 
 In a sharded database all nodes use the same instance of a shard, so no node is behind, and reads are not balanced.
+No member of a strong database is behind either. A client leaves one that is frozen after a few seconds.
 """
 
 from __future__ import annotations
@@ -32,7 +33,17 @@ from pynori.client.discovery import Discovery, Topology, not_reachable
 from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.sharding import Shard, ShardTable
-from pynori.documents.wire import PREFERRED_FIELD, STAMP_FIELD, TICKET_FIELD, Counts, counts_of, covers, merged
+from pynori.documents.wire import (
+    PREFERRED_FIELD,
+    READ_CONSISTENCY_FIELD,
+    STAMP_FIELD,
+    TICKET_FIELD,
+    Counts,
+    counts_of,
+    covers,
+    is_strong_ticket,
+    merged,
+)
 from pynori.errors import (
     CODE_FIELD,
     DatabaseClosed,
@@ -62,6 +73,7 @@ class Router:
         self.nodes: list[Node] = []
         self._shards: ShardTable | None = None
         self._name = name
+        self.is_strong = False  # by the latest topology or ticket
         self._statistics = Call("GET", database_path(name, "/stats"), tells_ticket=True)
         self.options = options
         self._balance = options.read_balance
@@ -191,15 +203,17 @@ class Router:
         }
         if call.tells_stamp:
             etag_fields[STAMP_FIELD] = "true"
+        is_watched = self.is_strong and len(self.nodes) > 1
         if is_tracing():
             with traced_request(node.url, self._name, _route_of(call)) as trace_fields:
-                reply = node.send(call, self.options.timeout_ms, {**etag_fields, **trace_fields, **fields})
+                reply = node.send(call, self.options.timeout_ms, {**etag_fields, **trace_fields, **fields}, is_watched)
         else:
-            reply = node.send(call, self.options.timeout_ms, {**etag_fields, **fields})
+            reply = node.send(call, self.options.timeout_ms, {**etag_fields, **fields}, is_watched)
         if reply.status in LOST or (reply.status in REFUSED and "raven-server-version" not in reply.fields):
             raise NoAnswer(f"{node.url} did not respond: a proxy returned {reply.status}", True, reply.status == 504)
         if reply.status < 300 and call.tells_ticket:
             (self.shard_of(call.document_id) or node).ticket = reply.fields.get(TICKET_FIELD.lower(), "")
+            self.is_strong = self._shards is None and is_strong_ticket(node.ticket or "")
         with contextlib.suppress(NoAnswer, DatabaseDoesNotExist, Forbidden):  # the next answer says it again
             if "refresh-topology" in reply.fields or reply.status == 410:
                 self._refresh(node)
@@ -217,6 +231,7 @@ class Router:
                 nodes.append(known_nodes.get(str(address)) or Node(address, self._discovery.tls))
                 nodes[-1].is_member = listed_node.server_role == "Member"
             self.nodes, self._topology_etag = nodes, topology.etag
+            self.is_strong = topology.is_strong
             by_url = {listed.url: node for listed, node in zip(topology.nodes, nodes, strict=True)}
             self._shards = ShardTable(topology.shards, by_url) if topology.shards else None
 
@@ -287,7 +302,7 @@ class Router:
         if len(self.nodes) == 1:
             return self.nodes
         with self._lock:
-            written = self._written if self._shards is None else {}
+            written = self._written if self._shards is None and not self.is_strong else {}
             behind = {node for node in self.nodes if not covers(node.has, written)}
             order = sorted(self.nodes, key=lambda node: (node.has_failed, node in behind))
             if self._needs_probes() and (self._prober is None or not self._prober.is_alive()):
@@ -368,7 +383,8 @@ class Router:
         the topology, and the result is empty.
         """
         if self._shards is None:
-            return _counts_in(node.send(self._statistics, timeout_ms))
+            fields = {READ_CONSISTENCY_FIELD: "strong"} if self.is_strong else None  # A minority counts as failed.
+            return _counts_in(node.send(self._statistics, timeout_ms, fields))
         if node.send(Call("GET", with_query("/topology", name=self._name)), timeout_ms).status != 200:
             raise NoAnswer(f"{node.url} does not serve the database", was_sent=False)
         return {}

@@ -5,7 +5,8 @@ are two ways to find out.
 
 By request id. Each write has a request id, under which its node keeps the result (`pynori/documents/receipts.py`). The
 client asks the nodes for the outcome of that id. A node that has the result repeats it. If the node that got the write
-says that it has not applied it, it never will, and the write is sent again under a new id.
+says that it has not applied it, it never will, and the write is sent again under a new id. In a strong
+database, every member can say that.
 
 By reading the documents. If no node knows the outcome, and the write has only puts and deletes, the client reads those
 documents on the next node. If they show the write, it is done. If all of them are older than the write, it is sent
@@ -50,6 +51,7 @@ from pynori.documents.wire import (
     Counts,
     counts_of,
     covers,
+    is_strong_ticket,
 )
 from pynori.errors import (
     ConcurrencyError,
@@ -59,6 +61,7 @@ from pynori.errors import (
     RequestIdExpired,
     RouteNotFound,
     TimeoutExpired,
+    UnknownOutcome,
 )
 from pynori.runtime.system.rand import SystemRand
 from pynori.runtime.time.clock import SystemClock
@@ -118,6 +121,7 @@ def write(
             return send(commands)
         except _Lost as error:
             lost = error
+        can_be_read = can_be_read and not (router.is_strong or is_strong_ticket(lost.request_id))
         by_documents = partial(_recover_by_documents, router, database, commands, known_versions, lost, send)
         has_whole_ids = all(isinstance(command, Command) and not command.id.endswith("/") for command in commands)
         results = _recover(router, database, lost, _results, by_documents if can_be_read and has_whole_ids else None)
@@ -155,7 +159,7 @@ def await_replicas(router: Router, database: str, node: Node | None = None) -> N
     `node` is the one that has taken the write, since no other can confirm it. The default is the node that requests go
     to. The request is an empty batch with the options for waiting.
     """
-    if not router.options.wait_for_replicas:
+    if not router.options.wait_for_replicas or router.is_strong:
         return
     path = database_path(database, f"/bulk_docs?{_replicas_query(router)}")
     call = Call("POST", path, b'{"Commands":[]}', router.options.timeout_ms)
@@ -351,7 +355,14 @@ def _post_once(
         except NoAnswer as error:
             raise _Lost(*attempts[-1], str(error), error.is_pending) from error
         except OutcomeNotKnown as error:  # from a node that is stopping; the others may have the result
-            raise _Lost(*attempts[-1], str(error), is_pending=True) from error
+            # A member of a strong database has lost its leader, and is the best one to ask.
+            raise _Lost(*attempts[-1], str(error), is_pending=not router.is_strong) from error
+        except UnknownOutcome as error:
+            node, call, id = attempts[-1]
+            if not is_strong_ticket(id):
+                raise
+            node.has_failed = True  # It is in a minority, or its disk has failed.
+            raise _Lost(node, call, id, str(error), is_pending=True) from error
         except RequestIdExpired:
             (router.shard_of(document_id) or attempts[-1][0]).ticket = None
             expired_count += 1

@@ -29,6 +29,8 @@ from pynori.limits import GIL_STEP_ITEMS, RECEIPT_SIZE_BYTES_MAX
 PREFIX = b"receipt"  # of all their keys in the tree `database`
 VOID = b"\0"  # the receipt of a request that is never applied
 NEVER_EXPIRED = b"\xff" * 8  # in the place of the etag in a name that the writer must never refuse as too old
+SHARED_NUMBER_MIN = 1 << 63  # The names of a strong database begin with such a number (`shared_ids.py`).
+_SHARED_HORIZON = b"receipt horizon"
 _BY_NAME, _BY_ETAG, _TOTALS = b"receipt/", b"receipts/", b"receipts"
 # The count that marks receipts from another instance: the writer's RECEIPTS_ARRIVED.
 _ARRIVED = struct.pack("<I", 0x7FFF_FFFF)
@@ -165,10 +167,17 @@ def digest_in(receipt: bytes) -> int:
     return digest
 
 
+def shared_horizon(snapshot: DocumentSnapshot) -> int:
+    """Return the number below which this instance refuses the request ids of a strong database."""
+    return int.from_bytes(_value(snapshot, _SHARED_HORIZON) or b"", "little")
+
+
 def has_expired(snapshot: DocumentSnapshot, name: bytes) -> bool:
     """Whether this instance may have dropped a receipt of this name."""
+    if (number := int.from_bytes(name[:8], "big")) >= SHARED_NUMBER_MIN:
+        return number < shared_horizon(snapshot)
     # A name begins with an etag. The totals begin with the highest etag of this instance's dropped receipts.
-    return int.from_bytes(name[:8], "big") < int.from_bytes((_value(snapshot, _TOTALS) or b"")[:8], "little")
+    return number < int.from_bytes((_value(snapshot, _TOTALS) or b"")[:8], "little")
 
 
 def results_in(

@@ -14,6 +14,8 @@ import msgspec
 
 QUERY_KEY = "requestid"  # the URL parameter of a batch that holds its request id
 TICKET_FIELD = "Pynori-Request-Ticket"  # header field of a response: how the next request id for this instance begins
+STRONG_ISSUER = "strong-db-"  # In a ticket, this begins what a strong database has in place of the id of an instance.
+READ_CONSISTENCY_FIELD = "Pynori-Read-Consistency"  # "stale" lets a member of a strong database read what it has
 # With this header field set to "true", ids that end in the database's separator are taken literally. Only a final "/"
 # or "|" asks for a number.
 LITERAL_IDS_FIELD = "Pynori-Literal-Ids"
@@ -40,6 +42,11 @@ MSGPACK = "application/msgpack"
 Kind = Literal["put", "delete", "conflict"]
 Counts = dict[str, int]  # a change vector, by the id of each instance
 _ENTRY = re.compile(r":(\d+)-([^\s,|]+)")
+
+
+def is_strong_ticket(ticket: str) -> bool:
+    """Return whether a ticket, or a request id that is made from it, is valid on all members of a strong database."""
+    return f".{STRONG_ISSUER}" in ticket
 
 
 def unique_mark(index_name: str) -> str:

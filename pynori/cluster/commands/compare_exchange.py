@@ -83,13 +83,17 @@ def find(view: View, place: str) -> StoredValue | None:
     return None if data is None else read_stored(data)
 
 
-def store(view: View, place: str, value: StoredValue) -> None:
-    """Add or replace the value at a place, and update the count and the expiry table. Raises: LimitExceeded."""
-    if len(value.value) > limits.COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX:
+def check_size(key: str, value: bytes) -> None:
+    if len(value) > limits.COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX:
         raise LimitExceeded(
-            f"the value of '{value.key}' must have at most "
+            f"the value of '{key}' must have at most "
             f"{limits.COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX} bytes (COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX)"
         )
+
+
+def store(view: View, place: str, value: StoredValue) -> None:
+    """Add or replace the value at a place, and update the count and the expiry table. Raises: LimitExceeded."""
+    check_size(value.key, value.value)
     if view.get(VALUES, place) is None:
         _count(view, place, 1)
     else:

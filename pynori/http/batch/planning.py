@@ -54,6 +54,14 @@ class ParsedBatch(msgspec.Struct, frozen=True):
         """Whether a receipt is enough to repeat the response."""
         return self.kind in (BatchKind.IDENTITIES, BatchKind.ORDINARY) and not self.deletes_prefix
 
+    @property
+    def reads_before_writer(self) -> bool:
+        """Whether anything but the writer reads stored documents for it."""
+        writes = (command for command in self.commands if not isinstance(command, CheckReads))
+        return (
+            self.guards is not None or any(map(_needs_preparing, writes)) or bool(puts_with_identities(self.commands))
+        )
+
 
 class Plan(msgspec.Struct, frozen=True):
     """What is submitted to the database, and how the results become a response."""

@@ -49,6 +49,7 @@ from pynori.http.core.stopping import StoredWaits
 from pynori.http.handlers.confirmed_reads import run_confirmed
 from pynori.http.routes import ROUTES
 from pynori.http.sharding.table import register_calls
+from pynori.http.strong.forwarding import register_forwarding
 from pynori.limits import (
     BUDGET_PARTS,
     COLD_WAIT_MS_MAX,
@@ -455,6 +456,7 @@ async def listen(server: Server, address: Address, limits: ListenerLimits | None
     listener.sharded = server.state.sharded.maps
     listener.strong_groups = server.strong.table.entries
     register_calls(listener)
+    register_forwarding(listener)
     listener.gates = server.databases.tenants.gates.by_name
     listener.audit = server.audit
     listener.workers = set()

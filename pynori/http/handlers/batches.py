@@ -50,17 +50,17 @@ from pynori.http.batch.planning import (
     repeat_response,
     returns_document,
 )
+from pynori.http.core.barriers import after_barrier
 from pynori.http.core.body import BodyBroken, BufferedBody
 from pynori.http.core.intake import claim_of
 from pynori.http.core.multipart import Parts
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
-from pynori.http.handlers import checked_batches, cluster_batches, request_ids
+from pynori.http.handlers import checked_batches, cluster_batches, request_ids, strong_batches
 from pynori.http.handlers.identities import write_identified
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES, WAIT_FOR_REPLICAS, Waits
 from pynori.http.handlers.transactions import ServerCommitter, outline_of, patience_of
 from pynori.http.handlers.unique import check_marks
-from pynori.http.strong.barriers import after_barrier
 from pynori.limits import GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
 
@@ -204,7 +204,8 @@ class _Saving:
         if receipt is not None and not batch.is_repeatable:
             raise InvalidArgument("a batch with 'requestId' cannot be cluster-wide or delete by prefix")
         request = self._request
-        if request.listener.strong_groups and (instance := request.open_database().strong) is not None:
+        instance = request.open_database().strong if request.listener.strong_groups else None
+        if instance is not None and (self.is_long or batch.reads_before_writer):
             return after_barrier(request, instance, partial(self._write_by_kind, batch, receipt))
         return self._write_by_kind(batch, receipt)
 
@@ -214,6 +215,8 @@ class _Saving:
                 return self._write_ordinary(batch, receipt)
             case BatchKind.IDENTITIES:
                 return self._write_with_identities(batch, receipt)
+            case _ if self._request.listener.strong_groups and strong_batches.is_for_sequence(self._request, batch):
+                return strong_batches.post(self._request, batch)
             case BatchKind.CLUSTER_WIDE:
                 return cluster_batches.post(self._request, batch.commands)
             case BatchKind.CHECKED:

@@ -25,7 +25,9 @@ CATCH_UP_CALL: Final = "apply transactions"
 
 async def run_confirmed(request: Request) -> Answer:
     """Serve a request when its database has all transactions that were committed before the request came."""
-    if request.database_name and request.may(Permission.READ):
+    opened, _ = request.server.databases.look_up(request.database_name.lower())
+    is_strong = opened is not None and opened.strong is not None  # Its own barrier does the same.
+    if request.database_name and request.may(Permission.READ) and not is_strong:
         server, name = request.server, request.database_name.lower()
         await server.state.driver.read_barrier()
         index = server.state.raft_index

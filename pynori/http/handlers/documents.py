@@ -138,7 +138,10 @@ def has_orphaned_guards(request: Request, ids: Sequence[str]) -> bool:
 
 def includes_guards(request: Request) -> bool:
     """Return whether a load gives the guards of missing documents. A document may only seem to be missing otherwise."""
-    return request.text("txmode") == "ClusterWide" and request.open_database().holds.has_all_documents
+    if request.text("txmode") != "ClusterWide":
+        return False
+    opened = request.open_database()
+    return opened.strong is None and opened.holds.has_all_documents
 
 
 def load_fetched(request: Request, database: Database, ids: list[str], _: None) -> Reply:

@@ -84,7 +84,7 @@ async def post(request: Request) -> Answer:
         response = EditResponse(stale_index=error.message)
     except EditDeclined:
         response = EditResponse(is_declined=True)
-    return Response(200, msgspec.json.encode(response), request_ids.ticket_field(database))
+    return Response(200, msgspec.json.encode(response), request_ids.ticket_field(request))
 
 
 async def _run(request: Request, receipt: Receipt | None) -> Response:

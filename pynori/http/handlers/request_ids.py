@@ -18,10 +18,10 @@ from urllib.parse import quote
 import msgspec
 from pynori_core.base import xxh3_64_of
 
-from pynori.documents import receipts
+from pynori.documents import receipts, shared_ids
 from pynori.documents.database import Database
 from pynori.documents.receipts import VOID, Receipt, RequestId
-from pynori.documents.wire import ELSEWHERE, NOT_STORED, QUERY_KEY, STORED, TICKET_FIELD, UNKNOWN
+from pynori.documents.wire import ELSEWHERE, NOT_STORED, QUERY_KEY, STORED, TICKET_FIELD, UNKNOWN, is_strong_ticket
 from pynori.errors import (
     InvalidArgument,
     OperationFailed,
@@ -42,9 +42,26 @@ ENTRY_SIZE_BYTES = 1_000  # of a remembered response, beside its body
 _TICKET = f"{TICKET_FIELD}: %b\r\n".encode("ascii")
 
 
-def ticket_field(database: Database) -> bytes:
-    """The header line from which a client makes its next request id for this instance."""
-    return _TICKET % receipts.ticket(database.node_tag, database.id, database.last_etag).encode("ascii")
+def ticket_field(request: Request, accepted: RequestId | None = None) -> bytes:
+    """Return the header line from which a client makes its next request id. `accepted` saves a look at the horizon."""
+    opened = request.open_database()
+    database = opened.database
+    if opened.strong is None:
+        return _TICKET % receipts.ticket(database.node_tag, database.id, database.last_etag).encode("ascii")
+    if accepted is None:
+        with closing(database.snapshot()) as snapshot:
+            number_min = receipts.shared_horizon(snapshot) + shared_ids.HORIZON_MARGIN
+    else:
+        number_min = accepted.etag
+    number = max(number_min, shared_ids.number_at(request.server.clock.now()))
+    issuer = shared_ids.issuer_of(opened.strong.sequence.epoch)
+    return _TICKET % receipts.ticket(database.node_tag, issuer, number).encode("ascii")
+
+
+def _may_apply(request: Request, database: Database, id: RequestId) -> bool:
+    if request.listener.strong_groups and (instance := request.open_database().strong) is not None:
+        return shared_ids.is_of_sequence(id, instance.sequence.epoch)
+    return id.is_for(database.id)
 
 
 async def once(
@@ -59,7 +76,7 @@ async def once(
     is_long = len(request.body) > LOOP_BODY_SIZE_BYTES_MAX
     digest = xxh3_64_of(request.body)
     try:
-        if not id.is_for(database.id):
+        if not _may_apply(request, database, id):
             raise RequestIdExpired(f"the request id is for another instance of the database, on node {id.node_tag}")
         attempt = partial(write, Receipt(id.name, digest))
         shard = request.open_database().shard if database.neighbours is not None else None
@@ -81,7 +98,7 @@ async def once(
         await Waits.of(request).run_again(results, id)
         response = await gil.run(is_long or len(receipt) > LOOP_BODY_SIZE_BYTES_MAX, partial(render, results))
     with suppress(PynoriError):  # a database that has closed since must not look as if it had refused the write
-        response.fields += ticket_field(database)
+        response.fields += ticket_field(request, id)
     return response
 
 
@@ -110,8 +127,12 @@ def _count_size(shard: DatabaseShard, key: tuple[bytes, int], writing: asyncio.F
 async def void(database: Database, id: RequestId) -> None:
     """Make sure that no write with a request id of this instance is applied from now on."""
     if id.is_for(database.id) and id.etag <= database.last_etag:  # otherwise this instance runs on an older copy
-        with suppress(InvalidArgument):  # the id has been used or has expired
-            await database.submit(receipts.voiding(id.name))
+        await void_name(database, id.name)
+
+
+async def void_name(database: Database, name: bytes) -> None:
+    with suppress(InvalidArgument):  # the id has been used or has expired
+        await database.submit(receipts.voiding(name))
 
 
 async def outcome(request: Request) -> Response:
@@ -119,7 +140,8 @@ async def outcome(request: Request) -> Response:
     database = request.open_database().database
     text = request.required(QUERY_KEY)
     id = RequestId.parse(text)
-    await void(database, id)
+    is_shared = is_strong_ticket(text) and _may_apply(request, database, id)
+    await (void_name(database, id.name) if is_shared else void(database, id))
     with closing(database.snapshot()) as snapshot:
         receipt = receipts.find(snapshot, id.name)
     if receipt is not None:

@@ -52,10 +52,12 @@ class Waits:
     def of(cls, request: Request) -> Waits:
         """Read the waits from the query string. Call it before writing, since it may raise InvalidArgument."""
         is_majority = request.text("numberofreplicastowaitfor") == MAJORITY
+        opened = request.open_database()
+        awaits_replicas = WAIT_FOR_REPLICAS in request.query and opened.strong is None  # A strong save has a majority.
         return cls(
-            opened=request.open_database(),
+            opened=opened,
             stored_waits=request.listener.stored_waits,
-            replicas_ms=timespan_ms(request.text(WAIT_FOR_REPLICAS)) if WAIT_FOR_REPLICAS in request.query else None,
+            replicas_ms=timespan_ms(request.text(WAIT_FOR_REPLICAS)) if awaits_replicas else None,
             replica_count=None if is_majority else request.number("numberofreplicastowaitfor", 1, 1, 1_000),
             needs_replicas=request.flag("throwontimeoutinwaitforreplicas", True),
             indexes_ms=timespan_ms(request.text(WAIT_FOR_INDEXES)) if WAIT_FOR_INDEXES in request.query else None,

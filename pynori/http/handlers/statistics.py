@@ -29,7 +29,7 @@ def summary(request: Request) -> Response:
     shape = summary_shape(request)
     if request.flag("clusterwide"):
         shape["ClusterWideChangeVector"] = opened.transactions.applied_vector
-    return json_response(shape, fields=ticket_field(opened.database))
+    return json_response(shape, fields=ticket_field(request))
 
 
 async def detailed(request: Request) -> Response:

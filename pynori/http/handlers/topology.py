@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 import pynori
+from pynori.cluster.model import strong
 from pynori.cluster.model.topology import PROMOTABLE, WATCHER
 from pynori.cluster.state.roll_call import abstaining_nodes
 from pynori.errors import BadRequest, DatabaseDoesNotExist, NodesNotReachable
@@ -58,7 +59,21 @@ def database(request: Request) -> Response:
         return json_response(state.shapes.sharded_topology(shard_map, request.node_urls(), request.flag("shards")))
     if not state.records.has(name):
         raise DatabaseDoesNotExist(name)
-    return json_response(state.shapes.database_topology(name, request.base_url(), request.node_urls()))
+    topology = state.shapes.database_topology(name, request.base_url(), request.node_urls())
+    if strong.is_strong(state.records.shared(name)):
+        topology["Consistency"] = strong.STRONG
+        _put_leader_first(request, name, topology["Nodes"])
+    return json_response(topology)
+
+
+def _put_leader_first(request: Request, name: str, nodes: list[dict[str, Any]]) -> None:
+    """Reorder the nodes while the first is down. Otherwise it leads or soon will, and clients keep the list."""
+    opened, _ = request.server.databases.look_up(name.lower())
+    if opened is None or opened.strong is None or not nodes:
+        return
+    if not request.server.sharding.network.is_reachable(nodes[0]["ClusterTag"]):
+        leader_tag = opened.strong.leader_tag
+        nodes.sort(key=lambda node: node["ClusterTag"] != leader_tag)
 
 
 async def cluster(request: Request) -> Response:

@@ -29,7 +29,7 @@ async def post(request: Request) -> Answer:
             return await _run(request, None)
         return await request_ids.once(request, database, partial(_run, request), _repeat_response)
     except EditDeclined:
-        return Response(200, msgspec.json.encode(Upserted()), request_ids.ticket_field(database))
+        return Response(200, msgspec.json.encode(Upserted()), request_ids.ticket_field(request))
 
 
 async def _run(request: Request, receipt: Receipt | None) -> Response:

@@ -152,7 +152,7 @@ def send(inner: ShardRequest, instance: Instance) -> asyncio.Future[Any]:
     elif len(body) > INLINE_BODY_SIZE_BYTES_MAX:
         input = as_async(gil.in_slices(body))
         body = b""
-    caller = None if inner.caller is ANYBODY else _described(inner.caller, instance.name)
+    caller = None if inner.caller is ANYBODY else describe_caller(inner.caller, instance.name)
     arguments = (inner.method, inner.path, inner.query_text, inner.fields, caller, body)
     call = inner.server.sharding.network.send(instance, CALL, arguments, input)
     return call if isinstance(call, asyncio.Future) else asyncio.ensure_future(call)
@@ -163,14 +163,14 @@ async def _pieces_of(stream: BodyStream) -> AsyncIterator[bytes]:
         yield piece
 
 
-def _described(caller: Caller, database_name: str) -> tuple[Any, ...]:
-    """Return the fields from which `_caller_of` rebuilds a caller on another node, for one database."""
+def describe_caller(caller: Caller, database_name: str) -> tuple[Any, ...]:
+    """Return the fields from which `caller_of` rebuilds a caller on another node, for one database."""
     permission = caller.held(database_name)
     return caller.server, permission, caller.id, caller.name, caller.token_id, caller.is_proxied
 
 
 def response_of(result: Any) -> Response | StreamResponse:
-    """Rebuild a response from the result of the call, which `_result_of` has made on the other node."""
+    """Rebuild a response from the result of the call, which `result_of` has made on the other node."""
     if type(result) is Streamed:
         status, fields, content_type, size_bytes = result.value
         return StreamResponse(result.items, content_type, fields, status, size_bytes)
@@ -195,15 +195,15 @@ def serve(
     route, database_name = listener.find(method, path)
     if not database_name:
         raise InvalidArgument(f"{method} {path[:200]} is not a request for a database")
-    caller = ANYBODY if described_caller is None else _caller_of(opened.name, *described_caller)
+    caller = ANYBODY if described_caller is None else caller_of(opened.name, *described_caller)
     inner = ShardRequest(listener, caller, method, path, query, fields, route.for_fields(fields), opened.name, body)
     if input is not None or (route.reads_values and len(body) > MIB):
         return _serve_large(opened, inner, input)
     reply = run_here(opened, inner)
-    return _result_of(reply) if type(reply) is Response else _serve_later(inner, reply)
+    return result_of(reply) if type(reply) is Response else _serve_later(inner, reply)
 
 
-def _caller_of(group: str, server: int, held: int, id: str, name: str, token_id: str, is_proxied: bool) -> Caller:
+def caller_of(group: str, server: int, held: int, id: str, name: str, token_id: str, is_proxied: bool) -> Caller:
     databases = {plain_name(group).lower(): Permission(held)}
     return Caller(Permission(server), databases, id, name, token_id=token_id, is_proxied=is_proxied)
 
@@ -219,12 +219,12 @@ async def _serve_large(opened: OpenDatabase, inner: ShardRequest, input: Items |
 
 async def _serve_later(inner: Request, reply: Reply) -> Any:
     try:
-        return _result_of(await settle(reply))
+        return result_of(await settle(reply))
     finally:
         inner.release()
 
 
-def _result_of(answer: Answer) -> Any:
+def result_of(answer: Answer) -> Any:
     if isinstance(answer, Response):
         return answer.status, answer.fields, answer.content_type, answer.body, answer.is_encodable
     if not isinstance(answer, StreamResponse):

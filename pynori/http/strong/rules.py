@@ -2,13 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
+import re
+from contextlib import suppress
 from functools import partial
+from typing import Final
 
+from pynori.errors import OutcomeNotKnown, PynoriError
+from pynori.http.core.barriers import READ_CONSISTENCY, accepts_stale, after_barrier
 from pynori.http.core.conditions import needs_version
 from pynori.http.core.request import Handler, Request
 from pynori.http.core.response import Answer, Reply, settle
-from pynori.http.strong.barriers import accepts_stale, after_barrier
+from pynori.http.strong.forwarding import at_leader
 from pynori.server.parts.strong.instance import StrongInstance
+
+_REPORT_WAIT_S: Final = 1.0  # after which statistics are those of this instance alone
+# These find parts of a transaction's commit, as `pynori.open` writes it. They only choose the node that runs it.
+_GUARDED_START: Final = b'{"Commands":[{"Type":"Guards"'
+_SCAN_GUARD: Final = b'"Digest":""'
+_PRECEDENCE: Final = re.compile(rb'"Precedence":"([\w-]{1,100})"')
 
 
 def read(request: Request, instance: StrongInstance, run: Handler) -> Reply:
@@ -18,16 +30,62 @@ def read(request: Request, instance: StrongInstance, run: Handler) -> Reply:
     return after_barrier(request, instance, partial(run, request))
 
 
-def write(request: Request, instance: StrongInstance, run: Handler) -> Reply:
+async def report(request: Request, instance: StrongInstance, run: Handler) -> Answer:
+    """Run a read of statistics after a barrier, or without one if no majority responds."""
+    if READ_CONSISTENCY in request.fields:
+        return await settle(read(request, instance, run))
+    with suppress(PynoriError, TimeoutError):
+        async with asyncio.timeout(_REPORT_WAIT_S):
+            await instance.member.read_barrier()
+    return await settle(run(request))
+
+
+def write_here(request: Request, instance: StrongInstance, run: Handler) -> Reply:
     """Run a write after a barrier, because it may read before it reaches the writer."""
     return after_barrier(request, instance, partial(run, request))
 
 
+def write(request: Request, instance: StrongInstance, run: Handler) -> Reply:
+    """Do the same on the leader."""
+    return at_leader(request, instance, partial(write_here, request, instance, run))
+
+
+def write_repeatably(request: Request, instance: StrongInstance, run: Handler) -> Reply:
+    """As `write`, for a request that may run here too if the leader's response is lost."""
+    return at_leader(request, instance, partial(write_here, request, instance, run), may_repeat=True)
+
+
 def save(request: Request, instance: StrongInstance, run: Handler) -> Reply:
     """Run a write that only the writer decides. A batch of another kind passes a barrier when it has been parsed."""
-    if needs_version(request):
-        return write(request, instance, run)
-    return run(request)
+    if needs_version(request) or request.open_database().record.get("SchemaValidation"):
+        run_here = partial(write_here, request, instance, run)
+    else:
+        run_here = partial(run, request)
+    if request.body.startswith(_GUARDED_START):
+        # Only the instance that has run a query knows, without running it again, that its collection is unchanged.
+        if precedence := _PRECEDENCE.search(request.body):
+            return _commit_with_precedence(request, run_here, precedence[1].decode())
+        if _SCAN_GUARD in request.body:
+            return run_here()
+    return at_leader(request, instance, run_here)
+
+
+async def _commit_with_precedence(request: Request, commit: partial[Reply], id: str) -> Answer:
+    """Commit here, and then let the writes go on that the leader has held back for the transaction."""
+    try:
+        return await settle(commit())
+    finally:
+        path = f"{request.path.rstrip('/')}/precedence"
+        route, name = request.listener.find("DELETE", path)
+        ending = Request(request.listener, request.caller, "DELETE", path, f"id={id}", {}, route, name, b"")
+        with suppress(PynoriError):  # It also ends with its time.
+            await settle(route.call(ending, is_admitted=True))
+
+
+def end_precedence(request: Request, instance: StrongInstance, run: Handler) -> Reply:
+    """End a precedence here and on the leader, since either may have given it."""
+    response = run(request)
+    return at_leader(request, instance, lambda: response, may_repeat=True)
 
 
 async def change(request: Request, instance: StrongInstance, run: Handler) -> Answer:
@@ -35,8 +93,18 @@ async def change(request: Request, instance: StrongInstance, run: Handler) -> An
     records = request.server.state.records
     name = request.database_name
     etag_before = records.shared(name)["Etag"]
-    await instance.member.read_barrier()
-    answer = await settle(run(request))
-    if (etag := records.shared(name)["Etag"]) != etag_before:
-        await instance.member.publish_record(etag)
+    answer = await settle(write_here(request, instance, run))
+    # A definition that is there already may be that of a request which has failed before this step.
+    is_definition = request.route.is_audited and request.stream is None
+    try:
+        if is_definition or records.shared(name)["Etag"] != etag_before:
+            await _publish_record(request, records.shared(name)["Etag"])
+    except PynoriError as error:
+        raise OutcomeNotKnown(f"the change is made, but other nodes may not follow it yet: {error}") from error
     return answer
+
+
+async def _publish_record(request: Request, etag: int) -> None:
+    if (instance := request.open_database().strong) is not None:
+        await instance.wait_for_record(etag)
+        await instance.member.publish_record(etag)

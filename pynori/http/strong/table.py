@@ -38,9 +38,6 @@ LOCAL: Final = frozenset(
         "POST /queries/snapshots/query",  # Its snapshots were taken after a barrier.
         "POST /queries/snapshots/release",
         "GET /replication/active-connections",
-        "GET /stats",
-        "GET /stats/detailed",
-        "GET /stats/essential",
         "GET /subscriptions/worker",
     }
 )
@@ -49,6 +46,31 @@ RULES: Final[dict[str, StrongRule]] = {
     "POST /bulk_docs": rules.save,
     "DELETE /docs": rules.save,
     "PUT /docs": rules.save,
+    "DELETE /attachments": rules.write,
+    "DELETE /attachments/bulk": rules.write,
+    "POST /bulk_docs/edit": rules.write,
+    "POST /bulk_docs/upsert": rules.write,
+    "POST /counters": rules.write,
+    "PATCH /docs": rules.write,
+    "POST /expiration/docs": rules.write,
+    "PUT /hilo/return": rules.write,
+    "PATCH /json-patch": rules.write,
+    "POST /timeseries": rules.write,
+    "GET /hilo/next": rules.write_repeatably,
+    "POST /bulk_docs/precedence": rules.write_repeatably,
+    "DELETE /bulk_docs/precedence": rules.end_precedence,
+    "PUT /attachments": rules.write_here,
+    "POST /bulk_docs/outcome": rules.write_here,
+    "POST /bulk_insert": rules.write_here,
+    "DELETE /cmpxchg": rules.write_here,
+    "PUT /cmpxchg": rules.write_here,
+    "DELETE /queries": rules.write_here,
+    "PATCH /queries": rules.write_here,
+    "GET /stats": rules.report,
+    "GET /stats/detailed": rules.report,
+    "GET /stats/essential": rules.report,
+    "GET /indexes/stats": rules.report,
+    "GET /indexes/errors": rules.report,
 }
 
 

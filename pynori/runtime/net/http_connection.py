@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import re
 import socket
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 import httptools
 import msgspec
@@ -107,9 +107,16 @@ class Connection:
         self.socket.close()
 
     def ask(
-        self, method: str, target: str, body: bytes | Iterable[bytes] | None, fields: Mapping[str, str]
+        self,
+        method: str,
+        target: str,
+        body: bytes | Iterable[bytes] | None,
+        fields: Mapping[str, str],
+        keeps_waiting: Callable[[], bool] | None = None,
     ) -> tuple[int, dict[str, str]]:
         """Send a request, and return the status and headers of its response. `pieces` then reads the body.
+
+        `keeps_waiting` is asked each time that the socket times out before the head of the response is complete.
 
         Raises ConnectionResetError if the connection is closed before any byte of the response has arrived.
         """
@@ -127,7 +134,12 @@ class Connection:
         while not response.status:
             if head_bytes > REQUEST_HEAD_SIZE_BYTES_MAX:
                 raise ConnectionError("the response headers are too long")
-            size = self._receive()
+            try:
+                size = self._receive()
+            except TimeoutError:
+                if keeps_waiting is not None and keeps_waiting():
+                    continue
+                raise
             if not size:
                 error_class = ConnectionError if head_bytes else ConnectionResetError
                 raise error_class("the connection was closed")

@@ -133,6 +133,9 @@ class ShardNetwork:
 
     # ---- connections
 
+    def has_channel(self, node: str) -> bool:
+        return node in self._peers
+
     def connect_to(self, nodes: Iterable[str]) -> None:
         """Open channels in advance. A node that is stopping accepts no new ones, and would be taken to be down."""
         for node in nodes:

@@ -11,16 +11,16 @@ from pynori_core.base import EngineError
 from pynori import limits
 from pynori.cluster.model import strong, topology
 from pynori.cluster.model.database_topology import Topology
-from pynori.cluster.state import ClusterState
+from pynori.cluster.state import ClusterState, pending_commits
 from pynori.documents.database import Database
 from pynori.errors import PynoriError, Unavailable
 from pynori.keyvalue.host import Host
 from pynori.parts.part import Part, Record
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.parts.strong.marks import has_seal_of
-from pynori.strong.host import MemberHost
+from pynori.strong.host import Decision, MemberHost
 from pynori.strong.member import Member
-from pynori.strong.messages import Head, Report
+from pynori.strong.messages import Head, Pending, Report
 from pynori.strong.sequence import CommitSequence, Sequences
 
 
@@ -95,6 +95,10 @@ class StrongInstance(Part, MemberHost):
 
     def has_record(self, record_index: int) -> bool:
         return record_index <= self._record_index
+
+    async def decide(self, pending: Pending) -> Decision | None:
+        decision = await pending_commits.decide(self._state, self.sequence, pending.id, pending.condition)
+        return None if decision is None else Decision(not decision["violations"], decision)
 
     async def wait_for_record(self, record_index: int) -> None:
         try:

@@ -6,12 +6,14 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from pynori.documents.wire import READ_CONSISTENCY_FIELD
 from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Deferred, Reply, settle
+from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 from pynori.server.parts.strong.instance import StrongInstance
 
-READ_CONSISTENCY: Final = b"pynori-read-consistency"
+READ_CONSISTENCY: Final = READ_CONSISTENCY_FIELD.lower().encode()
 
 
 def accepts_stale(request: Request) -> bool:
@@ -28,9 +30,23 @@ def accepts_stale(request: Request) -> bool:
 def after_barrier(request: Request, instance: StrongInstance, run: Callable[[], Reply]) -> Reply:
     """Return the reply of `run`, which is called after a read barrier."""
     barrier = instance.member.read_barrier()
+    if _may_read_values(request):
+        return _run_after_cluster(request, barrier, run)
     if request.audit_line is not None:  # The audit log would take the end of a deferred future for the outcome.
         return _run_after(barrier, run)
     return Deferred(barrier, lambda _: run())
+
+
+def _may_read_values(request: Request) -> bool:
+    """Return whether a load, a query or a script may read compare-exchange values, which the cluster's state has."""
+    body = request.body if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX else request.body.lower()
+    return b"cmpxchg" in body or "cmpxchg" in request.query_text.lower()
+
+
+async def _run_after_cluster(request: Request, barrier: asyncio.Future[None], run: Callable[[], Reply]) -> Answer:
+    await barrier
+    await request.server.state.driver.read_barrier()
+    return await settle(run())
 
 
 async def _run_after(barrier: asyncio.Future[None], run: Callable[[], Reply]) -> Answer:

@@ -1,0 +1,44 @@
+"""Decides a pending commit of a strong database, which holds if some compare-exchange values can be changed.
+
+Any member may ask, any number of times. A sequence has one pending commit at a time, and their ids rise. So the state
+keeps only the last decision of each Raft group.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from pynori.cluster.commands import requests, transactions
+from pynori.cluster.commands.view import Fields, View
+from pynori.cluster.model import strong
+from pynori.errors import ClusterTransactionConcurrency
+
+_DECISION: Final = f"{strong.PREFIX}decision/"
+# A decision stays in the memory of every node, so it does not keep all violations of a large batch.
+_VIOLATIONS_MAX: Final = 100
+_MESSAGE_LENGTH_MAX: Final = 10_000
+
+
+def decide(view: View, fields: Fields, index: int) -> dict[str, Any] | None:
+    """Change the values of a pending commit once, and return the decision. Return None if the commit is an old one.
+
+    fields: group, epoch, pending; changes, as for `transact`; request, the client's id of the batch or "".
+    """
+    group = view.get("cluster", strong.group_key(fields["group"]))
+    if group is None or not group["database"] or group["epoch"] != fields["epoch"]:
+        return None
+    key = f"{_DECISION}{fields['group']}"
+    last: dict[str, Any] | None = view.get("cluster", key)
+    if last is not None and last["epoch"] == fields["epoch"] and last["pending"] >= fields["pending"]:
+        return last if last["pending"] == fields["pending"] else None
+    decision = {"epoch": fields["epoch"], "pending": fields["pending"], "index": index, "message": "", "violations": []}
+    transaction = {"database": group["database"], "changes": fields["changes"], "documents": [], "guarded": False}
+    try:
+        transactions.transact(view, transaction, index)
+    except ClusterTransactionConcurrency as error:
+        decision |= {"message": error.message[:_MESSAGE_LENGTH_MAX], "violations": error.violations[:_VIOLATIONS_MAX]}
+    else:
+        if fields["request"] and requests.recall(view, fields["request"]) is None:
+            requests.remember(view, fields["request"], index, None)
+    view.put("cluster", key, decision)
+    return decision

@@ -1,0 +1,43 @@
+"""Has the cluster decide the compare-exchange values on which a commit of a strong database depends."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from pynori import limits
+from pynori.cluster.commands import compare_exchange, requests
+from pynori.cluster.model.compare_exchange import check_key
+from pynori.cluster.model.strong import Sequence
+from pynori.cluster.state.cluster_state import ClusterState
+from pynori.errors import LimitExceeded, PynoriError, Unavailable
+
+_CONDITION_SIZE_BYTES_MAX: Final = (
+    limits.STATE_COMMAND_SIZE_BYTES_MAX - limits.KIB
+)  # The command has a few more fields.
+
+
+def encode_condition(changes: list[dict[str, Any]], request_id: str) -> bytes:
+    """Return the condition of a commit. Refuse all that the cluster would, since the commit would stay pending."""
+    for change in changes:
+        check_key(change["key"])
+        compare_exchange.check_size(change["key"], (change["value"] or "").encode())
+    condition = msgspec.json.encode({"changes": changes, "request": requests.check_id(request_id)})
+    if len(condition) > _CONDITION_SIZE_BYTES_MAX:
+        raise LimitExceeded(
+            f"the compare-exchange values of a batch must have at most {_CONDITION_SIZE_BYTES_MAX} bytes "
+            f"(STATE_COMMAND_SIZE_BYTES_MAX), got {len(condition)}"
+        )
+    return condition
+
+
+async def decide(state: ClusterState, sequence: Sequence, pending_id: int, condition: bytes) -> dict[str, Any] | None:
+    """Return the result of the command `compare_exchange.decide`. After Unavailable, ask again."""
+    fields = {"group": sequence.group_number, "epoch": sequence.epoch, "pending": pending_id}
+    decision: dict[str, Any] | None
+    try:
+        _, decision = await state.driver.propose("compare_exchange.decide", fields | msgspec.json.decode(condition))
+    except PynoriError as error:
+        raise Unavailable(f"the cluster has not decided a batch with compare-exchange values: {error}") from error
+    return decision

@@ -1,0 +1,30 @@
+"""The request ids of a strong database, which any member may apply or void.
+
+Etags are each member's own, so such an id names the sequence in place of an instance, and has a *number* in place of an
+etag. When a writer drops a receipt, it raises its *horizon* above that receipt's number, and it refuses ids below the
+horizon. So no id is applied twice, whatever the numbers are. They follow the clock, so that new ids stay above it.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Final
+
+from pynori.documents.receipts import SHARED_NUMBER_MIN, RequestId
+from pynori.documents.wire import STRONG_ISSUER
+
+HORIZON_MARGIN: Final = 1_000  # After a jump of a clock, the horizon of another member may be a little higher.
+_NUMBER_MAX: Final = SHARED_NUMBER_MIN + (1 << 56)  # far beyond any clock
+
+
+def issuer_of(epoch: int) -> str:
+    """Return what the ids of a sequence have in place of the id of an instance."""
+    return f"{STRONG_ISSUER}{epoch:012x}"
+
+
+def number_at(now: datetime) -> int:
+    return SHARED_NUMBER_MIN + max(0, int(now.timestamp() * 1_000))
+
+
+def is_of_sequence(id: RequestId, epoch: int) -> bool:
+    return id.instance == issuer_of(epoch) and SHARED_NUMBER_MIN <= id.etag < _NUMBER_MAX

@@ -1,0 +1,205 @@
+"""Cluster-wide batches in a strong database. Their documents never pass through the cluster's log.
+
+Every commit is agreed on, so such a batch is an ordinary one that expects the versions which its session has loaded.
+If it also changes compare-exchange values, its commit is pending until the cluster has decided those. A receipt under
+its `raft-request-id` makes a repetition return the first results.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from functools import partial
+from hashlib import sha256
+from typing import Any
+
+from pynori_core.base import xxh3_64_of
+
+from pynori.cluster.state.pending_commits import encode_condition
+from pynori.documents import receipts
+from pynori.documents.database import Batch, CommandResult
+from pynori.documents.receipts import Receipt, RequestId
+from pynori.documents.view import key
+from pynori.documents.wire import SETTLE_KEY, counts_of, is_strong_ticket
+from pynori.errors import (
+    ClusterTransactionConcurrency,
+    ConcurrencyError,
+    InvalidArgument,
+    OutcomeNotKnown,
+    PynoriError,
+    RequestIdExpired,
+    TimeoutExpired,
+    Unavailable,
+    UnknownOutcome,
+    with_our_errors,
+)
+from pynori.http.batch.commands import CheckReads, Delete, Put, ValueCommand, loaded_vector
+from pynori.http.batch.planning import BatchKind, ParsedBatch
+from pynori.http.core.request import REQUEST_ID, Request
+from pynori.http.core.response import Response
+from pynori.http.handlers import cluster_batches, request_ids
+from pynori.http.handlers.save_waits import Waits
+from pynori.http.handlers.transactions import ServerCommitter
+from pynori.runtime.scheduling import gil
+
+
+def is_for_sequence(request: Request, batch: ParsedBatch) -> bool:
+    """Return whether a cluster-wide batch is served here. One that was is also settled here after a conversion."""
+    if request.open_database().strong is None:
+        return request.flag(SETTLE_KEY) and _find_receipt(request) is not None
+    return batch.guards is not None or not all(isinstance(command, ValueCommand) for command in batch.commands)
+
+
+async def post(request: Request, parsed: ParsedBatch) -> Response:
+    """Commit a batch, or repeat the response to its first request."""
+    batch = _StrongBatch(request, parsed)
+    if request.flag(SETTLE_KEY) or request.server.state.transactions.index_of(request.raft_request_id()):
+        return await batch.settle()
+    try:
+        return await batch.commit()
+    except (TimeoutExpired, UnknownOutcome):
+        raise  # This very request is stored, or may be.
+    except PynoriError as error:
+        if (receipt := _find_receipt(request)) is not None:
+            return await batch.repeat(receipt)
+        if request.raft_request_id() and _has_expired(request):
+            raise RequestIdExpired("the request id has expired, and this request was not applied") from error
+        if type(error) is ConcurrencyError and parsed.kind is BatchKind.CLUSTER_WIDE:
+            raise _as_violation(error) from error
+        raise
+
+
+class _StrongBatch:
+    """One request."""
+
+    def __init__(self, request: Request, parsed: ParsedBatch) -> None:
+        self._request = request
+        self._parsed = parsed
+        self._opened = request.open_database()
+        self._state = request.server.state
+        self._is_long = cluster_batches.is_long_request(request)
+        self._commands = [command for command in parsed.commands if not isinstance(command, CheckReads)]
+        self._index = 0  # at which the cluster has changed its values
+
+    async def commit(self) -> Response:
+        request = self._request
+        waits = Waits.of(request)
+        proposal = await cluster_batches.admit(request, self._commands)
+        batch = await gil.run(self._is_long, partial(self._make_batch, proposal.documents))
+        condition = encode_condition(proposal.values, request.raft_request_id()) if proposal.values else b""
+        if (guards := self._parsed.guards) is None:
+            results = await self._write(batch, condition)
+        else:
+            committer = ServerCommitter(request)
+            results = await committer.commit(guards, batch, lambda guard: self._write(guard(batch), condition))
+        await waits.run(results)
+        return await self._respond(results)
+
+    @with_our_errors
+    def _make_batch(self, documents: list[dict[str, Any]]) -> Batch:
+        """Return the checks, the writes and the receipt. `documents` has the complete id of each write."""
+        request = self._request
+        batch = Batch()
+        for reads in self._parsed.commands:
+            if isinstance(reads, CheckReads):
+                for check in reads.steps():
+                    batch.check(check.id, check.change_vector)
+        is_guarded = not request.flag("disableatomicdocumentwrites")
+        written_keys: set[bytes] = set()
+        writes = (command for command in self._commands if isinstance(command, Put | Delete))
+        for command, document in zip(writes, documents, strict=True):
+            command.id = document["id"]
+            if self._parsed.kind is BatchKind.CLUSTER_WIDE:
+                is_first = key(document["id"]) not in written_keys
+                command.change_vector = _loaded_version(command) if is_guarded and is_first else None
+                written_keys.add(key(document["id"]))
+            command.add(batch)
+        if request.raft_request_id():
+            Receipt(_receipt_name(request), xxh3_64_of(request.body)).add(batch)
+        return batch
+
+    async def _write(self, batch: Batch, condition: bytes) -> list[CommandResult]:
+        database = self._opened.database
+        if (instance := self._opened.strong) is None:
+            raise Unavailable(f"the database '{database.name}' is being converted. Try again.")
+        if not condition and self._parsed.guards is None:
+            return await database.submit(batch)
+        if not condition:
+            return await database.admission.submit_guarded(batch)
+        await self._state.driver.read_barrier()  # A commit that the cluster cannot decide holds up all requests.
+        decision, results = await instance.member.write_if(batch, condition)
+        if not decision.holds:
+            raise ClusterTransactionConcurrency(decision.result["message"], decision.result["violations"])
+        self._index = decision.result["index"]
+        return results
+
+    async def settle(self) -> Response:
+        """Return the response to the first attempt. Raises RequestIdExpired if that never commits."""
+        request = self._request
+        if not request.raft_request_id():
+            raise InvalidArgument(f"'{SETTLE_KEY}' needs the raft-request-id of the first request")
+        await request_ids.void_name(self._opened.database, _receipt_name(request))
+        if (receipt := _find_receipt(request)) is None:
+            raise OutcomeNotKnown("the request id has expired")
+        return await self.repeat(receipt)
+
+    async def repeat(self, receipt: bytes) -> Response:
+        request = self._request
+        if receipt != receipts.VOID and any(isinstance(command, ValueCommand) for command in self._commands):
+            await self._state.driver.read_barrier()
+        self._index = self._state.transactions.index_of(request.raft_request_id())
+        if receipt == receipts.VOID and self._index:
+            raise TimeoutExpired("the transaction is committed, but its results are not kept")
+        if receipt == receipts.VOID:
+            raise RequestIdExpired("the transaction with this raft-request-id was not committed, and never will be")
+        decode = partial(receipts.results_in, receipt, xxh3_64_of(request.body), self._opened.database.get)
+        if (results := await gil.run(self._is_long, decode)) is None:
+            raise TimeoutExpired("the write is stored, but its result was too large to keep")
+        return await self._respond(results)
+
+    async def _respond(self, results: Sequence[Any]) -> Response:
+        index = self._index or self._state.raft_index
+
+        def render() -> Response:
+            written = [result for result in results if result.kind in ("PUT", "DELETE")]
+            return cluster_batches.answer(self._commands, index, written)
+
+        response = await gil.run(self._is_long, render)
+        with suppress(PynoriError):  # A database that has closed since has not refused the write.
+            response.fields += request_ids.ticket_field(self._request)
+        return response
+
+
+def _loaded_version(command: Put | Delete) -> str | None:
+    """Return the change vector that a write expects. Without one, a put expects no document, and a delete any."""
+    vector = command.original_change_vector or command.change_vector
+    if isinstance(command, Delete):
+        return vector or None
+    return vector or loaded_vector(command.body()) or ""
+
+
+def _receipt_name(request: Request) -> bytes:
+    """Return the name of a batch's receipt. Only an id that is made from a ticket says how old it is."""
+    if is_strong_ticket(request.text(REQUEST_ID)):
+        return RequestId.parse(request.text(REQUEST_ID)).name
+    return receipts.NEVER_EXPIRED + sha256(request.raft_request_id().encode()).digest()[:16]
+
+
+def _find_receipt(request: Request) -> bytes | None:
+    if not request.raft_request_id():
+        return None
+    with closing(request.open_database().database.snapshot()) as snapshot:
+        return receipts.find(snapshot, _receipt_name(request))
+
+
+def _has_expired(request: Request) -> bool:
+    with closing(request.open_database().database.snapshot()) as snapshot:
+        return receipts.has_expired(snapshot, _receipt_name(request))
+
+
+def _as_violation(error: ConcurrencyError) -> ClusterTransactionConcurrency:
+    """Return the error that RavenDB's clients expect. It has numbers for versions, which here are sums of etags."""
+    expected, actual = (sum(counts_of(vector or "").values()) for vector in (error.expected, error.actual))
+    violation = {"Id": error.document_id, "Type": "Document", "Expected": expected, "Actual": actual}
+    message = f"Failed to execute cluster transaction due to the following issues: {error.message}"
+    return ClusterTransactionConcurrency(message, [violation])

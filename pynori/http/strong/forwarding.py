@@ -1,0 +1,144 @@
+"""Sends short writes to the leader's instance, because members that write at the same time undo each other's work.
+
+This affects only speed. A write runs where it has arrived if the leader is not known, has no instance, or has certainly
+not carried it out. If its response is lost, it is not repeated, and the client gets OutcomeNotKnown. RavenDB's clients
+do not resend after that, and one with a request id asks for its outcome.
+
+The node that the client has reached checks the permission and writes the audit log.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from pynori import limits
+from pynori.errors import DiskFull, OutcomeNotKnown, PynoriError, Unavailable
+from pynori.http.core.access import ANYBODY
+from pynori.http.core.request import Request, RequestListener
+from pynori.http.core.response import Answer, Reply, settle
+from pynori.http.core.shapes import error_response
+from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES
+from pynori.http.sharding.forwarding import caller_of, describe_caller, response_of, result_of
+from pynori.runtime.net.calls import Items, NoResponse
+from pynori.server.parts.strong.instance import StrongInstance
+from pynori.sharding.shards import Instance
+
+_REQUEST_CALL: Final = "strong request"
+_PING_CALL: Final = "ping"
+_LOOK_S: Final = 0.25  # between two looks at a node whose response is late
+_SILENCE_S: Final = 1.5  # after which a node that has lost the lead is taken to be frozen
+
+
+class ForwardedRequest(Request):
+    """A request that another member has sent. It is not forwarded again."""
+
+    __slots__ = ()
+
+
+def find_leader(request: Request, instance: StrongInstance) -> Instance | None:
+    """Return the instance to which a request should go, or None if it should run here."""
+    if type(request) is not Request or request.stream is not None:
+        return None
+    server = request.server
+    tag = instance.leader_tag
+    if not tag or tag == server.state.node_tag or len(request.body) > limits.LOOP_BODY_SIZE_BYTES_MAX:
+        return None
+    group = server.state.records.topology(request.database_name)
+    if tag not in group.instances or WAIT_FOR_INDEXES in request.query:  # The client will query this node's indexes.
+        return None
+    if not server.sharding.network.has_channel(tag):
+        server.sharding.network.connect_to([tag])
+        return None
+    return Instance(tag, request.database_name, group.group_id)
+
+
+def at_leader(
+    request: Request, instance: StrongInstance, run_here: Callable[[], Reply], may_repeat: bool = False
+) -> Reply:
+    """Return the leader's response, or else that of `run_here`. With `may_repeat`, running twice does no harm."""
+    leader = find_leader(request, instance)
+    return run_here() if leader is None else _forward(request, instance, leader, run_here, may_repeat)
+
+
+async def _forward(
+    request: Request, instance: StrongInstance, leader: Instance, run_here: Callable[[], Reply], may_repeat: bool
+) -> Answer:
+    caller = None if request.caller is ANYBODY else describe_caller(request.caller, leader.name)
+    arguments = (request.method, request.path, request.query_text, request.fields, caller, request.body)
+    call = asyncio.ensure_future(request.server.sharding.network.send(leader, _REQUEST_CALL, arguments))
+    try:
+        await asyncio.wait([call], timeout=_LOOK_S)
+        while not call.done():
+            await _wait_while_alive(request, instance, leader, call)
+        return response_of(call.result())
+    except NoResponse as error:
+        if not may_repeat:
+            reason = f"node {leader.node} has got it and has not responded ({error.message})"
+            raise OutcomeNotKnown(f"the write may or may not be stored: {reason}") from error
+    except (Unavailable, DiskFull):
+        pass  # Nothing was written.
+    finally:
+        call.cancel()
+    return await settle(run_here())
+
+
+async def _wait_while_alive(
+    request: Request, instance: StrongInstance, leader: Instance, call: asyncio.Future[Any]
+) -> None:
+    """Wait until a call ends, or its node shows that it runs. Raises NoResponse if the node stays silent."""
+
+    async def send_ping() -> None:
+        with suppress(PynoriError):  # The call itself ends if its connection does.
+            await request.server.sharding.network.send(leader, _PING_CALL, ())
+
+    instance.member.follower.catch_up_soon()  # An idle group notices a silent leader only when it is used.
+    ping = asyncio.create_task(send_ping())
+    silent_s = 0.0
+    try:
+        while not (call.done() or ping.done()):
+            if silent_s >= (limits.STRONG_TIMEOUT_MS / 1_000 if instance.leader_tag == leader.node else _SILENCE_S):
+                raise NoResponse(f"it is silent for {silent_s:g} s")
+            await asyncio.wait([call], timeout=_LOOK_S)
+            silent_s += _LOOK_S
+    finally:
+        ping.cancel()
+
+
+async def _serve(
+    listener: RequestListener,
+    name: str,
+    group_id: str,
+    input: Items | None,
+    method: str,
+    path: str,
+    query: str,
+    fields: dict[bytes, bytes],
+    described_caller: list[Any] | None,
+    body: bytes,
+) -> Any:
+    """Run a request of another member. Only a failure that its sender might not have is raised as an error."""
+    opened = listener.server.databases.find(name)
+    if opened.group_id != group_id or opened.strong is None or listener.server.sharding.calls.is_stopping:
+        raise Unavailable(f"this node takes no writes for the other members of '{name}'")
+    route, _ = listener.find(method, path)
+    caller = ANYBODY if described_caller is None else caller_of(name, *described_caller)
+    request = ForwardedRequest(listener, caller, method, path, query, fields, route, name, body)
+    try:
+        return result_of(await settle(route.call(request, is_admitted=True)))
+    except (Unavailable, DiskFull):
+        raise
+    except PynoriError as error:
+        return result_of(error_response(error, request.url))
+    finally:
+        request.release()
+
+
+def register_forwarding(listener: RequestListener) -> None:
+    """Let the other members of strong databases send writes to this listener's server."""
+    calls = listener.server.sharding.calls
+    calls.register_for_node(_REQUEST_CALL, partial(_serve, listener))
+    calls.register_for_node(_PING_CALL, lambda name, group_id, input: None)
