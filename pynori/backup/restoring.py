@@ -32,8 +32,8 @@ from pynori.errors import Corrupt, WrongKey, with_our_errors
 from pynori.security.keys import Key
 
 # The prefixes of the positions that are not restored, because they mean nothing to the new database. They refer to the
-# old cluster's log, to the processes that shared the old folder, and to the old shard.
-_LEFT_BEHIND: Final = (b"position/cluster transactions", b"position/joined/", b"position/shard/")
+# old cluster's log, to the processes that shared the old folder, to the old shard, and to its strong sequence.
+_LEFT_BEHIND: Final = (b"position/cluster transactions", b"position/joined/", b"position/shard/", b"position/strong")
 
 
 class Restoration:

@@ -36,7 +36,7 @@ def command(directory: Path) -> None:
     from pynori_core.tools import check
 
     problems = 0
-    within = [each for name in ("Indexes", "Shards") for each in environments_within(directory / name)]
+    within = [each for name in ("Indexes", "Shards", "StrongLogs") for each in environments_within(directory / name)]
     for environment in dict.fromkeys([*environments(directory), *within]):
         with using(environment):
             findings = check(str(environment), key_of(environment))

@@ -56,7 +56,7 @@ def key_of(folder: Path) -> Key | None:
     if master is not None and data_directory is not None:
         ring = KeyRing.read(data_directory / KEYS, master)
         kind, *names = folder.relative_to(data_directory).parts
-        if kind in ("System", "Shards"):
+        if kind in ("System", "Shards", "StrongLogs"):
             key = ring.system
         elif names:
             key = ring.get(names[0]) or key

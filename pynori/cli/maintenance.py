@@ -306,9 +306,30 @@ def repair(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
     say(f"node {name_of(node)} has a new copy of {describe_group(name)}")
 
 
+@click.command()
+@URL
+@click.argument("name")
+@click.argument("node", type=NODE_AS_TAG)
+@click.option("--force", is_flag=True, help="Go on even if another instance has more, or this one is incomplete.")
+@DRY_RUN
+def recover(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
+    """Continue the strong database NAME from its instance on NODE, when its majority is lost for good.
+
+    Writes that have not reached NODE are lost. The other instances put their files aside, and take new copies.
+    """
+    flags = {"force": str(force).lower(), "dry-run": str(dry_run).lower()}
+    with server_at(url, CALL_WAIT_MS) as client:
+        response = client.call("POST", with_query("/admin/databases/recover", name=name, node=node, **flags))
+    if dry_run:
+        show_dry_run(f"continue {describe_group(name)} from node {node}", response["Losses"])
+        return
+    say_losses(response["Losses"])
+    say(f"{describe_group(name)} continues from node {name_of(node)}. Now replace or remove the nodes that are lost.")
+
+
 OF_CLUSTER = (replace, spread, drain, undrain)
 OF_DATABASE = (
-    pause_replication, resume_replication, move_task, checkpoint, move_journals, set_limits, try_merge, repair,
+    pause_replication, resume_replication, move_task, checkpoint, move_journals, set_limits, try_merge, repair, recover,
 )  # fmt: skip
 
 

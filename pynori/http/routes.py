@@ -146,6 +146,7 @@ _ROWS: tuple[Route, ...] = (
     Route("POST", "/admin/databases/on-node", maintenance.on_node, OPERATOR),
     Route("POST", "/admin/databases/promote", databases.promote, OPERATOR),
     whole("POST", "/admin/databases/reorder", databases.reorder, OPERATOR),
+    Route("POST", "/admin/databases/recover", maintenance.recover, OPERATOR),
     Route("POST", "/admin/databases/repair", maintenance.repair, OPERATOR),
     whole("POST", "/admin/databases/set-lock", databases.set_lock, OPERATOR),
     Route("PUT", "/admin/databases/shard", sharding.add_shard, OPERATOR),

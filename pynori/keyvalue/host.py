@@ -185,6 +185,31 @@ class Host:
         if not self._control.is_closed:
             self._control.recovery.end(now_s)
 
+    def freeze(self, shard: int) -> None:
+        """Take no further part in a shard that the placement no longer has. Its replica stays readable."""
+        control = self._control
+        group = self.engine.group(shard)
+        control.roles.silence(group)
+        control.roles.halted.pop(shard, None)  # so that it is not resumed
+        group.is_halted = True
+        control.snapshots.forget(group)
+        control.recovery.forget(shard)
+        control.flags_changed()
+
+    def apply_whole_log(self, shard: int) -> None:
+        """Apply all entries of a frozen shard, although the last ones may not be committed."""
+        group = self.engine.group(shard)
+        group.is_halted = False
+        group.commit = group.last
+        self.engine.apply(group)
+        self.freeze(shard)
+
+    def drop(self, shard: int) -> None:
+        """Freeze a shard, and delete its replica."""
+        if self._control.replicas.membership(shard).voters or shard in self._node.groups:
+            self.freeze(shard)
+            self._control.replicas.delete(self.engine.group(shard))
+
     def hand_over(self, is_leaving: bool = True) -> None:
         """Give away the leadership of all shards, and stop campaigning. With `is_leaving=False`, campaign again."""
         self._node.is_leaving = is_leaving

@@ -13,6 +13,9 @@ of diverging.
 
 If most replicas of a shard have lost their files, the others' logs prove nothing. Those nodes stay silent there until
 the files are back or an operator lifts the guards. The shard then continues from the replicas that are running.
+
+With `HostOptions.replaces_lost_shards`, a guard also waits for a voter that has left the cluster but not the shard, and
+new shards are never held up by lost ones.
 """
 
 from __future__ import annotations
@@ -44,6 +47,7 @@ class RecoveryGuards:
         self._engine = node.engine
         self._replicas = replicas
         self._roles = roles
+        self._replaces_lost_shards = node.options.replaces_lost_shards
         self.guards: dict[int, VoteGuard] = {}
         # Why the shards are guarded; NONE once the last guard has ended. Only OLD_FILES is stored.
         self.cause = Cause.NONE if node.disk.get(NODE_STORE, RECOVERY_KEY) is None else Cause.OLD_FILES
@@ -79,12 +83,21 @@ class RecoveryGuards:
         self._unheard = {}
         self._named = set()
         self._lost_at = {}
-        for shard in range(len(self._engine.groups)):
+        for shard, founders in enumerate(self._node.placement.founders):
+            if self._replaces_lost_shards and not founders:
+                continue
             group = self._engine.group(shard)
             self.guards[shard] = VoteGuard(LogView(self._engine, group), math.inf)
             begin(self.guards[shard])
             self._roles.silence(group)
+        if not self.guards:
+            self._finish()
         self.sweep()
+
+    def forget(self, shard: int) -> None:
+        """Drop the guard of a shard that will never vote again."""
+        if self.guards.pop(shard, None) is not None and not self.guards:
+            self._finish()
 
     def after_last_guard(self, callback: Callable[[], None]) -> None:
         """Call back when no shard is guarded any more, and the terms that the guards have skipped are durable."""
@@ -225,12 +238,14 @@ class RecoveryGuards:
         lost = set(logs.lost)
         for shard, term, last_term, last, members in rows:
             self.guards[shard].hear(peer.id, term, (last_term, last))
-            self.guards[shard].hear_voters(peer.id, node.placement.nodes.intersection(members))
+            awaited = set(members) if self._replaces_lost_shards else node.placement.nodes.intersection(members)
+            self.guards[shard].hear_voters(peer.id, awaited)
             if shard in lost:  # it is asked again, since an operator may end its doubt
                 self._lost_at.setdefault(shard, set()).add(peer.id)
             else:
                 self._lost_at.get(shard, set()).discard(peer.id)
-                self._unheard.get(peer.id, set()).discard(shard)
+                if not self._replaces_lost_shards:  # Otherwise it is asked again, since its members may change.
+                    self._unheard.get(peer.id, set()).discard(shard)
             if node.id in members:
                 self._named.add(shard)
         self._advance([row[0] for row in rows])
@@ -245,8 +260,9 @@ class RecoveryGuards:
         holds_new_shards = not refuses_for_loss and any(map(self._may_wait_for_files, self.guards))
         for shard in shards:
             group, guard = node.groups[shard], self.guards[shard]
-            guard.forget_removed(placement.nodes)
-            is_held = holds_new_shards and shard not in self._earlier_shards
+            if not self._replaces_lost_shards:
+                guard.forget_removed(placement.nodes)
+            is_held = holds_new_shards and not self._replaces_lost_shards and shard not in self._earlier_shards
             if not (is_held or self.has_lost_majority(shard)):
                 guard.advance(node.id, self._members(shard), now)
             was_silent = group.is_silent

@@ -88,6 +88,8 @@ class HostOptions:
     log_entries_min: int = limits.SHARD_LOG_ENTRIES_MIN
     log_age_ms: int = 0  # at which entries are removed; 0: never
     clock_wait_ms: int = 3_000  # for which the first election after a start waits for the time of day
+    # A shard that has lost entries never goes on, because its owner founds another one in its place.
+    replaces_lost_shards: bool = False
 
 
 class ShardStatus(NamedTuple):

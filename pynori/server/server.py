@@ -68,8 +68,11 @@ from pynori.server.services.subscriptions import SubscriptionService
 from pynori.server.services.supervision import Supervision
 from pynori.server.sharding import network as shard_network
 from pynori.server.sharding.service import ShardingService
+from pynori.server.strong import copies as strong_copies
 from pynori.server.strong import hosting as strong_hosting
 from pynori.server.strong.conversions import Conversions
+from pynori.server.strong.departures import Departures
+from pynori.server.strong.recovery import StrongRecovery
 from pynori.server.strong.service import StrongService
 from pynori.server.strong.status import ConsistencyStatus
 from pynori.server.tasks.cdc_slots import CdcSlots
@@ -147,7 +150,8 @@ class Server:
         self._add_strong_service(ring)
         if tls is not None:
             self._secure(tls)
-        self.nodes = Nodes(state, self.databases.keys.admit, self.databases.removal.vacate, self.renewal)
+        departures = Departures(state, self.databases.removal, self.strong)
+        self.nodes = Nodes(state, self.databases.keys.admit, departures.vacate, self.renewal)
         self.seeds = Seeds(state, self.nodes, settings.seed_nodes or (), self._shards_in_doubt)
         self.addresses = Addresses(state, settings.seed_nodes or (), clock)
         self.cdc_slots = CdcSlots(state, self.databases.etl_folders)
@@ -225,6 +229,7 @@ class Server:
             copy_reports.OPERATION: self.databases.removal.reports.accept,
             shard_network.OPERATION: self.sharding.network.accept,
             strong_hosting.OPERATION: self.strong.accept,
+            strong_copies.OPERATION: self.strong_copies.accept,
             keys.OPERATION: self.databases.keys.accept,
             relay.OPERATION: self.relay.accept,
         }
@@ -246,6 +251,8 @@ class Server:
             self.strong,
             self.conversions,
             self.consistency,
+            self.strong_copies,
+            self.strong_recovery,
             self.cdc_slots,
             self.scrubber,
             self.backups,
@@ -291,6 +298,10 @@ class Server:
         self.databases.register_strong_node(self.strong)
         self.conversions = Conversions(self.databases, self.state, self.sharding.network, self.sharding.calls)
         self.consistency = ConsistencyStatus(self.databases, self.state, self.sharding.network, self.sharding.calls)
+        self.strong_copies = strong_copies.StrongCopies(self.databases, self.state, self.clock, self.rand)
+        self.strong_recovery = StrongRecovery(self.databases, self.state, self.strong)
+        self.strong.register_copies(self.strong_copies.request)
+        self.strong.register_disk(lambda: None if self.disk_watch is None else self.disk_watch.last)
 
     def _add_monitor(self, ring: KeyRing | None) -> None:
         folder = None if self.data_directory is None else self.data_directory.path

@@ -221,6 +221,7 @@ def forget_node(view: View, tag: str, index: int, shrinks: bool) -> None:
             put_topology(view, record, database_topology.remove(Topology.of_record(record), tag, shrinks), index)
     instance_files.forget_node(view, tag)
     kept_files.forget_node(view, tag)
+    strong_groups.abandon(view, {}, index)
 
 
 def _forget_database(view: View, record: Record, keeps_permissions: bool = False) -> None:

@@ -2,6 +2,9 @@
 
 A group is *used* by a database, then *ended*, and *free* once a node has deleted its commits. A free group serves the
 next sequence that has the same voters, so creating and deleting databases does not use up the numbers.
+
+A group that has lost its majority is *abandoned* instead: its entry is deleted, each node drops its replica, and its
+number is never used again. `server/strong/recovery.py` describes how its database gets a new one.
 """
 
 from __future__ import annotations
@@ -11,32 +14,54 @@ from collections.abc import Sequence
 from pynori.cluster.commands import levels
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.model import strong, topology
+from pynori.cluster.model import database_topology, strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
-from pynori.errors import LimitExceeded
+from pynori.errors import LimitExceeded, RaftConcurrency
 
 
 def begin_sequence(view: View, record: Record, sources: Sequence[str], index: int) -> None:
     """Store a record with a new sequence, which starts on the files of the instances with the ids `sources`."""
     voters = strong.voter_ids(Topology.of_record(record), view.get(*topology.KEY))
-    number = _take_group(view, voters)
-    founders = (view.get("cluster", strong.group_key(number)) or {"founders": voters})["founders"]
-    group = {"founders": founders, "voters": voters, "database": record["DatabaseName"].lower(), "epoch": index}
+    number = _free_group_of(view, voters)
+    record = _with_fixed_order(record, index)
+    _begin_in_group(view, record, _found_group(view, voters, index) if number is None else number, sources, index)
+
+
+def _with_fixed_order(record: Record, index: int) -> Record:
+    """Have the supervisor restore the order of the members, or each restart would move the leads to fewer nodes."""
+    group = Topology.of_record(record)
+    if group.priority_order or len(group.members) < 2:
+        return record
+    fixed = database_topology.reorder(group, group.members, is_fixed=True)
+    return database_topology.in_record(record, database_topology.stamped(fixed, index))
+
+
+def _begin_in_group(view: View, record: Record, number: int, sources: Sequence[str], index: int) -> None:
+    group = {
+        **view.get("cluster", strong.group_key(number)),
+        "database": record["DatabaseName"].lower(),
+        "epoch": index,
+    }
     view.put("cluster", strong.group_key(number), group)
     view.put_record({**record, strong.FIELD: {"Group": number, "Epoch": index, "Sources": list(sources)}}, index)
     levels.note_level(view, Feature.STRONG_DATABASES)
 
 
-def _take_group(view: View, voters: list[int]) -> int:
-    count: int = view.get("cluster", strong.GROUP_COUNT) or 0
-    for number in range(count):
+def _free_group_of(view: View, voters: list[int]) -> int | None:
+    for number in range(view.get("cluster", strong.GROUP_COUNT) or 0):
         group = view.get("cluster", strong.group_key(number))
         if group is not None and not group["epoch"] and set(group["voters"]) == set(voters):
             return number
+    return None
+
+
+def _found_group(view: View, founders: list[int], index: int) -> int:
+    count: int = view.get("cluster", strong.GROUP_COUNT) or 0
     if count == strong.GROUPS_MAX:
         raise LimitExceeded(f"a cluster can have at most {strong.GROUPS_MAX} Raft groups for strong databases")
     view.put("cluster", strong.GROUP_COUNT, count + 1)
+    view.put("cluster", strong.group_key(count), {"founders": founders, "voters": founders, "founded": index})
     return count
 
 
@@ -45,6 +70,9 @@ def end_sequence(view: View, record: Record) -> None:
     if (sequence := strong.sequence_of(record)) is None:
         return
     key = strong.group_key(sequence.group_number)
+    if "survivor" in view.get("cluster", key):
+        view.delete("cluster", key)
+        return
     voters = strong.voter_ids(Topology.of_record(record), view.get(*topology.KEY))
     view.put("cluster", key, {**view.get("cluster", key), "database": "", "voters": voters})
 
@@ -55,3 +83,47 @@ def free(view: View, fields: Fields, index: int) -> None:
     group = view.get("cluster", key)
     if group is not None and not group["database"] and group["epoch"] == fields["epoch"]:
         view.put("cluster", key, {**group, "epoch": 0})
+
+
+def abandon(view: View, fields: Fields, index: int) -> None:
+    """Abandon all groups that no database uses, because some may have lost their majority. It has no fields."""
+    for key in view.keys("cluster", strong.GROUP):
+        if not view.get("cluster", key)["database"]:
+            view.delete("cluster", key)
+
+
+def mark_leaving(view: View, fields: Fields, index: int) -> None:
+    """Note whether a node is about to leave the cluster, so that it cannot be a witness. fields: tag, leaving."""
+    cluster = view.get(*topology.KEY)
+    if (node := topology.nodes(cluster).get(fields["tag"])) is not None:
+        nodes = {**topology.nodes(cluster), fields["tag"]: {**node, topology.LEAVING: fields["leaving"]}}
+        view.put(*topology.KEY, {**cluster, "nodes": nodes, "etag": index})
+
+
+def freeze(view: View, fields: Fields, index: int) -> None:
+    """Stop the group of a database for good, and name the instance that continues. fields: name, epoch, node."""
+    key, node_id = _group_and_survivor(view, fields)
+    view.put("cluster", key, {**view.get("cluster", key), "survivor": node_id})
+
+
+def restart(view: View, fields: Fields, index: int) -> None:
+    """Abandon a frozen group, and begin a sequence whose only founder is the survivor. fields: as above, and source."""
+    key, node_id = _group_and_survivor(view, fields)
+    if view.get("cluster", key).get("survivor") != node_id:
+        raise RaftConcurrency(f"database '{fields['name']}' is being recovered from another node")
+    view.delete("cluster", key)
+    record = view.record(fields["name"])
+    group = database_topology.promote(Topology.of_record(record), fields["node"])
+    group = database_topology.with_members(group, database_topology.ordered(group.members, [fields["node"]]))
+    record = database_topology.in_record(record, database_topology.stamped(group, index))
+    _begin_in_group(view, record, _found_group(view, [node_id], index), [fields["source"]], index)
+
+
+def _group_and_survivor(view: View, fields: Fields) -> tuple[str, int]:
+    """Return the key of the group and the id of the node that a recovery names. Raises RaftConcurrency."""
+    record = view.record(fields["name"])
+    sequence = strong.sequence_of(record)
+    has_instance = fields["node"] in Topology.of_record(record).instances
+    if sequence is None or sequence.epoch != fields["epoch"] or not has_instance:
+        raise RaftConcurrency(f"database '{fields['name']}' has changed since its recovery began")
+    return strong.group_key(sequence.group_number), topology.nodes(view.get(*topology.KEY))[fields["node"]]["id"]

@@ -12,6 +12,9 @@ is decided again.
 
 An instance that cannot be read or reached has no hand-over. It is removed if a complete copy stays and nothing shows
 that it has unsent writes. Its node keeps the files if they hold more than the keeper had.
+
+An instance of a strong database has no writes of its own. But a commit that the log has trimmed is only in the files of
+the instances, so a majority of those that stay must have caught up before one is retired.
 """
 
 from __future__ import annotations
@@ -86,6 +89,7 @@ class Survey:
     topology: Topology
     is_disabled: bool
     reports: Mapping[str, CopyReport]  # of the nodes that respond, by tag
+    is_strong: bool = False
 
     @property
     def title(self) -> str:
@@ -115,7 +119,7 @@ class Survey:
 
     def standstill(self, tag: str, receivers: list[str]) -> str:
         """Return why an instance can send nothing to any of the receivers, or "" if it can."""
-        paused = set(self.topology.paused)
+        paused = set() if self.is_strong else set(self.topology.paused)
         if self.is_disabled:
             return "the database is disabled"
         if paused & {groups.ALL_NODES, tag} or (receivers and paused.issuperset(receivers)):
@@ -149,6 +153,9 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
         return _without_keeper(survey, tag, terms)
     is_retired = topology.is_retired(tag)
     needed = report.vector if is_retired or sampled is None else sampled
+    is_guarded = survey.is_strong and not (is_retired or terms.force or report.is_damaged or report.is_recovering)
+    if is_guarded and (wait := _wait_for_majority(survey, tag, terms, needed)):
+        return wait
     covering = [keeper for keeper in keepers if survey.has_all(keeper, needed)]
     standstill = "" if covering else survey.standstill(tag, keepers)
     if is_retired and covering and report.is_sealed and survey.is_current(tag) and survey.is_current(covering[0]):
@@ -170,6 +177,25 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
 def _staying(tags: list[str], tag: str, terms: Terms) -> list[str]:
     """Return those of `tags` that are not being removed, with `tag` or together with it."""
     return [other for other in tags if other != tag and other not in terms.with_others]
+
+
+def _wait_for_majority(survey: Survey, tag: str, terms: Terms, needed: str) -> Wait | None:
+    """Wait or refuse, unless most of the strong instances that stay have the commits that `needed` counts."""
+    staying = [
+        other for other in _staying(survey.topology.instances, tag, terms) if not survey.topology.is_retired(other)
+    ]
+    unsound = [other for other in staying if not survey.is_sound(other)]
+    behind = [other for other in staying if other in unsound or not survey.has_all(other, needed)]
+    if 2 * len(behind) < len(staying):
+        return None
+    refusal = (
+        f"without node {tag}, the strong {survey.title} would have too few copies, because node {', '.join(behind)} "
+        "is down or has not caught up. Start, repair or remove that one first. To go on anyway, add --force."
+    )
+    failed = [other for other in unsound if other not in survey.reports or not survey.reports[other].is_opening]
+    if 2 * len(failed) >= len(staying) or survey.is_disabled:
+        raise OperationFailed(refusal)
+    return Wait(refusal)
 
 
 def _beside_incomplete_copies(survey: Survey, tag: str, keepers: list[str], standstill: str) -> Wait:
@@ -216,6 +242,10 @@ def _without_hand_over(survey: Survey, tag: str, terms: Terms) -> Delete:
     if not holders or (deletes_blindly and not complete and tag not in topology.promotables):
         raise _last_copy(survey, tag, terms)
     keeper = (complete or sound or holders)[0]
+    if survey.is_strong and complete:
+        return Delete(keeper, None if deletes_blindly else survey.vector(keeper))
+    if survey.is_strong and not terms.force and tag not in topology.promotables:
+        raise _last_copy(survey, tag, terms)
     loss = f"any writes to {name} that node {tag} has not sent"
     if deletes_blindly:
         return Delete(keeper, None, loss)

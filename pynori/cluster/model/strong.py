@@ -147,6 +147,7 @@ def witness_of(group: Topology, cluster: Mapping[str, Any]) -> str:
     if len(instances) % 2:
         return ""
     others = [tag for tag in topology.urls(cluster, topology.MEMBER) if tag not in instances]
+    others = [tag for tag in others if not topology.nodes(cluster)[tag].get(topology.LEAVING)]
     return max(others, key=lambda tag: zlib.crc32(f"{tag}/{group.group_id}".encode()), default="")
 
 

@@ -24,6 +24,7 @@ from pynori.errors import InvalidArgument, LimitExceeded
 
 MEMBER, PROMOTABLE, WATCHER = "Member", "Promotable", "Watcher"
 DRAINED = "drained"  # a field that is true in a node which is to serve no clients and lead nothing
+LEAVING = "leaving"  # a field that is true in a node which is being removed, and is no longer to be a witness
 KEY = ("cluster", "topology")
 
 Node = dict[str, Any]

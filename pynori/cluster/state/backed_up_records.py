@@ -16,10 +16,12 @@ from pynori.cluster.commands import subscriptions
 from pynori.cluster.commands.backups import LIST_NAME, backup_tasks
 from pynori.cluster.model.records import ENCRYPTED_FILES, RESTORED_AT, RESTORING_ON, Record
 from pynori.cluster.model.sharding import is_shard, plain_name, without_sharding
+from pynori.cluster.model.strong import OWN_FIELDS
 from pynori.cluster.model.task_definitions import all_tasks, disable, json_to_edit
 
 _OF_CLUSTER = (
     "Topology", "Etag", "DeletionInProgress", "RollingIndexes", "Disabled", "Encrypted", ENCRYPTED_FILES, RESTORED_AT,
+    *OWN_FIELDS,
 )  # fmt: skip
 
 

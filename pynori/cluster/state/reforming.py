@@ -12,12 +12,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pynori import limits
-from pynori.cluster.commands import databases, levels, nodes
+from pynori.cluster.commands import databases, levels, nodes, strong_groups
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import View
 from pynori.cluster.consensus.state_machine import StateMachine
 from pynori.cluster.consensus.store import SMALL_TABLES, Round, Store
-from pynori.cluster.model import database_topology, keyvalue, topology
+from pynori.cluster.model import database_topology, keyvalue, strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.keyvalue_terms import term_after
 from pynori.cluster.model.records import group_id
@@ -115,6 +115,8 @@ def _keep_database(view: View, key: str, tag: str, index: int) -> None:
     if tag not in old_topology.instances:  # so that it does not count as a new instance, which would be made empty
         record = database_topology.in_record(record, database_topology.add(old_topology, tag))
     databases.put_topology(view, record, database_topology.only_on(old_topology, tag), index)
+    if (sequence := strong.sequence_of(record)) is not None:  # The node finishes this recovery when it starts.
+        strong_groups.freeze(view, {"name": key, "epoch": sequence.epoch, "node": tag}, index)
     count = view.get("cluster_transactions", group_id(record)) or 0
     view.put("cluster_transactions", group_id(record), count + limits.REFORM_INDEX_GAP)
 

@@ -200,8 +200,10 @@ class _Group:
     def is_settled(self) -> bool:
         """Return whether there is nothing to do. This quick test spares most groups the rules."""
         topology = self.topology
+        order = topology.priority_order
         return (
-            not topology.promotables and not topology.rehabs and not topology.priority_order
+            not topology.promotables and not topology.rehabs
+            and (not order or groups.ordered(topology.members, order) == topology.members)
             and not topology.moves and not topology.silent
             and len(topology.members) <= topology.replication_factor
             and (not topology.is_dynamic or len(topology.members) == topology.replication_factor)

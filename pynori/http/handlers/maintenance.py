@@ -99,6 +99,32 @@ async def repair(request: Request) -> Response:
     return json_response({"NodeTag": server.node_tag, "From": source, "Losses": losses})
 
 
+async def recover(request: Request) -> Response:
+    """Continue the strong database `name` from its instance on `node`, because its majority is lost for good."""
+    server = request.server
+    name = named_record(request, request.required("name"))["DatabaseName"]
+    tag = request.named_node("node")
+    force = request.flag("force")
+    is_dry_run = request.flag("dry-run")
+    request.note(database=name, node=tag, force=force)
+    if tag not in server.state.records.instances(name):
+        raise InvalidArgument(f"node '{tag[:40]}' has no instance of {describe_group(name)}")
+    if tag != server.node_tag:
+        query = {"name": name, "node": tag, "force": str(force).lower(), "dry-run": str(is_dry_run).lower()}
+        return await _pass_on(request, tag, "POST", "/admin/databases/recover", query)
+    losses = [await server.strong_recovery.recover(name, force, is_dry_run)]
+    request.note(losses=losses)
+    return json_response({"NodeTag": tag, "Losses": losses})
+
+
+async def _pass_on(request: Request, tag: str, method: str, path: str, query: dict[str, str]) -> Response:
+    state = request.server.state
+    body = await relay(state.node_urls(state.url)[tag], state.tls, path, query, method, PASSED_ON_WAIT_MS)
+    if body is None:
+        raise NodesNotReachable(f"node {tag} does not respond")
+    return Response(200, body)
+
+
 async def on_node(request: Request) -> Response:
     """Pass `action` (checkpoint, journals or repair) for the database `name` on to `node`, and return its response."""
     state, tag, action = request.server.state, request.named_node("node"), request.required("action")
@@ -115,12 +141,10 @@ async def on_node(request: Request) -> Response:
         raise InvalidArgument(f"node '{tag[:40]}' has no instance of {describe_group(name)}")
     method, path, query = requests[action]
     request.note(database=name, node=tag, passed_on=action, **query)
-    body = await relay(state.node_urls(state.url)[tag], state.tls, path, query, method, PASSED_ON_WAIT_MS)
-    if body is None:
-        raise NodesNotReachable(f"node {tag} does not respond")
+    response = await _pass_on(request, tag, method, path, query)
     if action == "repair":  # the caller asks this node next whether the new copy is complete
         await request.server.databases.catch_up("")
-    return Response(200, body)
+    return response
 
 
 async def forget_slot(request: Request) -> Response:

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from pynori import limits
-from pynori.cluster.model import topology
+from pynori.cluster.model import strong, topology
 from pynori.cluster.model.hand_over import CopyReport, Survey
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.questions import ask_node, ask_while_connected, lacks_operation, serve_question
@@ -24,6 +24,7 @@ from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import only_nodes
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.databases.open_databases import OpenDatabases
+from pynori.server.parts.strong.standing import comparable_vector
 
 OPERATION = "copy"
 
@@ -62,7 +63,9 @@ class CopyReports:
         hello = {"database": name, "group": group_topology.group_id, "index": group_topology.stamp}
         responses = await asyncio.gather(*(self._ask(tag, hello) for tag in tags))
         reports = {tag: report for tag, report in zip(tags, responses, strict=True) if report is not None}
-        return Survey(record["DatabaseName"], group_topology, bool(record["Disabled"]), reports)
+        return Survey(
+            record["DatabaseName"], group_topology, bool(record["Disabled"]), reports, strong.is_strong(record)
+        )
 
     async def _ask(self, tag: str, question: dict[str, Any]) -> CopyReport | None:
         """Return the report of one node, which may be this one, or None if it does not respond."""
@@ -125,7 +128,10 @@ class CopyReports:
         if opened is not None and opened.group_id == group and not is_replaced:
             is_sealed = opened.has_final_vector
             is_recovering = opened.replication.completeness.is_waiting or opened.replication.lineage.is_set_back
-            vector = None if opened.database.failure is not None else opened.database.change_vector
+            is_recovering |= opened.strong is not None and opened.strong.member.follower.needs_copy
+            if opened.database.failure is None:
+                position = None if opened.strong is None else opened.strong.position_at_retirement
+                vector = comparable_vector(opened.database, strong.sequence_of(record), position)
         elif record["Disabled"] and not databases.has_turn(key) and not databases.is_closing and not is_replaced:
             is_sealed = group_topology.is_retired(self._state.node_tag)
             async with databases.turn(key):

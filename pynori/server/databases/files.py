@@ -15,7 +15,7 @@ from pathlib import Path
 from pynori_core.base import EngineError
 from pynori_core.documents import DocumentStore
 
-from pynori.cluster.model import change_vectors, sharding
+from pynori.cluster.model import change_vectors, sharding, strong
 from pynori.cluster.recovery.file_age import FileAge, assess_files, gather_evidence
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseOptions
@@ -30,6 +30,7 @@ from pynori.security.key_ring import KeyRing, is_encrypted
 from pynori.security.keys import Key
 from pynori.server.databases.old_copies import OldCopies, begin_recovery
 from pynori.server.parts.completeness import has_joined_late
+from pynori.server.parts.strong.standing import comparable_vector
 
 _UNSENT = "unsent"  # An empty file that marks the folder of a deleted instance with writes that the members lack.
 
@@ -171,13 +172,18 @@ class DatabaseFiles:
         return vector
 
     async def read_standing(self, name: str) -> tuple[str | None, bool]:
-        """Return the change vector as `read_vector` does, and whether the files are incomplete (`completeness.py`)."""
+        """Return the change vector as `read_vector` does, and whether the files are incomplete (`completeness.py`).
+
+        Those of a strong database are if they have items of another epoch.
+        """
         if (path := self.path(name)) is None or not path.exists():
             return "", False
+        records = self._state.records
+        sequence = strong.sequence_of(records.shared(name)) if records.has(name) else None
         try:
             database = await self._open(name, path)
             try:
-                vector = database.change_vector
+                vector = comparable_vector(database, sequence)
                 last_etag = database.last_etag
                 is_recovering = Lineage(database).is_recovering or has_joined_late(database)
             finally:
@@ -185,6 +191,8 @@ class DatabaseFiles:
         except (EngineError, PynoriError, OSError) as error:
             log.warn("databases", f"the closed instance of {name} cannot be read: {error}", db=name)
             return None, False
+        if sequence is not None:
+            return vector, bool(last_etag) and not vector
         group = self._state.records.group_id(name) if self._state.records.has(name) else ""
         evidence = await asyncio.to_thread(gather_evidence, path, group)
         return vector, is_recovering or assess_files(evidence, last_etag) is FileAge.OLD

@@ -220,15 +220,13 @@ class Instances:
         Files that cannot be read may hold such writes, so they are renamed and kept.
         """
         covered = self._state.files.covered(name)
-        if covered is None or not await self._files.has_more(name, covered):
+        if covered is not None and self._files.copies.is_strong(name):
+            await self._remove_strong(name, database)
+        elif covered is None or not await self._files.has_more(name, covered):
             self._with_unsent_writes.discard(name)
             await self._files.remove(name, database)
         elif await self._files.read_vector(name) is None:
-            try:
-                outcome = f"is kept as {await self._files.put_aside(name)}"
-            except OSError as error:  # its folder may be a mount point
-                outcome = f"stays in place, because it cannot be renamed: {error}"
-            log.warn("databases", f"the deleted instance of {name} cannot be read, and {outcome}", db=name)
+            await self._put_aside(name, "cannot be read")
         else:
             # The next instance of the database on this node takes these files over.
             self._with_unsent_writes.add(name)
@@ -237,6 +235,21 @@ class Instances:
             )
             with contextlib.suppress(OSError):  # the problem then lasts until the process ends
                 await self._files.note_unsent_writes(name)
+
+    async def _remove_strong(self, name: str, database: Database | None) -> None:
+        """Remove the files of a strong instance if they are known to hold only agreed commits."""
+        vector, is_of_other_epoch = await self._files.read_standing(name)
+        if vector is None or is_of_other_epoch:
+            await self._put_aside(name, "is of another epoch" if is_of_other_epoch else "cannot be read")
+        else:
+            await self._files.remove(name, database)
+
+    async def _put_aside(self, name: str, predicate: str) -> None:
+        try:
+            outcome = f"is kept as {await self._files.put_aside(name)}"
+        except OSError as error:  # its folder may be a mount point
+            outcome = f"stays in place, because it cannot be renamed: {error}"
+        log.warn("databases", f"the deleted instance of {name} {predicate}, and {outcome}", db=name)
 
     def problems(self) -> list[Problem]:
         """Name the deleted instances whose files have writes that their databases lack, until one is back or gone."""

@@ -38,6 +38,7 @@ from pynori.runtime.time.clock import Clock
 from pynori.server.databases.new_ids import reopen_with_new_id
 from pynori.server.databases.positions import reader_ahead_of
 from pynori.server.databases.receivers import Receivers
+from pynori.server.parts.strong.standing import forget_sequence, has_sequence
 
 _TOMBSTONE_HOLDER = "check of the id"
 
@@ -86,7 +87,7 @@ class OldCopies:
         records = self._state.records
         if not records.has(name):
             return False
-        return self._has_other_instances(name) or bool(self._receivers.of_record(records.shared(name)))
+        return self.is_strong(name) or bool(self._receivers.of_record(records.shared(name)))
 
     def _has_other_instances(self, name: str) -> bool:
         return len(self._state.records.instances(name)) > 1
@@ -132,7 +133,7 @@ class OldCopies:
         if is_new and not self._state.driver.guard.may_have_applied(record["Etag"]):
             return False
         if not path.exists():
-            return group not in self.held
+            return group not in self.held or self.is_strong(name)  # which serves nothing until it has a copy
         mark = await asyncio.to_thread(read_mark, path)
         if mark.group in ("", group):
             return False
@@ -162,6 +163,8 @@ class OldCopies:
         database.tombstones.hold(_TOMBSTONE_HOLDER, 0)
         self.checking.add(group)
         try:
+            if is_new and has_sequence(database) and (await asyncio.to_thread(read_mark, path)).group != group:
+                await forget_sequence(database)
             if (path / DETACHED).exists():
                 database = await self._take_new_id(database, database.last_etag, indexes)
                 await asyncio.to_thread((path / DETACHED).unlink, missing_ok=True)

@@ -21,6 +21,7 @@ from pynori.errors import CannotStart
 from pynori.runtime.files.folders import sync_directory
 
 FORMAT = 1
+SYSTEM = "System"
 SHARDS = "Shards"
 STRONG_LOGS = "StrongLogs"
 AUDIT = "Audit"  # the folder of a secured server's audit log, unless a setting names another one
@@ -60,7 +61,7 @@ class DataDirectory:
 
     @property
     def system(self) -> Path:
-        return self.path / "System"
+        return self.path / SYSTEM
 
     @property
     def databases(self) -> Path:

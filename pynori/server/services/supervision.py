@@ -15,7 +15,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.commands.levels import Feature
-from pynori.cluster.model import topology
+from pynori.cluster.model import strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.state import ClusterState
 from pynori.cluster.supervision import reports
@@ -29,6 +29,7 @@ from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.parts.strong.standing import comparable_vector
 
 Disk = Callable[[], tuple[int, int]]  # free and total bytes
 SUSPENSION_EXPECTED_MS = 3_600_000  # a longer one is a problem, and not only a hint
@@ -144,11 +145,15 @@ class Supervision(Service):
             state, reason = FAILED, str(write_failure)[: limits.REPORT_REASON_SIZE_MAX]
         elif disk_problem := opened.disk_failure or opened.files_lost:
             state, reason = FAILED, disk_problem[: limits.REPORT_REASON_SIZE_MAX]
+        elif is_member and opened.strong is not None and opened.strong.member.follower.needs_copy:
+            state, reason = FAILED, "it needs a copy of another instance"
         elif database.admission.growth_refused is not None and not opened.is_retired:
             state, reason = FULL, "its disk is full"
         last_etag = database.last_etag
         stale_count = 0 if is_member else self._stale_indexes(opened, self._etags.get(key, last_etag))
-        return InstanceReport(id, state, reason, database.change_vector, last_etag, stamp, stale_count)
+        position = None if opened.strong is None else opened.strong.position_at_retirement
+        vector = comparable_vector(database, strong.sequence_of(self._state.records.shared(key)), position)
+        return InstanceReport(id, state, reason, vector, last_etag, stamp, stale_count)
 
     @staticmethod
     def _stale_indexes(opened: OpenDatabase, etag: int) -> int:

@@ -17,6 +17,7 @@ class GroupTable:
         self._state = state
         self.entries: dict[int, dict[str, Any]] = {}  # by number
         self.voters: dict[int, tuple[int, ...]] = {}  # that each should have, the preferred leader first
+        self.survivors: dict[int, int] = {}  # of the frozen groups, the node from which each database continues
         self.follow({("cluster", key) for key in state.tables["cluster"]})
 
     def follow(self, changed: Changed) -> bool:
@@ -34,9 +35,13 @@ class GroupTable:
         """Read the entry and the voters of one group again, and return whether they have changed."""
         state = self._state
         before = self.entries.pop(number, None), self.voters.pop(number, None)
+        self.survivors.pop(number, None)
         if (entry := state.tables["cluster"].get(strong.group_key(number))) is None:
             return True
-        if state.records.has(entry["database"]):
+        if "survivor" in entry:
+            self.survivors[number] = entry["survivor"]
+            voters = []
+        elif state.records.has(entry["database"]):
             voters = strong.voter_ids(state.records.topology(entry["database"]), state.topology)
         else:
             voters = [node_id for node_id in entry["voters"] if topology.tag_of(state.topology, node_id)]
@@ -48,10 +53,14 @@ class GroupTable:
         founders: list[tuple[int, ...]] = [()] * strong.GROUPS_MAX
         replicas: list[tuple[int, ...]] = [()] * strong.GROUPS_MAX
         for number, entry in self.entries.items():
-            founders[number] = tuple(entry["founders"])
+            founders[number] = () if number in self.survivors else tuple(entry["founders"])
             replicas[number] = self.voters[number]
         nodes = frozenset(node["id"] for node in topology.nodes(self._state.topology).values())
         return Placement(founders, replicas, nodes)
+
+    def abandoned(self) -> set[int]:
+        """Return the numbers of the groups that have existed, and whose replicas are to be deleted."""
+        return set(range(self._state.tables["cluster"].get(strong.GROUP_COUNT, 0))) - self.entries.keys()
 
     def ended(self) -> dict[int, int]:
         """Return the epoch of each group that still has the commits of a sequence which no database uses."""

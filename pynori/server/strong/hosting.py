@@ -1,6 +1,9 @@
 """Opens the host of the strong databases' Raft groups with its files and links, and tells it about the other nodes.
 
 It is a second `Host` beside that of the key-value service, with a folder and channels of its own.
+
+Before a host votes, a *note* beside the cluster's state says that its folder exists. So a folder that is missing is a
+loss if there is a note, and has never held a vote if there is none and the cluster's state is current.
 """
 
 from __future__ import annotations
@@ -11,19 +14,24 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from pynori_core.storage import check_open_files
+
 from pynori import limits
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import strong, topology
+from pynori.cluster.recovery.file_age import FileAge
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.keyvalue.disk import LsmDisk
 from pynori.keyvalue.host import Host
 from pynori.keyvalue.links import Links
 from pynori.keyvalue.types import HostOptions
+from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.time.clock import Clock
 from pynori.security.keys import Key
 from pynori.server.keyvalue.files import folder_of, open_disk
 from pynori.server.keyvalue.recovery import ShardRecovery, open_and_assess
+from pynori.server.process.data_directory import SYSTEM
 from pynori.server.strong.groups import GroupTable
 from pynori.strong.sequence import Sequences
 
@@ -62,7 +70,11 @@ class Hosting:
             asyncio.get_running_loop(),
             around.sequences.rand,
             wall_ms=lambda: 0,  # Nothing in a sequence expires.
-            options=HostOptions(election_ms=around.settings.election_timeout_ms, log_size_bytes=_LOGS_SIZE_BYTES),
+            options=HostOptions(
+                election_ms=around.settings.election_timeout_ms,
+                log_size_bytes=_LOGS_SIZE_BYTES,
+                replaces_lost_shards=True,
+            ),
             machine=around.sequences.machine,
             earlier_shards=dict.fromkeys(around.earlier_groups, 1),
         )
@@ -73,17 +85,29 @@ class Hosting:
         self._disk = disk
         self._peers: dict[int, str] = {}
         self._failed: set[int] = set()
+        self._table = around.table
+        self._dropped: set[int] = set()
+        self._stop_lost_groups()
 
     @classmethod
-    async def open(cls, around: Surroundings) -> Hosting:
-        """Open the logs, and start the host. Raises PynoriError, EngineError or OSError."""
+    async def open(cls, around: Surroundings, may_be_snapshot: bool) -> Hosting:
+        """Open the logs, and start the host. Raises PynoriError, EngineError or OSError.
+
+        `may_be_snapshot` says that the machine has rebooted, perhaps from an image that is older than the folder.
+        """
         driver = around.state.driver
         node_id = driver.node_id
         folder = None if around.directory is None else folder_of(around.directory, node_id, strong.GROUPS_MAX)
+        note = None if folder is None else folder.parent.with_name(SYSTEM) / f"strong-logs-{node_id:014x}"
         open_files = partial(open_disk, folder, around.key, around.settings)
-        has_replicas = bool(around.earlier_groups)
-        disk, age = await asyncio.to_thread(open_and_assess, folder, open_files, has_replicas, driver.is_alone)
+        was_used = any(path is not None and path.exists() for path in (note, folder))
+        disk, age = await asyncio.to_thread(open_and_assess, folder, open_files, was_used, driver.is_alone)
+        if may_be_snapshot and not was_used and age is FileAge.CURRENT:
+            age = FileAge.REBOOTED
         try:
+            if note is not None:
+                await asyncio.to_thread(note.touch)
+                await asyncio.to_thread(sync_directory, note.parent)
             hosting = cls(around, node_id, folder, disk)
         except BaseException:
             await disk.close()
@@ -97,6 +121,23 @@ class Hosting:
         await self.links.close()
         await self._disk.close()
         await self.recovery.close()
+
+    def follow_groups(self) -> None:
+        self.host.place(self._table.placement())
+        self._stop_lost_groups()
+
+    def _stop_lost_groups(self) -> None:
+        for number in self._table.survivors:
+            self.host.freeze(number)
+        for number in sorted(self._table.abandoned() - self._dropped):
+            self.host.drop(number)
+            self._dropped.add(number)
+
+    def has_lost_files(self) -> bool:
+        """Return whether the open files were deleted, truncated or moved away. Blocks."""
+        if self.folder is None:
+            return False
+        return not self.folder.exists() or any(is_lost for _, _, is_lost in check_open_files(self.folder))
 
     def follow_nodes(self) -> None:
         """Tell the host where the other nodes are, which of them have failed, and whether this node's files are old."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -18,6 +19,7 @@ from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.errors import Forbidden, PynoriError, Unavailable
 from pynori.keyvalue.host import Host
+from pynori.keyvalue.types import Members
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
@@ -27,8 +29,10 @@ from pynori.runtime.time.clock import Clock
 from pynori.security.keys import Key
 from pynori.server.base.service import Service
 from pynori.server.keyvalue.recovery import note_old_copy
+from pynori.server.services.disk_watch import DiskSpace
 from pynori.server.strong.groups import GroupTable
 from pynori.server.strong.hosting import Hosting, Surroundings
+from pynori.server.strong.log_problems import problems_of_logs
 from pynori.strong.messages import End
 from pynori.strong.sequence import Sequences
 
@@ -51,9 +55,11 @@ class StrongService(Service):
             state, self.table, self.sequences, settings, clock, directory, key, clock.monotonic_ms(), set()
         )
         self._around.earlier_groups.update(self.table.entries)
-        # An old copy of the cluster's state may lack groups in which this node has voted.
-        self._is_behind = state.driver.guard.is_active
-        self._has_old_state = self._is_behind and state.driver.guard.cause is Cause.OLD_FILES
+        self._node_id = state.driver.node_id
+        self._guarded_groups: set[int] = set()  # see `_forgotten_groups`
+        self._vanished: Hosting | None = None  # whose files are gone
+        self._fetch_copy: Callable[[str], None] = lambda name: None
+        self._disk_space: Callable[[], DiskSpace | None] = lambda: None
         self._failure: Problem | None = None
         self._changed = asyncio.Event()
         self._switching = asyncio.Lock()
@@ -79,7 +85,27 @@ class StrongService(Service):
         self._changed.set()
 
     def problems(self) -> list[Problem]:
-        return [] if self._failure is None else [self._failure]
+        if self._failure is not None:
+            return [self._failure]
+        return [] if self.host is None else problems_of_logs(self.host, self.table, self._state)
+
+    def register_copies(self, fetch_copy: Callable[[str], None]) -> None:
+        self._fetch_copy = fetch_copy
+
+    def register_disk(self, disk_space: Callable[[], DiskSpace | None]) -> None:
+        self._disk_space = disk_space
+
+    def request_copy(self, name: str) -> None:
+        self._fetch_copy(name)
+
+    async def ask_members(self, group_number: int) -> Members | None:
+        """Return the members of a group as a majority confirms them, or None if none does."""
+        if self.host is None:
+            return None
+        response: asyncio.Future[Members | PynoriError] = asyncio.get_running_loop().create_future()
+        self.host.members(group_number, response.set_result, limits.STRONG_TIMEOUT_MS)
+        members = await asyncio.shield(response)
+        return members if isinstance(members, Members) else None
 
     # ---- life
 
@@ -105,17 +131,19 @@ class StrongService(Service):
     def _state_changed(self, changed: Changed) -> None:
         if not self.table.follow(changed):
             return
-        if self.hosting is not None and self.hosting.node_id == self._state.driver.node_id:
-            self.hosting.host.place(self.table.placement())
+        hosting = self.hosting
+        if hosting is not None and hosting.node_id == self._state.driver.node_id and not self._forgotten_groups():
+            hosting.follow_groups()
         self._changed.set()
 
     async def _keep_hosting(self) -> None:
         while True:
             self._changed.clear()
-            if self._is_behind and self.table.entries:
-                await self._catch_up()
             async with self._switching:
-                await self._switch_hosting()
+                await self._close_if_outdated()
+            if self.hosting is None and self.table.entries and await self._catch_up():
+                async with self._switching:
+                    await self._open_hosting()
             if self.hosting is not None:
                 self.hosting.follow_nodes()
                 self._free_ended_groups()
@@ -124,27 +152,59 @@ class StrongService(Service):
                 async with asyncio.timeout(pause_s if self.table.entries else None):
                     await self._changed.wait()
 
-    async def _catch_up(self) -> None:
-        self.sequences.obstacle = "this node's files may be an old copy, and it has not caught up with its cluster yet"
-        with suppress(PynoriError, OSError):
-            if self._has_old_state and self._around.directory is not None:
-                await asyncio.to_thread(note_old_copy, self._around.directory)
-            await self._state.driver.read_barrier()
-            self._is_behind = False
+    def _forgotten_groups(self) -> set[int]:
+        """Return the groups in which this node may have voted after its files were copied, and that lack a guard."""
+        guard = self._state.driver.guard
+        if guard.cause is not Cause.OLD_FILES:
+            return set()
+        forgotten = {number for number, entry in self.table.entries.items() if guard.may_have_applied(entry["founded"])}
+        return forgotten - self._guarded_groups
 
-    async def _switch_hosting(self) -> None:
-        """Close the host if it must be reopened, and open it if there is a group."""
-        hosting = self.hosting
-        if hosting is not None and hosting.node_id != self._state.driver.node_id:
-            self._around.earlier_groups.clear()
-            await self._close_hosting("this node has left its cluster")
-        elif hosting is not None and hosting.host.needs_restart:
-            self._around.earlier_groups.update(self.table.entries)
-            await self._close_hosting(f"writing them has failed: {hosting.host.failure}")
-        if self.hosting is not None or self._is_behind or not self.table.entries:
-            return
+    def _may_be_snapshot(self) -> bool:
+        """Return whether a group is older than a reboot, by which this node may have lost all traces of it."""
+        guard = self._state.driver.guard
+        if guard.cause is not Cause.REBOOT or guard.floor is None:
+            return False
+        _, floor_index = guard.floor.log
+        return any(entry["founded"] <= floor_index for entry in self.table.entries.values())
+
+    async def _catch_up(self) -> bool:
+        """Learn of all groups that need a guard, if the cluster's state may be old. Return whether that is done."""
+        driver = self._state.driver
+        if driver.guard.cause is Cause.NONE:
+            return True
+        self.sequences.obstacle = "this node's files may be an old copy, and it has not caught up with its cluster yet"
         try:
-            self.hosting = await Hosting.open(self._around)
+            if self._forgotten_groups() and self._around.directory is not None:
+                await asyncio.to_thread(note_old_copy, self._around.directory)
+            await driver.read_barrier()
+        except (PynoriError, OSError):
+            return False
+        self._guarded_groups |= self._forgotten_groups()
+        self._around.earlier_groups.update(self._guarded_groups)
+        return True
+
+    async def _close_if_outdated(self) -> None:
+        if self._node_id != self._state.driver.node_id:
+            self._node_id = self._state.driver.node_id
+            self._around.earlier_groups.clear()
+            self._guarded_groups.clear()
+            await self._close_hosting("this node has changed its cluster")
+        if self.hosting is not None and (reason := self._reason_to_reopen(self.hosting)):
+            log.warn("replication", f"the logs of the strong databases are opened again, because {reason}")
+            self._around.earlier_groups.update(self.table.entries)
+            await self._close_hosting(reason)
+
+    def _reason_to_reopen(self, hosting: Hosting) -> str:
+        if hosting.host.needs_restart:
+            return f"writing them has failed: {hosting.host.failure}"
+        if hosting is self._vanished:
+            return "their files were deleted, truncated or replaced"
+        return "their files are an old copy" if self._forgotten_groups() else ""
+
+    async def _open_hosting(self) -> None:
+        try:
+            self.hosting = await Hosting.open(self._around, self._may_be_snapshot())
         except (PynoriError, EngineError, OSError) as error:
             self.sequences.obstacle = str(error)
             text = f"the logs of this node's strong databases cannot be opened: {error}"
@@ -153,14 +213,36 @@ class StrongService(Service):
             return
         self._failure = None
         self.sequences.use_engine(self.hosting.host.engine)
+        self._tasks.start("files of the strong databases' logs", self._watch_files(self.hosting))
+
+    async def _watch_files(self, hosting: Hosting) -> None:
+        """Tell a host of its free space, and act on the loss of its files, for as long as it is open."""
+        host = hosting.host
+        was_full = False
+        while self.hosting is hosting:
+            if (space := self._disk_space()) is not None:
+                host.set_spare_space(max(0, space.free_bytes - space.refuse_bytes))
+                if space.refuses != was_full:
+                    was_full = space.refuses
+                    host.refuse_writes(f"the disk of node {self._state.node_tag} is nearly full" if was_full else "")
+            with suppress(PynoriError, OSError):
+                if host.waits_for_files() and not all(entry["database"] for entry in self.table.entries.values()):
+                    await self._state.driver.propose("strong.abandon", {})  # Nobody would recover an unused group.
+                if await asyncio.to_thread(hosting.has_lost_files):
+                    self._vanished = hosting
+            await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
 
     async def _close_hosting(self, reason: str) -> None:
         hosting = self.hosting
         self.hosting = None
         self.sequences.obstacle = reason
         self.sequences.use_engine(None)
-        if hosting is not None:
+        if hosting is None:
+            return
+        try:
             await hosting.close()
+        except (PynoriError, EngineError, OSError) as error:  # The next opening recovers from the journal.
+            log.error("replication", f"closing the logs of the strong databases failed: {error}")
 
     # ---- groups that no database uses
 

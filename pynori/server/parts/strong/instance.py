@@ -18,6 +18,7 @@ from pynori.keyvalue.host import Host
 from pynori.parts.part import Part, Record
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.parts.strong.marks import has_seal_of
+from pynori.server.parts.strong.standing import is_source
 from pynori.strong.host import Decision, MemberHost
 from pynori.strong.member import Member
 from pynori.strong.messages import Head, Pending, Report
@@ -32,6 +33,8 @@ class StrongNode(Protocol):
     @property
     def host(self) -> Host | None: ...
 
+    def request_copy(self, name: str) -> None: ...
+
 
 class StrongInstance(Part, MemberHost):
     """One instance of a strong database. Create it before anything writes to the database."""
@@ -40,6 +43,8 @@ class StrongInstance(Part, MemberHost):
         sequence = strong.sequence_of(record)
         assert sequence is not None
         self.sequence = sequence
+        # No later commit is trimmed on the word of this instance, so others need only this much to take its place.
+        self.position_at_retirement: int | None = None
         self._database = database
         self._state = state
         self._node = node
@@ -48,8 +53,7 @@ class StrongInstance(Part, MemberHost):
         self._has_new_record = asyncio.Event()
         self._tasks = Tasks()
         self._is_reporting = False
-        self._is_source = database.id in sequence.sources if sequence.sources else not database.last_etag
-        self._is_source &= has_seal_of(database, sequence)
+        self._is_source = is_source(database, sequence) and has_seal_of(database, sequence)
         commits = CommitSequence(node.sequences, sequence.group_number, sequence.epoch, self._explain_silence)
         self.member = Member(database, commits, self)
         database.contents.share(is_swept_here=False)
@@ -62,6 +66,10 @@ class StrongInstance(Part, MemberHost):
         if not self._record_index:
             self.member.follower.catch_up_soon()
         self._topology = Topology.of_record(record)
+        if not self._topology.is_retired(self._state.node_tag):
+            self.position_at_retirement = None
+        elif self.position_at_retirement is None and self._database.failure is None:
+            self.position_at_retirement = self.member.position
         self._record_index = record["Etag"]
         self._has_new_record.set()
         self._database.contents.share(is_swept_here=self._topology.members[:1] == [self._state.node_tag])
@@ -109,6 +117,9 @@ class StrongInstance(Part, MemberHost):
         except TimeoutError:
             name = self._database.name
             raise Unavailable(f"node {self._state.node_tag} lacks the latest settings of database '{name}'") from None
+
+    def request_copy(self) -> None:
+        self._node.request_copy(self._database.name)
 
     def note_head(self, head: Head, position: int) -> None:
         """Report the position of this instance if the sequence has another one, so that it can be trimmed."""

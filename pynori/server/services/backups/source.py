@@ -2,7 +2,7 @@
 
 A backup runs in a thread, and asks its source for a `Moment`: a snapshot of the documents, together with the record,
 identities and compare-exchange values of the same time. The moment is taken on the event loop. It reads only what this
-node has, so it needs no majority.
+node has, so it needs no majority. Only a strong database does, since its backup has all acknowledged writes.
 """
 
 from __future__ import annotations
@@ -26,6 +26,9 @@ from pynori.cluster.state import ClusterState
 from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions
 from pynori.runtime.time.clock import Clock, SystemClock
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.strong.member import Member
+
+_STRONG_MOMENT_TRIES = 20
 
 
 def source_of(opened: OpenDatabase, state: ClusterState, clock: Clock | None = None) -> Source:
@@ -66,6 +69,8 @@ class ServedSource(Source):
     async def _moment(self, stack: ExitStack) -> Moment:
         opened = self._opened
         state = self._state
+        if opened.strong is not None:
+            return await self._strong_moment(stack, opened.strong.member)
         async with opened.transactions.standing_still() as apply_until:
             # A cluster-wide transaction is in the backup with its values and its documents, or with neither.
             cluster_dump = stack.enter_context(closing(state.store.dump()))
@@ -73,6 +78,25 @@ class ServedSource(Source):
             if opened.shard.instance is not None:
                 opened.shard.instance.admit()  # a conversion may have given the documents to shards by now
             return self._moment_at(stack, cluster_dump)
+
+    async def _strong_moment(self, stack: ExitStack, member: Member) -> Moment:
+        """Return a moment with all that was acknowledged, during which no compare-exchange value changed if possible.
+
+        Otherwise its documents may be later than its values, but never earlier.
+        """
+        database = self._opened.database
+        attempt = stack.enter_context(ExitStack())
+        await self._state.driver.read_barrier()
+        for _ in range(_STRONG_MOMENT_TRIES):
+            attempt.close()
+            value_changes = database.value_changes
+            cluster_dump = attempt.enter_context(closing(self._state.store.dump()))
+            await member.read_barrier()
+            moment = self._moment_at(attempt, cluster_dump)
+            await self._state.driver.read_barrier()
+            if database.value_changes == value_changes:
+                break
+        return moment
 
     def _moment_at(self, stack: ExitStack, cluster_dump: Dump) -> Moment:
         """Return a moment with this state of the cluster, and with a snapshot that `stack` closes."""

@@ -1,0 +1,53 @@
+"""Tells how far the files of an instance have come, in a form that can be compared with those of its siblings.
+
+The change vectors of strong instances cannot be compared, because each has etags that no commit has carried. Such an
+instance reports a vector of one entry instead, which counts its position under the name of its epoch. The supervisor
+and the hand-overs thus need no second kind of comparison.
+"""
+
+from __future__ import annotations
+
+from pynori_core.writer import STRONG_POSITION
+
+from pynori.cluster.model.strong import Sequence
+from pynori.documents.database import Database
+from pynori.strong.member import EPOCH_POSITION, adoption_batch
+
+
+def has_sequence(database: Database) -> bool:
+    """Return whether the files of an instance are, or have been, those of a strong database."""
+    return database.position(EPOCH_POSITION) != 0
+
+
+def is_of_sequence(database: Database, sequence: Sequence) -> bool:
+    """Return whether the files of an instance are a prefix of a sequence."""
+    return database.position(EPOCH_POSITION) == sequence.epoch
+
+
+def comparable_vector(database: Database, sequence: Sequence | None, position: int | None = None) -> str:
+    """Return the vector that an instance reports, or had at a `position`. Files of another epoch count as empty."""
+    if sequence is None:
+        return database.change_vector
+    if not is_of_sequence(database, sequence):
+        return ""
+    if position is None:
+        position = database.position(STRONG_POSITION)
+    return f"S:{position + 1}-{sequence.epoch}"  # The files at position 0 count as one.
+
+
+def source_name(database: Database) -> str:
+    """Return the entry of `Sequence.sources` for these files. An earlier image of them does not match it."""
+    return f"{database.id}@{database.last_etag}"
+
+
+def is_source(database: Database, sequence: Sequence) -> bool:
+    """Return whether files that are not of a sequence yet are its start."""
+    if not sequence.sources:
+        return not database.last_etag
+    sources = (source.partition("@") for source in sequence.sources)
+    return any(id == database.id and database.last_etag >= int(etag or 0) for id, _, etag in sources)
+
+
+async def forget_sequence(database: Database) -> None:
+    """Detach files from their sequence, because another database takes them over. Its epoch might be the same."""
+    await database.submit_here(adoption_batch(0), is_accepted=True)

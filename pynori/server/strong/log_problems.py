@@ -1,0 +1,44 @@
+"""Describes what is wrong with this node's replicas of the strong databases' logs."""
+
+from __future__ import annotations
+
+from pynori.cluster.model import topology
+from pynori.cluster.state import ClusterState
+from pynori.keyvalue.host import Host
+from pynori.keyvalue.types import ShardStatus
+from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.server.strong.groups import GroupTable
+
+
+def problems_of_logs(host: Host, table: GroupTable, state: ClusterState) -> list[Problem]:
+    """Return at most one problem for each database, or else the failure of the disk."""
+    if host.failure is not None:
+        text = f"the logs of this node's strong databases cannot be written: {host.failure}"
+        return [Problem("strong-logs", text, severity=Severity.CRITICAL)]
+    summary = host.summary()
+    away = set(state.away())
+    by_group: dict[int, Problem] = {}
+    for status in host.status() if away else ():
+        if _has_too_few_voters(status, table):
+            text = "its commits are stored on too few nodes, because most of its voters have not joined yet"
+            by_group[status.shard] = Problem("strong-logs", text, "Start, remove or replace the nodes that are down.")
+    for number in summary.in_doubt:
+        text = "this node's log may be old or lost, so it does not vote until it has heard from all other voters"
+        by_group[number] = Problem("strong-logs", text, "Start them.")
+    for number in summary.lost:
+        advice = "Put the folders StrongLogs back, or run: pynori database recover"
+        by_group[number] = Problem(
+            "strong-logs", "most voters have lost their logs", advice, severity=Severity.CRITICAL
+        )
+    for number, failure in summary.failures.items():
+        advice = "Stop the node, move its folder StrongLogs away, and start it."
+        by_group[number] = Problem("strong-logs", f"this node's log cannot be used: {failure}", advice)
+    for number, node_id in table.survivors.items():
+        text = f"it serves nothing until node {topology.tag_of(state.topology, node_id)} has finished its recovery"
+        by_group[number] = Problem("strong-logs", text, "Make sure that the database is open there.")
+    names = {number: table.entries.get(number, {}).get("database") for number in by_group}
+    return [by_group[number].of(name) for number, name in names.items() if name]
+
+
+def _has_too_few_voters(status: ShardStatus, table: GroupTable) -> bool:
+    return status.is_leader and len(status.voters) < topology.quorum(len(table.voters.get(status.shard, ())))

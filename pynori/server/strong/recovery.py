@@ -1,0 +1,183 @@
+"""Continues a strong database from one instance, the *survivor*, when its majority is lost for good.
+
+1. An operator's command, or a re-formation of the cluster, names the survivor in the entry of the Raft group. Each node
+   that learns of this *freezes* its replica, which never votes again.
+2. The survivor takes its whole log as committed, since any of it may have been acknowledged, and writes those commits.
+3. It begins a new sequence on its files, in a new group. The old one is dropped, and the other instances take copies.
+
+The first step is stored in the cluster's state, so the others are repeated after a crash.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from pynori_core.base import EngineError
+from pynori_core.keyvalue import COMMAND, Engine
+
+from pynori import limits
+from pynori.cluster.consensus.store import Changed
+from pynori.cluster.model import strong
+from pynori.cluster.state import ClusterState
+from pynori.errors import InvalidArgument, OperationFailed, PynoriError, RequestTimeout, Unavailable
+from pynori.keyvalue.node import ENTRY
+from pynori.runtime.reporting import log
+from pynori.server.base.service import Service
+from pynori.server.databases.databases import Databases
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.parts.strong.instance import StrongInstance
+from pynori.server.parts.strong.standing import is_of_sequence, source_name
+from pynori.server.strong.service import StrongService
+from pynori.strong.follower import Follower
+from pynori.strong.messages import Command, Query, encode
+from pynori.strong.sequence import CommitSequence, Sequences
+
+_LOOK_S: Final = 0.2
+
+
+class _FrozenSequences(Sequences):
+    """Serves calls from this node's frozen replicas, without asking any other."""
+
+    def __init__(self, sequences: Sequences, engine: Engine) -> None:
+        super().__init__(sequences.rand, sequences.timeout_s)
+        self.machine = sequences.machine
+        self._frozen_engine = engine
+
+    async def call(self, group_number: int, kind: int, message: Command | Query) -> bytes:
+        group = self._frozen_engine.group(group_number)
+        if isinstance(message, Query):
+            return self.machine.query(group, encode(message), 0, True)
+        outcome = self.machine.apply(group, group.applied, ENTRY.pack(0, 0, 0, COMMAND) + encode(message))
+        self._frozen_engine.touch(group)
+        return outcome or b""
+
+
+class StrongRecovery(Service):
+    """Carries out the recoveries in which this node is the survivor."""
+
+    def __init__(self, databases: Databases, state: ClusterState, service: StrongService) -> None:
+        self._databases = databases
+        self._state = state
+        self._service = service
+        self._has_work = asyncio.Event()
+        state.listen(self._state_changed)
+
+    # ---- the operator's command
+
+    async def recover(self, name: str, force: bool, is_dry_run: bool) -> str:
+        """Continue a database from this node's instance, and return what may be lost. Raises OperationFailed."""
+        state = self._state
+        await state.driver.read_barrier()
+        async with self._databases.loading.borrowed(name) as opened:
+            if opened.strong is None:
+                raise InvalidArgument(f"database '{opened.name}' is not strong, so it needs no majority")
+            sequence = opened.strong.sequence
+            loss = await self._check_survivor(opened, opened.strong, force)
+        if is_dry_run:
+            return loss
+        await state.driver.propose("strong.freeze", {"name": name, "epoch": sequence.epoch, "node": state.node_tag})
+        log.warn("replication", f"the database continues from this node, which gives up {loss}", db=opened.name)
+        try:
+            async with asyncio.timeout(limits.REPAIR_HAND_OVER_MS / 1_000):
+                while not self._has_left(name, sequence):
+                    await asyncio.sleep(_LOOK_S)
+        except TimeoutError:
+            raise RequestTimeout(f"the recovery of database '{name}' has begun, and goes on by itself") from None
+        return loss
+
+    def _has_left(self, name: str, sequence: strong.Sequence) -> bool:
+        """Return whether a database is open here, and no longer follows a sequence."""
+        opened, _ = self._databases.look_up(name.lower())
+        return opened is not None and (opened.strong is None or opened.strong.sequence != sequence)
+
+    async def _check_survivor(self, opened: OpenDatabase, instance: StrongInstance, force: bool) -> str:
+        """Refuse a recovery that is needless, or loses more than it must. Return what it may lose."""
+        tag = self._state.node_tag
+        name = opened.name
+        if self._service.host is None:
+            raise Unavailable(f"the logs of node {tag} are not open: {self._service.sequences.obstacle}")
+        if await _has_majority(instance):
+            raise OperationFailed(f"database '{name}' has its majority, so there is nothing to recover")
+        survey = await self._databases.removal.reports.survey(name)
+        ahead = [other for other in survey.topology.instances if not survey.has_all(tag, survey.vector(other) or "")]
+        if ahead and not force:
+            raise OperationFailed(
+                f"node {', '.join(ahead)} has later commits of database '{name}' than node {tag}. "
+                "Recover it from there. To give them up, add --force."
+            )
+        if survey.vector(tag):
+            position = instance.member.position
+            return f"any writes to database '{name}' after commit {position} that have not reached node {tag}"
+        if not force:
+            raise OperationFailed(
+                f"node {tag} has no complete copy of database '{name}'. Use another node, or restore a backup. "
+                "To continue from its files anyway, add --force."
+            )
+        return f"all documents of database '{name}' that node {tag} lacks, because it had no complete copy"
+
+    # ---- the survivor's work
+
+    def _state_changed(self, changed: Changed) -> None:
+        if self._service.table.survivors:
+            self._has_work.set()
+
+    def _names_to_continue(self) -> list[str]:
+        table = self._service.table
+        own_id = self._state.driver.node_id
+        return [table.entries[number]["database"] for number, node_id in table.survivors.items() if node_id == own_id]
+
+    async def run(self) -> None:
+        while True:
+            self._has_work.clear()
+            if not (names := self._names_to_continue()):
+                await self._has_work.wait()
+            for name in names:
+                # The database or the logs may not be open yet, or the cluster may lack a leader.
+                with suppress(PynoriError, EngineError):
+                    async with self._databases.loading.borrowed(name) as opened:
+                        await self._continue_from(opened)
+            await asyncio.sleep(_LOOK_S)
+
+    async def _continue_from(self, opened: OpenDatabase) -> None:
+        instance = opened.strong
+        host = self._service.host
+        state = self._state
+        if instance is None or host is None:
+            return
+        sequence = instance.sequence
+        if self._service.table.survivors.get(sequence.group_number) != state.driver.node_id:
+            return
+        await instance.member.close()
+        host.apply_whole_log(sequence.group_number)
+        await self._write_remaining_commits(opened, instance, host.engine)
+        fields = {"name": opened.name, "epoch": sequence.epoch, "node": state.node_tag}
+        await state.driver.propose("strong.restart", fields | {"source": source_name(opened.database)})
+
+    async def _write_remaining_commits(self, opened: OpenDatabase, instance: StrongInstance, engine: Engine) -> None:
+        """Write what the frozen replica has beyond the files, unless a gap lies between them."""
+        database = opened.database
+        sequence = instance.sequence
+        await database.finish_writes()
+        head = instance.head()
+        if head is None or not is_of_sequence(database, sequence):
+            return
+        if not head.trimmed <= instance.member.position <= head.last_number:
+            return
+        frozen = _FrozenSequences(self._service.sequences, engine)
+        follower = Follower(
+            database, CommitSequence(frozen, sequence.group_number, sequence.epoch, str), instance, True
+        )
+        try:
+            await follower.catch_up()
+        finally:
+            await follower.close()
+
+
+async def _has_majority(instance: StrongInstance) -> bool:
+    try:
+        await instance.member.read_barrier()
+    except PynoriError:
+        return False
+    return True

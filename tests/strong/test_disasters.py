@@ -1,0 +1,107 @@
+"""Strong databases whose nodes lose their files, start from old ones, or are lost for good."""
+
+import shutil
+import subprocess
+import sys
+
+from tests.servers import RestartableServer, stop_all
+from tests.sharding.databases import Endpoint, put
+from tests.strong.clusters import STRONG
+from tests.strong.operations import documents_of, save_when_served, wait_for_members
+from tests.waiting import wait_until
+
+
+def run_command(*arguments):
+    command = [sys.executable, "-m", "pynori", *map(str, arguments)]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=90, check=False)
+    assert result.returncode == 0, result.stderr
+    return result.stdout + result.stderr
+
+
+def health_of(node):
+    return Endpoint(node.url).send("GET", "/health").body.decode()
+
+
+def test_one_node_after_another_loses_files_and_no_write_is_lost(own_cluster, tmp_path):
+    first, second, third = own_cluster.nodes
+    third.kill()
+    shutil.copytree(third.directory, tmp_path / "image")  # It knows of no strong database.
+    third.start()
+    database = own_cluster.create(0, 3, Settings=STRONG)
+    database.save(put("things/1", {}))
+    assert documents_of(database.through(third))
+
+    third.kill()
+    shutil.rmtree(third.directory)
+    (tmp_path / "image").rename(third.directory)
+    third.start()
+    assert documents_of(database.through(third)).keys() == {"things/1"}
+    wait_until(lambda: "does not vote" not in health_of(third))
+
+    (second.directory / "StrongLogs").rename(tmp_path / "vanished")
+    wait_until((second.directory / "StrongLogs").exists)
+    save_when_served(database.through(second), "things/2")
+    wait_until(lambda: "does not vote" not in health_of(second))
+
+    first.kill()
+    save_when_served(database.through(third), "things/3")
+    shutil.rmtree(first.directory / "Databases" / database.name)
+    first.start()
+    assert documents_of(database).keys() == {"things/1", "things/2", "things/3"}
+
+
+def test_a_majority_without_its_logs_waits_for_a_recovery_that_keeps_all_writes(own_cluster):
+    first, *others = own_cluster.nodes
+    database = own_cluster.create(0, 3, Settings=STRONG)
+    database.save(put("things/1", {}))
+    for node in others:
+        assert documents_of(database.through(node))
+    for node in others:
+        node.kill()
+        shutil.rmtree(node.directory / "StrongLogs")
+    for node in others:
+        node.start()
+    wait_until(lambda: "most voters have lost their logs" in health_of(others[0]))
+
+    assert "that have not reached node A" in run_command(
+        "database", "recover", database.name, "A", "--url", others[0].url
+    )
+    database.save(put("things/2", {}))
+    for node in others:
+        assert documents_of(database.through(node)).keys() == {"things/1", "things/2"}
+        assert len(list(node.directory.glob(f"Databases/{database.name}.*.old"))) == 1
+        assert "logs" not in health_of(node)
+    wait_for_members(database, "ABC")
+    first.kill()
+    save_when_served(database.through(others[0]), "things/3")
+    first.start()
+
+
+def test_a_reformed_or_detached_node_writes_the_commits_that_only_its_log_has(own_cluster, tmp_path):
+    first, second, third = own_cluster.nodes
+    database = own_cluster.create(0, 3, Settings=STRONG)
+    folder = second.directory / "Databases" / database.name
+    assert documents_of(database.through(second)) == {}
+    second.kill()
+    shutil.copytree(folder, tmp_path / "empty")
+    second.start()
+    third.kill()  # Now the second node has each acknowledged commit, and none is trimmed.
+    for number in range(5):
+        save_when_served(database, f"things/{number}")
+    first.kill()
+    second.kill()
+    shutil.rmtree(folder)
+    (tmp_path / "empty").rename(folder)
+
+    clone = RestartableServer(shutil.copytree(second.directory, tmp_path / "clone"))
+    for command, node in (("detach", clone), ("reform", second)):
+        run_command("cluster", command, node.directory, "--yes")
+        node.start()
+        try:
+            assert len(documents_of(database.through(node))) == 5
+            database.through(node).save(put("things/5", {}))
+        finally:
+            assert stop_all([node]) == [0]
+    assert "StrongLogs" in run_command("check", second.directory)
+    for node in own_cluster.nodes:
+        node.start()
