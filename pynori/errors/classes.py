@@ -521,6 +521,12 @@ class ShardMoved(Unavailable):
     code = "shard_moved"
 
 
+class ConsistencyChanged(Unavailable):
+    """A conversion of the database's consistency has overtaken a cluster-wide transaction. Nothing was written."""
+
+    code = "consistency_changed"
+
+
 class DocumentLocked(Unavailable):
     """A cluster-wide transaction that waits for a quorum has locked a document on this node. Nothing was written."""
 

@@ -35,7 +35,8 @@ from pynori.cluster.model.compare_exchange import (
 )
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.model.sharding import Shard, ShardMap, State, is_shard
-from pynori.errors import ClusterTransactionConcurrency, RaftConcurrency, ShardMoved
+from pynori.cluster.model.strong import Stage, conversion_of, is_strong
+from pynori.errors import ClusterTransactionConcurrency, ConsistencyChanged, RaftConcurrency, ShardMoved
 
 Violation = tuple[str, dict[str, Any]]  # a message, and its shape for clients
 
@@ -107,6 +108,9 @@ def transact(view: View, fields: Fields, index: int) -> None:
     """
     record = view.record(fields["database"])
     documents: list[dict[str, Any]] = fields["documents"]
+    if documents and (is_strong(record) or conversion_of(record).stage is Stage.FENCED):
+        # Each instance would write them by itself, outside the sequence of commits.
+        raise ConsistencyChanged(f"database '{fields['database']}' is being converted to strong consistency")
     parts = _parts(view, record, documents)
     violations = [*_check_changes(view, record, fields["changes"])]
     if fields["guarded"]:

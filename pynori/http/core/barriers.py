@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from pynori.documents.wire import READ_CONSISTENCY_FIELD
-from pynori.errors import InvalidArgument
+from pynori.errors import DatabaseClosed, InvalidArgument, PynoriError
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Deferred, Reply, settle
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 from pynori.server.parts.strong.instance import StrongInstance
+from pynori.strong.host import SequenceEnded
 
 READ_CONSISTENCY: Final = READ_CONSISTENCY_FIELD.lower().encode()
 
@@ -29,12 +30,15 @@ def accepts_stale(request: Request) -> bool:
 
 def after_barrier(request: Request, instance: StrongInstance, run: Callable[[], Reply]) -> Reply:
     """Return the reply of `run`, which is called after a read barrier."""
-    barrier = instance.member.read_barrier()
     if _may_read_values(request):
-        return _run_after_cluster(request, barrier, run)
+        return _run_after_cluster(request, instance, run)
     if request.audit_line is not None:  # The audit log would take the end of a deferred future for the outcome.
-        return _run_after(barrier, run)
-    return Deferred(barrier, lambda _: run())
+        return _run_after(request, instance, run)
+    recover = partial(_run_after_conversion, request, instance, run)
+    try:
+        return Deferred(instance.member.read_barrier(), lambda _: run(), recover)
+    except DatabaseClosed as error:
+        return recover(error)
 
 
 def _may_read_values(request: Request) -> bool:
@@ -43,12 +47,30 @@ def _may_read_values(request: Request) -> bool:
     return b"cmpxchg" in body or "cmpxchg" in request.query_text.lower()
 
 
-async def _run_after_cluster(request: Request, barrier: asyncio.Future[None], run: Callable[[], Reply]) -> Answer:
-    await barrier
-    await request.server.state.driver.read_barrier()
+async def _run_after_cluster(request: Request, instance: StrongInstance, run: Callable[[], Reply]) -> Answer:
+    async def run_with_latest_values() -> Answer:
+        await request.server.state.driver.read_barrier()
+        return await settle(run())
+
+    return await _run_after(request, instance, run_with_latest_values)
+
+
+async def _run_after(request: Request, instance: StrongInstance, run: Callable[[], Reply]) -> Answer:
+    try:
+        await instance.member.read_barrier()
+    except PynoriError as error:
+        return await _run_after_conversion(request, instance, run, error)
     return await settle(run())
 
 
-async def _run_after(barrier: asyncio.Future[None], run: Callable[[], Reply]) -> Answer:
-    await barrier
-    return await settle(run())
+async def _run_after_conversion(
+    request: Request, instance: StrongInstance, run: Callable[[], Reply], error: BaseException
+) -> Answer:
+    """Raise the error of a barrier, unless a conversion has caused it. The request then runs in the new mode."""
+    if not isinstance(error, SequenceEnded | DatabaseClosed):
+        raise error
+    opened = request.open_database()
+    await opened.mode.wait_for_switch()
+    if opened.strong is instance:
+        raise error
+    return await settle(run() if opened.strong is None else after_barrier(request, opened.strong, run))

@@ -32,7 +32,7 @@ from pynori.documents.receipts import Receipt
 from pynori.documents.uploads import Uploads
 from pynori.documents.view import key
 from pynori.documents.wire import QUERY_KEY
-from pynori.errors import BadRequest, Conflict, InvalidArgument, OperationFailed, PynoriError
+from pynori.errors import BadRequest, Conflict, ConsistencyChanged, InvalidArgument, OperationFailed, PynoriError
 from pynori.http.batch.attachment_commands import PutAttachment
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX
 from pynori.http.batch.command_list import parse
@@ -215,12 +215,32 @@ class _Saving:
                 return self._write_ordinary(batch, receipt)
             case BatchKind.IDENTITIES:
                 return self._write_with_identities(batch, receipt)
-            case _ if self._request.listener.strong_groups and strong_batches.is_for_sequence(self._request, batch):
-                return strong_batches.post(self._request, batch)
-            case BatchKind.CLUSTER_WIDE:
-                return cluster_batches.post(self._request, batch.commands)
-            case BatchKind.CHECKED:
-                return checked_batches.post(self._request, batch.commands, batch.guards)
+            case BatchKind.CLUSTER_WIDE | BatchKind.CHECKED:
+                return self._write_cluster_wide(batch)
+
+    async def _write_cluster_wide(self, batch: ParsedBatch) -> Answer:
+        """Commit a cluster-wide batch, and start again if a conversion of the database's consistency refuses it."""
+        request = self._request
+        opened = request.open_database()
+        if opened.mode.is_switching:
+            return await self._write_after_conversion()
+        record_index = opened.record["Etag"]
+        try:
+            if request.listener.strong_groups and strong_batches.is_for_sequence(request, batch):
+                return await strong_batches.post(request, batch)
+            if batch.kind is BatchKind.CLUSTER_WIDE:
+                return await cluster_batches.post(request, batch.commands)
+            return await checked_batches.post(request, batch.commands, batch.guards)
+        except ConsistencyChanged:
+            await request.server.state.driver.read_barrier()
+            if opened.record["Etag"] == record_index:
+                raise
+        return await self._write_after_conversion()
+
+    async def _write_after_conversion(self) -> Answer:
+        await self._request.open_database().mode.wait_for_switch()
+        self._parsed = None  # An attempt changes its commands.
+        return await settle(self.write_parsed(await gil.run(self.is_long, self.parse), None))
 
     def _write_ordinary(self, batch: ParsedBatch, receipt: Receipt | None) -> Reply:
         request = self._request

@@ -24,12 +24,12 @@ from pynori.documents.wire import SETTLE_KEY, counts_of, is_strong_ticket
 from pynori.errors import (
     ClusterTransactionConcurrency,
     ConcurrencyError,
+    ConsistencyChanged,
     InvalidArgument,
     OutcomeNotKnown,
     PynoriError,
     RequestIdExpired,
     TimeoutExpired,
-    Unavailable,
     UnknownOutcome,
     with_our_errors,
 )
@@ -120,8 +120,8 @@ class _StrongBatch:
 
     async def _write(self, batch: Batch, condition: bytes) -> list[CommandResult]:
         database = self._opened.database
-        if (instance := self._opened.strong) is None:
-            raise Unavailable(f"the database '{database.name}' is being converted. Try again.")
+        if (instance := self._opened.strong) is None or self._opened.mode.is_switching:
+            raise ConsistencyChanged(f"the database '{database.name}' is being converted. Try again.")
         if not condition and self._parsed.guards is None:
             return await database.submit(batch)
         if not condition:

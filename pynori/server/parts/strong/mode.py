@@ -18,7 +18,7 @@ from pynori.cluster.model.strong import Stage
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, barrier_batch
 from pynori.documents.fence import Holding
-from pynori.errors import PynoriError, Unavailable
+from pynori.errors import DatabaseClosed, PynoriError, Unavailable
 from pynori.parts.part import Part, Record
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem
@@ -115,7 +115,9 @@ class Mode(Part):
         """Wait until the instance has its new mode, or keeps its old one. Raises Unavailable if that takes long."""
         try:
             async with asyncio.timeout(limits.CONVERSION_WRITE_WAIT_MS / 1_000):
-                while self.is_switching and not self._is_closing:
+                while self.is_switching:
+                    if self._is_closing:
+                        raise DatabaseClosed(f"the database '{self._database.name}' is closed")
                     self._changed.clear()
                     await self._changed.wait()
         except TimeoutError:
