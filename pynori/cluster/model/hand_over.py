@@ -188,14 +188,15 @@ def _wait_for_majority(survey: Survey, tag: str, terms: Terms, needed: str) -> W
     behind = [other for other in staying if other in unsound or not survey.has_all(other, needed)]
     if 2 * len(behind) < len(staying):
         return None
-    refusal = (
-        f"without node {tag}, the strong {survey.title} would have too few copies, because node {', '.join(behind)} "
-        "is down or has not caught up. Start, repair or remove that one first. To go on anyway, add --force."
-    )
+    too_few = f"without node {tag}, the strong database {survey.title} would have too few copies"
+    advice = "Start, repair or remove that one first. To go on anyway, add --force."
     failed = [other for other in unsound if other not in survey.reports or not survey.reports[other].is_opening]
-    if 2 * len(failed) >= len(staying) or survey.is_disabled:
-        raise OperationFailed(refusal)
-    return Wait(refusal)
+    if 2 * len(failed) >= len(staying):
+        raise OperationFailed(f"{too_few}, because node {', '.join(failed)} is down or damaged. {advice}")
+    refusal = f"{too_few}, because node {', '.join(behind)} has not caught up"
+    if survey.is_disabled:
+        raise OperationFailed(f"{refusal}. Enable the database first. To go on anyway, add --force.")
+    return Wait(f"{refusal}. {advice}")
 
 
 def _beside_incomplete_copies(survey: Survey, tag: str, keepers: list[str], standstill: str) -> Wait:
