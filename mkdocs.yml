@@ -79,6 +79,7 @@ nav:
       - backup.md
       - restore.md
       - disasters.md
+      - strong-operations.md
       - tls.md
       - security.md
       - tokens.md
