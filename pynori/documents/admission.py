@@ -407,11 +407,11 @@ class WriteAdmission:
         return future
 
     @with_our_errors
-    def submit_agreed(self, batch: Batch, number: int, etag_floor: int) -> asyncio.Future[Applied]:
+    def submit_agreed(self, batch: Batch, number: int, etag_floor: int, parent_id: int) -> asyncio.Future[Applied]:
         """Write a commit on which the members have agreed. It waits for no lock and no precedence."""
         future: asyncio.Future[Applied] = self._loop.create_future()
         with self._beyond_size_limit():
-            self._writer.submit_agreed(batch, future, self._dispatcher, number, etag_floor)
+            self._writer.submit_agreed(batch, future, self._dispatcher, number, etag_floor, parent_id)
         return future
 
 

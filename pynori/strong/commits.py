@@ -14,7 +14,6 @@ from pynori_core.documents import Batch, add_frame
 from pynori_core.writer import Offer
 
 from pynori.documents.contents import CHUNK_NUMBER
-from pynori.documents.database import barrier_batch
 from pynori.documents.kinds import Kind
 from pynori.documents.receipts import add_arrived
 from pynori.errors import with_our_errors
@@ -58,7 +57,7 @@ def decode_commit(body: bytes, key: Key | None) -> tuple[Batch, int]:
     _add_effects(batch, commit.effects)
     add_frame(batch, commit.frame, commit.vector)
     add_arrived(batch, commit.receipts)
-    return batch if len(batch) else barrier_batch(), commit.last_etag
+    return batch, commit.last_etag
 
 
 def _add_effects(batch: Batch, effects: bytes) -> None:

@@ -14,10 +14,10 @@ from functools import partial
 from typing import Final
 
 from pynori_core.documents import Applied, Batch
-from pynori_core.writer import STRONG_POSITION
+from pynori_core.writer import STRONG_COMMIT_ID, STRONG_POSITION
 
 from pynori.documents.database import Database
-from pynori.errors import DatabaseClosed, PynoriError, Unavailable
+from pynori.errors import ConcurrencyError, DatabaseClosed, PynoriError, Unavailable
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.strong.commits import decode_commit
@@ -117,6 +117,7 @@ class Follower:
             if self._unwritten:
                 _, written = self._unwritten[0]
                 await asyncio.wait([written])
+                self.check_files()
                 written.result()
             elif self.own_number > self.position:
                 await self._wait_for_own_commit()
@@ -168,7 +169,7 @@ class Follower:
             name = self._database.name
             raise Unavailable(f"the log of database '{name}' lacks commits that this node has: its files were lost")
         self.known_number = max(self.known_number, page.last_number)
-        if self.last_queued < page.trimmed:
+        if self.last_queued < page.trimmed or self._has_other_commit(page):
             self.refuse_ended(page)
             self.needs_copy = True
             self.check_files()
@@ -176,6 +177,12 @@ class Follower:
             if number == self.last_queued + 1:
                 await self._fetch_commit(number, entry)
         return page
+
+    def _has_other_commit(self, page: Page) -> bool:
+        """Return whether the files end with the page's last number, but with a commit that the log has lost."""
+        if self.position != page.last_number or self._database.position(STRONG_COMMIT_ID) == page.last_id:
+            return False
+        return self.position == page.last_number  # Otherwise the writer has stored a later id meanwhile.
 
     def check_files(self) -> None:
         """Raise NeedsCopy unless the sequence can bring the files up to date."""
@@ -203,7 +210,8 @@ class Follower:
     def _queue(self, number: int, entry: Entry, batch: Batch, last_etag: int) -> None:
         # An author that has rolled its commit back must not use those etags again, since change vectors name them.
         etag_floor = last_etag if entry.author == self._database.id else 0
-        written = self._database.admission.submit_agreed(batch, number, etag_floor)
+        batch.set_position(STRONG_COMMIT_ID, entry.id)
+        written = self._database.admission.submit_agreed(batch, number, etag_floor, entry.parent_id)
         self._unwritten.append((number, written))
         written.add_done_callback(partial(self._note_written, number))
 
@@ -212,6 +220,8 @@ class Follower:
         self.write_failure = written.exception()
         if self.write_failure is not None:
             self.own_number = 0
+        if isinstance(self.write_failure, ConcurrencyError):  # Its parent is not the stored commit.
+            self.needs_copy = True
 
 
 def _release(readers: list[asyncio.Future[None]], error: PynoriError | None) -> None:

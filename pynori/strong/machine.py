@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 import msgspec
+from msgspec.structs import replace
 from pynori_core.base import EngineError
 from pynori_core.keyvalue import COMMAND, Engine, Group
 
@@ -121,7 +122,11 @@ class SequenceMachine:
     def _execute(self, group: Group, state: _State, index: int, command: Command) -> bool:
         head = state.head
         match command:
-            case Append() | AddPart() if command.position != head.last_number or head.is_ended or state.pending:
+            case Append() | AddPart() if head.is_ended or state.pending:
+                return False
+            case Append() if command.entry.parent_id != head.last_id:
+                return False
+            case AddPart() if command.position != head.last_number:
                 return False
             case Append() if command.condition:
                 state.pending = Pending(index, command.condition), command.entry
@@ -141,7 +146,7 @@ class SequenceMachine:
                 self._take_report(group, head, command)
             case End(drops=True):
                 self._disk.batch.delete_range(group.store, b"", b"")
-                state.head = Head(head.epoch, head.last_number, trimmed=head.last_number, is_ended=True)
+                state.head = replace(head, trimmed=head.last_number, size_bytes=0, positions={}, is_ended=True)
                 state.pending = None
             case End():
                 head.is_ended = state.pending is None
@@ -150,6 +155,7 @@ class SequenceMachine:
 
     def _append(self, group: Group, head: Head, entry: Entry) -> None:
         head.last_number += 1
+        head.last_id = entry.id
         head.size_bytes += len(entry.body)
         self._disk.batch.put(group.store, _key_of(_COMMITS, head.last_number), encode(entry))
         if listener := self.listeners.get((group.shard, head.epoch)):
@@ -189,11 +195,11 @@ class SequenceMachine:
             self._engine.settle()
             return self._disk.get(group.store, _part_key(read.number, read.upload_id, read.part_number)) or b""
         if read.epoch != head.epoch:
-            return encode(Page(0, 0, read.epoch < head.epoch, None, []))
+            return encode(Page(0, 0, 0, read.epoch < head.epoch, None, []))
         has_entries = head.trimmed <= read.position < head.last_number
         entries = self._entries_after(group, read.position) if has_entries else []
         pending = None if state.pending is None else state.pending[0]
-        return encode(Page(head.last_number, head.trimmed, head.is_ended, pending, entries))
+        return encode(Page(head.last_number, head.last_id, head.trimmed, head.is_ended, pending, entries))
 
     def _entries_after(self, group: Group, position: int) -> list[Entry]:
         entries = []

@@ -10,7 +10,7 @@ from itertools import count
 from typing import Final
 
 from pynori_core.documents import Batch, CommandResult
-from pynori_core.writer import STRONG_POSITION, Offer
+from pynori_core.writer import STRONG_COMMIT_ID, STRONG_POSITION, Offer
 
 from pynori.documents.database import Database, barrier_batch
 from pynori.errors import OutcomeNotKnown, Overloaded, PynoriError, Unavailable
@@ -41,6 +41,7 @@ def adoption_batch(epoch: int) -> Batch:
     batch = Batch()
     batch.set_position(EPOCH_POSITION, epoch)
     batch.set_position(STRONG_POSITION, 0)
+    batch.set_position(STRONG_COMMIT_ID, 0)
     return batch
 
 
@@ -129,8 +130,8 @@ class Member:
     def note_commit(self, number: int, entry: Entry) -> None:
         self._turns.note_commit(entry.author)
         self.follower.known_number = max(self.follower.known_number, number)
-        if self._offered is not None and entry.author == self._offered.author:
-            self.follower.own_number = number  # If it is an earlier offer, the rejection of this one corrects that.
+        if self._offered is not None and entry.id == self._offered.id:
+            self.follower.own_number = number
             return
         with suppress(PynoriError):  # The database has failed, or is closing.
             self.follower.take_commit(number, entry)
@@ -173,9 +174,10 @@ class Member:
         self.follower.own_number = 0  # The writer has finished all that it has executed before.
         if not offer.loss_count:
             self._confirmed_number = None
+        commit_id = self.sequence.new_commit_id()
         try:
             self.follower.check_files()
-            is_accepted = await (self._append(offer) if offer.has_changes else self._confirm(offer))
+            is_accepted = await (self._append(offer, commit_id) if offer.has_changes else self._confirm(offer))
         except OutcomeNotKnown as error:
             self._gate.fail(True, f"the write may or may not be stored: {error.message}")
             return
@@ -186,7 +188,7 @@ class Member:
             self._gate.fail(True, "the write may or may not be stored")
             raise
         if is_accepted:
-            self._gate.accept()
+            self._gate.accept(commit_id)
         elif offer.loss_count and (failure := self.follower.write_failure) is not None:
             self._gate.fail(False, f"nothing was written, because this node cannot catch up: {failure}")
         else:
@@ -208,11 +210,11 @@ class Member:
         if self._confirmed_number is None:
             self._confirmed_number = page.last_number
 
-    async def _append(self, offer: Offer) -> bool:
+    async def _append(self, offer: Offer, commit_id: int) -> bool:
         """Return whether an offer is the next commit. If not, the writer has been given commits that it lacked."""
         if offer.position >= self.follower.known_number:
             await self._turns.give_way(offer.loss_count)
-        if offer.position >= self.follower.known_number and await self._propose(offer):
+        if offer.position >= self.follower.known_number and await self._propose(offer, commit_id):
             return True
         if offer.loss_count and self.follower.last_queued >= self.follower.known_number:
             claim = ClaimTurn(self.sequence.epoch, self._database.id, offer.loss_count, patience_ms(offer.loss_count))
@@ -221,13 +223,13 @@ class Member:
         await self._fetch()
         return False
 
-    async def _propose(self, offer: Offer) -> bool:
+    async def _propose(self, offer: Offer, commit_id: int) -> bool:
         terms = self._terms.get(offer.ticket) if offer.ticket else _Terms()
         if terms is None:
             raise Unavailable("its caller has gone")
         is_large = len(offer.frame) + len(offer.effects) > PART_SIZE_BYTES
         body = await gil.run(is_large, partial(encode_offer, offer, self._database.options.key))
-        self._offered = Entry(self._database.id, body, record_index=terms.record_index)
+        self._offered = Entry(commit_id, offer.parent_id, self._database.id, body, record_index=terms.record_index)
         is_agreed = False
         try:
             pending_id = await self.sequence.append(offer.position, self._offered, terms.condition)

@@ -19,6 +19,8 @@ class Entry(msgspec.Struct, array_like=True, gc=False):
     A member writes it only when it has the database's record of `record_index`, or a later one.
     """
 
+    id: int  # random, because a log that is restored from old disks gives its numbers out again
+    parent_id: int  # of the commit on which it was executed; 0 for the first one
     author: str  # the id of the instance that has executed it
     body: bytes
     upload_id: bytes = b""
@@ -42,12 +44,14 @@ class Head(msgspec.Struct, array_like=True):
     size_bytes: int = 0  # an estimate, of the commits that are kept
     positions: dict[str, int] = {}  # by node tag, the last commit that each instance has reported as stored
     is_ended: bool = False
+    last_id: int = 0
 
 
 class Page(msgspec.Struct, array_like=True):
     """The state of a sequence at some time during a read, and its first commits after the reader's position."""
 
     last_number: int
+    last_id: int
     trimmed: int
     is_ended: bool
     pending: Pending | None
@@ -59,9 +63,8 @@ class _Message(msgspec.Struct, array_like=True):
 
 
 class Append(_Message, tag=1):
-    """Add a commit if `position` is the last number. With a condition, it is pending until `Resolve`."""
+    """Add a commit if its parent is the last one. With a condition, it is pending until `Resolve`."""
 
-    position: int
     entry: Entry
     condition: bytes = b""
 

@@ -91,8 +91,11 @@ class CommitSequence:
     def unlisten(self) -> None:
         self._sequences.machine.listeners.pop((self._group_number, self.epoch), None)
 
+    def new_commit_id(self) -> int:
+        return int.from_bytes(self._sequences.rand.random_bytes(8))
+
     async def append(self, position: int, entry: Entry, condition: bytes = b"") -> int:
-        """Append a commit if `position` is the last number. Return 0 if not, and else the id that it has while pending.
+        """Append a commit after its parent at `position`. Return the id that it has while pending, or 0 if it is late.
 
         After OutcomeNotKnown it may be appended, even later. After any other error it is not.
         """
@@ -100,7 +103,7 @@ class CommitSequence:
         stored = await self._upload(position, entry) if kind == GROW else entry
         if stored is None:
             return 0
-        outcome = await self._call(kind, Append(self.epoch, position, stored, condition))
+        outcome = await self._call(kind, Append(self.epoch, stored, condition))
         return 0 if outcome == REJECTED else int.from_bytes(outcome[-8:], "little")
 
     async def _upload(self, position: int, entry: Entry) -> Entry | None:
@@ -119,7 +122,9 @@ class CommitSequence:
             numbers = range(first, min(first + _PARTS_IN_FLIGHT, len(starts)))
             if REJECTED in await asyncio.gather(*map(upload_part, numbers)):
                 return None
-        return Entry(entry.author, entry.body[:PART_SIZE_BYTES], upload_id, len(starts), entry.record_index)
+        return msgspec.structs.replace(
+            entry, body=entry.body[:PART_SIZE_BYTES], upload_id=upload_id, part_count=len(starts)
+        )
 
     async def apply(self, command: Command) -> bool:
         """Have a command applied that adds no commit. Return False if it is rejected."""

@@ -30,6 +30,7 @@ from pynori.errors import (
     UnknownOutcome,
 )
 from pynori.parts.revisions import revision_rules
+from pynori.schemas.schema import Schema
 from tests.strong.group import assert_equal, assert_same_rows
 
 COUNT = counter_command("users/1", [(CounterAction.INCREMENT, "visits", 1)])
@@ -252,6 +253,20 @@ def test_a_request_that_is_repeated_on_another_member_is_applied_once(run):
     run(steps)
 
 
+def test_a_write_that_waits_while_the_first_schema_arrives_is_not_stored_unchecked(run):
+    async def steps(group):
+        lone = group[0]
+        lone.is_cut_off = True
+        await group[1].database.put("users/1", user(name="Ada"))
+        waiting = lone.database.put("users/2", user())
+        lone.database.admission.enforce_schemas({"Users": Schema(json.dumps({"required": ["name"]}))})
+        lone.connect()
+        with pytest.raises(Overloaded, match="a schema was just added"):
+            await waiting
+
+    run(steps)
+
+
 def test_the_writer_ignores_a_repeated_commit_and_refuses_one_after_a_gap(run):
     def stray_batch():
         batch = Batch()
@@ -261,9 +276,9 @@ def test_the_writer_ignores_a_repeated_commit_and_refuses_one_after_a_gap(run):
     async def steps(group):
         database = group[0].database
         await database.put("users/1", user())
-        await database.admission.submit_agreed(stray_batch(), 1, 0)
+        await database.admission.submit_agreed(stray_batch(), 1, 0, 0)
         with pytest.raises(InvalidArgument, match="precedes"):
-            await database.admission.submit_agreed(stray_batch(), 3, 0)
+            await database.admission.submit_agreed(stray_batch(), 3, 0, 0)
         assert database.get("users/2") is None
 
     run(steps)

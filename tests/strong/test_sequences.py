@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import shutil
 from contextlib import closing
 
 import pytest
@@ -146,6 +147,32 @@ def test_commits_are_kept_for_an_absent_member_until_the_backlog_is_full(run):
         group[2].sequence.unlisten()  # Its replica may still apply the trimmed commits.
         with pytest.raises(NeedsCopy):
             await group[2].member.read_barrier()
+
+    run(steps, compares=False)
+
+
+@pytest.mark.parametrize("later_count", [1, 2])
+@pytest.mark.parametrize("writes_first", [False, True])
+def test_files_with_a_commit_that_a_restored_log_has_lost_are_not_continued(run, later_count, writes_first):
+    async def steps(group):
+        await group[0].database.put("users/lost", b"{}")
+        await assert_equal(group)
+        for node in group:
+            await node.stop()
+            shutil.rmtree(node.folder / "log")
+        for node in group[:2]:
+            shutil.rmtree(node.folder)
+            await node.start()
+        for _ in range(later_count):
+            await group[0].database.put("users/", b"{}")
+        forked = group[2]
+        await forked.start()
+        if writes_first:
+            with pytest.raises(Overloaded, match="nothing was written"):
+                await forked.database.put("users/", b"{}")
+        with pytest.raises(NeedsCopy):
+            await forked.member.read_barrier()
+        assert forked.member.position == 1
 
     run(steps, compares=False)
 

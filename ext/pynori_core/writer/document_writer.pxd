@@ -36,4 +36,4 @@ cdef class DocumentWriter:
     cdef object execute_for(self, Batch batch, UserAnswer answer, uint64_t timestamp)
     cdef int submit_for(self, Batch batch, object owner, Dispatcher dispatcher, UserAnswer answer,
                         bint skips_validation, uint64_t timestamp, uint64_t sequence=*,
-                        uint64_t etag_floor=*, uint64_t ticket=*) except -1
+                        uint64_t etag_floor=*, uint64_t ticket=*, uint64_t parent_id=*) except -1

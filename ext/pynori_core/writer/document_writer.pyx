@@ -18,8 +18,9 @@ from pynori_core.base import DiskFull
 from pynori_core.encoding import blittable_bytes
 
 from pynori_core.base cimport (
-    E_BUSY, E_CLOSED, OK, ErrorDetail, atomic_add32, atomic_load32, atomic_load64, atomic_load_pointer, atomic_store32,
-    atomic_store64, compare_swap_pointer, error_clear, error_exception, error_set, output_init, sleep_us,
+    E_BUSY, E_CLOSED, E_CONCURRENCY, OK, ErrorDetail, atomic_add32, atomic_load32, atomic_load64, atomic_load_pointer,
+    atomic_store32, atomic_store64, compare_swap_pointer, error_clear, error_exception, error_set, output_init,
+    sleep_us,
 )
 from pynori_core.documents cimport (
     STORE_FORKED, applied_results, command_exception, command_results, store_enter_or_raise, store_leave, tag_parse,
@@ -90,6 +91,8 @@ def refusal_name(error):
 
 cdef object user_exception(const UserTxn* user):
     """Return the exception for a user transaction that has failed."""
+    if user.sequence and user.failure.code == E_CONCURRENCY:  # It has the wrong parent, and no command is to blame.
+        return error_exception(&user.failure.detail)
     exception = command_exception(&user.failure, user.commands, user.commands_size)
     if is_unique_refusal(&user.failure):
         exception.unique_refusal = user.results.data[:user.results.size]
@@ -319,15 +322,18 @@ cdef class DocumentWriter:
         self.submit_for(batch, future, dispatcher, ANSWER_LIST, True, 0, 0, 0, ticket)
 
     def submit_agreed(self, Batch batch not None, future not None, Dispatcher dispatcher not None, uint64_t sequence,
-                      uint64_t etag_floor):
-        """As `submit_frame`, for the agreed commit with this number. Its rows get etags above `etag_floor`."""
+                      uint64_t etag_floor, uint64_t parent_id):
+        """As `submit_frame`, for the agreed commit with this number. Its rows get etags above `etag_floor`.
+
+        It fails with ConcurrencyError unless the last stored commit has the id `parent_id`. The batch stores its own.
+        """
         if self.gate is None or sequence == 0 or batch.count == 0:
             raise ValueError("an agreed commit needs a gate, a number and a command")
-        self.submit_for(batch, future, dispatcher, ANSWER_APPLIED, True, 0, sequence, etag_floor)
+        self.submit_for(batch, future, dispatcher, ANSWER_APPLIED, True, 0, sequence, etag_floor, 0, parent_id)
 
     cdef int submit_for(self, Batch batch, object owner, Dispatcher dispatcher, UserAnswer answer,
                         bint skips_validation, uint64_t timestamp, uint64_t sequence=0,
-                        uint64_t etag_floor=0, uint64_t ticket=0) except -1:
+                        uint64_t etag_floor=0, uint64_t ticket=0, uint64_t parent_id=0) except -1:
         """Queue a batch for a future."""
         cdef UserTxn* user
         cdef Merger* merger = self.enter()
@@ -339,6 +345,7 @@ cdef class DocumentWriter:
             user.sequence = sequence
             user.etag_floor = etag_floor
             user.ticket = ticket
+            user.parent_id = parent_id
             user.sink = &dispatcher.sink
             user.owner = <void*>owner
             Py_INCREF(owner)

@@ -1,7 +1,7 @@
 """Holds each commit of a strong database until its members have agreed on it (`pynori/strong/DESIGN.md`).
 
 **Invariant:** the files hold the commits 1 to *n* of the agreed sequence, and *n* itself, which is the *position*. It
-advances by one at a time, in the transaction that has that commit's rows.
+advances by one at a time, in the transaction that has that commit's rows. The id of commit *n* is stored with it.
 
 The writer executes its batches as usual. Before it commits, it *offers* their rows to an event loop, and waits for a
 *verdict*. An offer without changes only asks whether the position is the latest one. The commits of other members come
@@ -14,6 +14,7 @@ freely only while the gate is *settled*: its last offer of changes was accepted.
 
 cimport cython
 from libc.stdint cimport uint8_t, uint64_t
+from libc.string cimport strlen
 
 from pynori_core.base cimport (
     E_BUSY, E_CLOSED, E_NOT_FOUND, E_TOO_LARGE, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex, Output,
@@ -29,10 +30,11 @@ from pynori_core.documents cimport (
 cdef enum:
     RUN_AGAIN = -1                     # in place of an ErrorCode: the transaction has ended, and nobody is answered yet
     RUN_SINGLY = -2                    # the same, and the batches are too large for one offer
-    POSITION_KEY_SIZE = 6
 
 cdef const char* POSITION_KEY = "strong"
+cdef const char* COMMIT_ID_KEY = "strong commit"
 STRONG_POSITION = POSITION_KEY.decode()
+STRONG_COMMIT_ID = COMMIT_ID_KEY.decode()
 
 cdef enum GateStage:
     GATE_IDLE
@@ -45,11 +47,13 @@ cdef struct GateState:
     GateStage stage
     int verdict                        # OK, RUN_AGAIN, or the ErrorCode that the callers get
     ErrorDetail reason                 # of a verdict that is an ErrorCode
+    uint64_t commit_id                 # that an accepted offer of changes has got
     bint is_closed
     bint is_settled
     int wake_fd
     # The offer. The writer changes it only while the gate is idle.
     uint64_t position
+    uint64_t parent_id
     uint64_t last_etag
     bint has_changes
     Output frame
@@ -61,14 +65,18 @@ cdef struct GateState:
     VectorEntry vector[VECTOR_ENTRIES_MAX]
 
 
-cdef int strong_position_read(Writer* writer, uint64_t* position) noexcept nogil:
-    position[0] = 0
-    cdef int code = position_read(&writer.tables, <const uint8_t*>POSITION_KEY, POSITION_KEY_SIZE, position)
+cdef int strong_read(Writer* writer, const char* key, uint64_t* number) noexcept nogil:
+    number[0] = 0
+    cdef int code = position_read(&writer.tables, <const uint8_t*>key, strlen(key), number)
     return OK if code == E_NOT_FOUND else code
 
 
-cdef int strong_position_write(Writer* writer, uint64_t position) noexcept nogil:
-    return position_write(&writer.tables, <const uint8_t*>POSITION_KEY, POSITION_KEY_SIZE, <const uint8_t*>&position)
+cdef int strong_write(Writer* writer, const char* key, uint64_t number) noexcept nogil:
+    return position_write(&writer.tables, <const uint8_t*>key, strlen(key), <const uint8_t*>&number)
+
+
+cdef int strong_advance(Writer* writer, const GateState* gate) noexcept nogil:
+    return strong_write(writer, POSITION_KEY, gate.position + 1) or strong_write(writer, COMMIT_ID_KEY, gate.commit_id)
 
 
 cdef bint is_local_command(const Command* command) noexcept nogil:
@@ -132,7 +140,7 @@ cdef int gate_pass(GateState* gate, Writer* writer, const UserTxn* users, uint64
     error_clear(&gate.reason)
     code = gate_await_verdict(gate)
     error[0] = gate.reason
-    if code == OK and gate.has_changes and strong_position_write(writer, gate.position + 1) != OK:
+    if code == OK and gate.has_changes and strong_advance(writer, gate) != OK:
         code = E_UNKNOWN_OUTCOME
     if gate.has_changes and code in (OK, E_UNKNOWN_OUTCOME):
         gate.is_settled = code == OK
@@ -145,7 +153,8 @@ cdef int gate_pass(GateState* gate, Writer* writer, const UserTxn* users, uint64
 
 
 cdef int gate_prepare(GateState* gate, Writer* writer, uint64_t since) noexcept nogil:
-    cdef int code = gate.receipts.failure or gate.effects.failure or strong_position_read(writer, &gate.position)
+    cdef int code = gate.receipts.failure or gate.effects.failure or strong_read(writer, POSITION_KEY, &gate.position)
+    code = code or strong_read(writer, COMMIT_ID_KEY, &gate.parent_id)
     code = code or frame_of_changes(&writer.tables, since, &gate.frame)
     gate.last_etag = writer.state.last_etag
     gate.has_changes = gate.frame.size > sizeof(FrameHeader) or gate.receipts.size != 0 or gate.effects.size != 0
@@ -180,6 +189,7 @@ cdef class Offer:
     """What a transaction has changed on top of the commit `position`. `vector` is the database's after it."""
 
     cdef readonly uint64_t position
+    cdef readonly uint64_t parent_id   # the id of that commit
     cdef readonly uint64_t last_etag
     cdef readonly bint has_changes
     cdef readonly bytes frame
@@ -231,6 +241,7 @@ cdef class Gate:
             if gate.stage != GATE_OFFERED:
                 return None
             offer.position = gate.position
+            offer.parent_id = gate.parent_id
             offer.last_etag = gate.last_etag
             offer.has_changes = gate.has_changes
             offer.frame = gate.frame.data[:gate.frame.size]
@@ -244,8 +255,9 @@ cdef class Gate:
         finally:
             mutex_unlock(&gate.lock)
 
-    def accept(self):
+    def accept(self, uint64_t commit_id):
         """Commit: the offer is the next commit of the sequence or, if it has no changes, its position is the latest."""
+        self.state.commit_id = commit_id
         self.decide(OK, NULL)
 
     def retry(self):

@@ -49,6 +49,7 @@ cdef struct UserTxn:                   # one user transaction, from hand-over to
     uint64_t timestamp                 # ticks that its rows get; 0: those of the writer's clock
     uint64_t sequence                  # the number of the agreed commit that it writes (gate.pyx), or 0
     uint64_t etag_floor                # Of an agreed commit: its rows get higher etags.
+    uint64_t parent_id                 # Of an agreed commit: the id of the one on which it was executed.
     uint64_t ticket                    # Unless 0, it is offered alone, and the offer names this.
     bint met_no_schema                 # It was to be validated, and the database had no schema then.
     Output results

@@ -15,11 +15,11 @@ is true while either has it. The lock guards the queue and the role, and is neve
 from libc.stdlib cimport calloc, free
 
 from pynori_core.base cimport (
-    E_BUSY, E_CLOSED, E_INVALID, E_IO, E_NO_MEMORY, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex, Thread,
-    atomic_add64, atomic_load64, atomic_load_pointer, compare_swap_pointer, condition_broadcast, condition_destroy,
-    condition_init, condition_wait, condition_wait_ms, error_clear, error_set, max64, mutex_destroy, mutex_init,
-    mutex_lock, mutex_unlock, output_clear, output_expect, output_init, output_release, slice_shorten, thread_join,
-    thread_start,
+    E_BUSY, E_CLOSED, E_CONCURRENCY, E_INVALID, E_IO, E_NO_MEMORY, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex,
+    Thread, atomic_add64, atomic_load64, atomic_load_pointer, compare_swap_pointer, condition_broadcast,
+    condition_destroy, condition_init, condition_wait, condition_wait_ms, error_clear, error_set, max64, mutex_destroy,
+    mutex_init, mutex_lock, mutex_unlock, output_clear, output_expect, output_init, output_release, slice_shorten,
+    thread_join, thread_start,
 )
 from pynori_core.documents cimport (
     COMMAND_DELETE_PREFIX, COMMAND_EXTEND, INDEX_ID, Command, ExtensionOrder, command_decode, command_failure_release,
@@ -332,19 +332,24 @@ cdef int execute_for_offer(Writer* writer, UserTxn* user) noexcept nogil:
 cdef int execute_agreed(Writer* writer, UserTxn* user) noexcept nogil:
     """Write an agreed commit if it is the next one. Ignore one that is stored, and refuse one after a gap."""
     cdef uint64_t position = 0
-    cdef int code = strong_position_read(writer, &position)
+    cdef uint64_t commit_id = 0
+    cdef int code = strong_read(writer, POSITION_KEY, &position) or strong_read(writer, COMMIT_ID_KEY, &commit_id)
     if code != OK or user.sequence <= position:
         return code
     if user.sequence > position + 1:
         user.failure.code = E_INVALID
         error_set(&user.failure.detail, E_INVALID, b"an agreed commit has come before the one that precedes it")
         return E_INVALID
+    if user.parent_id != commit_id:
+        user.failure.code = E_CONCURRENCY
+        error_set(&user.failure.detail, E_CONCURRENCY, b"an agreed commit was executed on another one than is stored")
+        return E_CONCURRENCY
     writer.state.last_etag = max64(writer.state.last_etag, user.etag_floor)
     writer.is_following = True
     writer.etag_before_agreed = writer.state.last_etag
     code = writes_execute(writer, user.commands, user.commands_size, &user.results, &user.failure)
     writer.is_following = False
-    return code or strong_position_write(writer, user.sequence)
+    return code or strong_write(writer, POSITION_KEY, user.sequence)
 
 
 cdef UserTxn* look_ahead(Ahead* ahead, UserTxn* user) noexcept nogil:

@@ -92,8 +92,8 @@ class SteppedGate:
         self._untaken = None
         return offer
 
-    def accept(self) -> None:
-        self._decide(self._real.accept)
+    def accept(self, commit_id: int) -> None:
+        self._decide(lambda: self._real.accept(commit_id))
 
     def retry(self) -> None:
         self._decide(self._real.retry)
