@@ -34,6 +34,7 @@ class Follower:
 
     def __init__(self, database: Database, sequence: CommitSequence, host: MemberHost, is_of_epoch: bool) -> None:
         self.needs_copy = not is_of_epoch
+        self.is_forked = False  # The files have commits that the log has lost.
         self.write_failure: BaseException | None = None  # of the last agreed commit
         self.own_number = 0  # of an agreed commit that the writer has executed itself, and need not be given
         self.known_number = 0  # the highest number that is known to be agreed
@@ -169,7 +170,8 @@ class Follower:
             name = self._database.name
             raise Unavailable(f"the log of database '{name}' lacks commits that this node has: its files were lost")
         self.known_number = max(self.known_number, page.last_number)
-        if self.last_queued < page.trimmed or self._has_other_commit(page):
+        self.is_forked |= self._has_other_commit(page)
+        if self.last_queued < page.trimmed or self.is_forked:
             self.refuse_ended(page)
             self.needs_copy = True
             self.check_files()
@@ -221,6 +223,7 @@ class Follower:
         if self.write_failure is not None:
             self.own_number = 0
         if isinstance(self.write_failure, ConcurrencyError):  # Its parent is not the stored commit.
+            self.is_forked = True
             self.needs_copy = True
 
 

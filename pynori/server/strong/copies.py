@@ -1,7 +1,7 @@
 """Replaces the files of a strong instance by a copy of another one, when its sequence cannot bring them up to date.
 
-The copy is built beside the folder under a new id, and takes its place when it is complete. Files of the same epoch are
-a prefix of the copy, and are deleted. Any others may have writes that the database lacks, and are put aside.
+The copy is built beside the folder under a new id, and takes its place when it is complete. Files that are a prefix of
+the copy are deleted. Any others may have writes that the database lacks, and are put aside.
 """
 
 from __future__ import annotations
@@ -213,7 +213,8 @@ class StrongCopies(Service):
         name = opened.name
         folder = opened.database.directory
         assert folder is not None
-        may_have_more = opened.database.last_etag and not is_of_sequence(opened.database, sequence)
+        is_forked = opened.strong is not None and opened.strong.member.follower.is_forked
+        may_have_more = is_forked or (opened.database.last_etag and not is_of_sequence(opened.database, sequence))
         await self._databases.unload(opened)
         try:
             await files.remove_indexes(name)

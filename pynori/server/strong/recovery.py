@@ -31,6 +31,7 @@ from pynori.server.parts.strong.instance import StrongInstance
 from pynori.server.parts.strong.standing import is_of_sequence, source_name
 from pynori.server.strong.service import StrongService
 from pynori.strong.follower import Follower
+from pynori.strong.host import NeedsCopy
 from pynori.strong.messages import Command, Query, encode
 from pynori.strong.sequence import CommitSequence, Sequences
 
@@ -170,7 +171,8 @@ class StrongRecovery(Service):
             database, CommitSequence(frozen, sequence.group_number, sequence.epoch, str), instance, True
         )
         try:
-            await follower.catch_up()
+            with suppress(NeedsCopy):  # The log was restored from old disks, and has gone on without these files.
+                await follower.catch_up()
         finally:
             await follower.close()
 
