@@ -40,7 +40,7 @@ FAULTS = (
     "slips",
 )
 DEFAULT_WORKLOADS = ("documents", "subscriptions", "keys")
-WORKLOADS = (*DEFAULT_WORKLOADS, "shards")
+WORKLOADS = (*DEFAULT_WORKLOADS, "shards", "strong")
 _PID_IN_NAMESPACE = "PYNORI_DRILL_NAMESPACE"  # names the process that has unshared its mounts
 PROBLEMS_SHOWN_MAX = 5
 
@@ -73,6 +73,7 @@ def command(
     pynori drill --hours 1 --nodes 5
     pynori drill --seed 7 --fault kill --fault partition --workload keys
     pynori drill --workload shards                  a sharded database, which is left out by default
+    pynori drill --workload strong                  a strong database, likewise
     """
     from pynori.drill.faults import UNSHARE, obstacle
     from pynori.drill.run import Drill
@@ -112,6 +113,7 @@ def _report(drill: Drill, outcome: Outcome) -> None:
         problems = outcome.problems.get(key, [])
         show(f"{'FAILED' if problems else 'ok' if count else 'unused':7}{key[0]:15}{key[1]} ({count:,} checked)")
         show(*(f"{'':7}{each[:900]}" for each in problems[:PROBLEMS_SHOWN_MAX]))
+    show(*(f"longest pause of {kind}: {pause_s:.1f} s" for kind, pause_s in outcome.pauses_s.items()))
     for node, sizes in outcome.memory.items() if drill.checks_memory else ():
         some = (*sizes[: -1 : len(sizes) // 10 + 1], sizes[-1])
         show(f"memory of node {node} over the rounds, in MB: {' '.join(str(each // MIB) for each in some)}")

@@ -167,9 +167,10 @@ class Nodes:
 
         self.require("the nodes form a cluster", is_formed)
 
-    def create(self, database: str) -> None:
+    def create(self, database: str, settings: dict[str, str] | None = None) -> None:
         tags = [self.tag(node) for node in self.holders]
-        self.ask(1, "PUT", f"/admin/databases?name={database}", {"Topology": {"Members": tags}})
+        record = {"Topology": {"Members": tags}, "Settings": settings or {}}
+        self.ask(1, "PUT", f"/admin/databases?name={database}", record)
         self.databases.append(database)
         self.require_open(self.holders)
 

@@ -17,6 +17,7 @@ from pynori.drill.keys import Keys
 from pynori.drill.nodes import FAILURES, Nodes
 from pynori.drill.peaks import Peaks
 from pynori.drill.sharding import Shards
+from pynori.drill.strong import Strong
 from pynori.drill.subscriptions import Subscriptions
 from pynori.drill.workload import Check, Round, Workload
 from pynori.errors import PynoriError
@@ -24,6 +25,7 @@ from pynori.limits import MIB
 
 WORKLOADS: dict[str, Callable[[Nodes], Workload]] = {
     "documents": Documents, "subscriptions": Subscriptions, "keys": Keys, "shards": Shards, "peaks": Peaks,
+    "strong": Strong,
 }  # fmt: skip
 QUIET_S = 2.0  # at both ends of a round, so that clients also meet a cluster without a fault
 MEMORY_ROUNDS_MIN = 9
@@ -37,6 +39,7 @@ class Outcome:
     checked: Counter[tuple[str, str]] = field(default_factory=Counter)  # by workload and claim
     problems: dict[tuple[str, str], list[str]] = field(default_factory=dict)
     memory: dict[int, list[int]] = field(default_factory=lambda: defaultdict(list))  # bytes by node, after each round
+    pauses_s: dict[str, float] = field(default_factory=dict)  # the longest of each kind
 
     def note(self, workload: str, checks: Iterable[Check]) -> None:
         for check in checks:
@@ -112,6 +115,11 @@ class Drill:
             outcome.note(name, workload.checks(round))
         for node in nodes.members:
             outcome.memory[node].append(nodes.memory_bytes(node))
+        if outcome.problems:
+            return
+        for workload in workloads.values():
+            for kind, pause_s in workload.measure_pauses(self.faults):
+                outcome.pauses_s[kind] = max(pause_s, outcome.pauses_s.get(kind, 0.0))
 
 
 def memory_growth(memory: dict[int, list[int]]) -> list[str]:

@@ -27,7 +27,7 @@ _TRANSFER_SCRIPTS = (
     "this.Balance += args.amount; this.Log.push(args.number);",
     "this.Balance += args.amount; this.Log = this.Log.map(number => number).concat([args.number]);",  # not native
 )
-_CREATE_SCRIPT = "this.Balance = args.amount; this.Log = [args.number];"
+_CREATE_SCRIPT = "this.Balance = args.amount; this.Log = [args.number]; this['@metadata'] = args.metadata;"
 _CLAIM_SCRIPT = "if (this.Log.length == 0) this.Log.push(args.number);"
 
 Document = dict[str, Any]
@@ -112,7 +112,7 @@ class StrongClients:
 
     def _commit(self, transaction: Transaction, commands: list[Document], mode: str = "SingleNode") -> Act:
         response = yield Request("POST", "/bulk_docs", {"Commands": commands, "TransactionMode": mode})
-        if response.status == HTTPStatus.CREATED:
+        if response.status in (HTTPStatus.OK, HTTPStatus.CREATED):
             has_no_effect = response.body["Results"][0].get("PatchStatus") == "NotModified"
             self.end(transaction, Outcome.OUTDATED if has_no_effect else Outcome.COMMITTED)
         elif response.status == HTTPStatus.CONFLICT:
@@ -178,7 +178,7 @@ class StrongClients:
 
     def _register(self, random: Random) -> Act:
         registration, address = self._compete("registration", "addresses")
-        user = {"Address": address, "Log": [registration.number], "@metadata": {"@collection": UNIQUE_RULE.collection}}
+        user = {"Address": address, "Log": [registration.number]}
         yield from self._commit(registration, [put_command(self._user_id(registration), user)])
 
     def _user_id(self, registration: Transaction) -> str:
@@ -211,12 +211,16 @@ class StrongClients:
 
 
 def put_command(id: str, document: Document) -> Document:
-    return {"Type": "PUT", "Id": id, "Document": document}
+    return {"Type": "PUT", "Id": id, "Document": document | {"@metadata": {"@collection": _collection_of(id)}}}
+
+
+def _collection_of(id: str) -> str:
+    return id.partition("/")[0].title()
 
 
 def _patch(id: str, script: str, number: int, amount: int) -> Document:
     values = {"number": number, "amount": amount}
-    creation = {"Script": _CREATE_SCRIPT, "Values": values}
+    creation = {"Script": _CREATE_SCRIPT, "Values": values | {"metadata": {"@collection": _collection_of(id)}}}
     return {"Type": "PATCH", "Id": id, "Patch": {"Script": script, "Values": values}, "PatchIfMissing": creation}
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from random import Random
 from typing import Any, NamedTuple
@@ -68,6 +68,10 @@ class Workload(ABC):
     @abstractmethod
     def checks(self, round: Round) -> Iterator[Check]:
         """Check the round's observations. This is called when the clients have ended and all nodes are healthy."""
+
+    def measure_pauses(self, faults: Sequence[str]) -> Iterator[tuple[str, float]]:
+        """Inject some of these faults into a healthy cluster, and yield what has paused and for how many seconds."""
+        yield from ()
 
     def close(self) -> None:  # noqa: B027
         """End the processes and connections of the workload."""

@@ -62,6 +62,13 @@ def test_an_unfair_lock_fails_the_drill(tmp_path: Path, monkeypatch) -> None:
     assert outcome.problems and all("lock" in claim for _, claim in outcome.problems), outcome.problems
 
 
+def test_a_strong_database_passes_and_its_failover_is_measured(tmp_path: Path) -> None:
+    outcome = Drill(1, 0, 3, ["kill"], ["strong"], False, print).run(tmp_path)
+    assert not outcome.problems
+    assert outcome.checked["strong", "transfers, claims and unique values are strictly serializable"]
+    assert len(outcome.pauses_s) == 2
+
+
 def test_a_seed_decides_the_faults() -> None:
     first, again, other = (plan(FAULTS, (1, 2, 3), Round(seed, 1).random_for("faults")) for seed in (1, 1, 2))
     assert first == again != other and sorted(fault.kind for fault in first) == sorted(FAULTS)

@@ -1,0 +1,238 @@
+"""A drill's clients of a strong database, whose common history must be strictly serializable.
+
+Some send each request to another node, and some use `pynori.open` with its failover and its cache. A second database is
+converted back and forth under writes. After each round, the leader is killed and frozen to measure how long writes pause.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from itertools import count, pairwise
+from random import Random
+from typing import Any
+
+import pynori
+from pynori.client.http import RequestFailed, ServerNotReachable
+from pynori.cluster.model import strong
+from pynori.drill.append_history import Outcome, Transaction
+from pynori.drill.nodes import FAILURES, Nodes
+from pynori.drill.strong_clients import UNIQUE_RULE, Act, Request, Response, StrongClients, apply_transfer
+from pynori.drill.workload import TIMEOUT_S, Check, Observation, Round, Workload
+from pynori.errors import PynoriError
+
+DATABASE = "strong"
+CONVERTED = "converted"
+HTTP_CLIENTS = 4
+API_CLIENTS = 2
+PAUSE_S_MAX = 0.08  # between two acts of a client
+LOAD_IDS_MAX = 1_000
+
+
+class Strong(Workload):
+    def __init__(self, nodes: Nodes) -> None:
+        super().__init__(nodes)
+        nodes.create(DATABASE, {strong.SETTING: strong.STRONG})
+        nodes.create(CONVERTED)
+        nodes.ask(1, "PUT", f"/databases/{DATABASE}/admin/indexes", {"Indexes": [UNIQUE_RULE.definition()]})
+        self._clients = StrongClients("", time.monotonic)
+        self._notes: list[Observation] = []  # the acknowledged writes to the converted database
+        self._conversion_count = 0
+
+    def clients(self, round: Round) -> list[Callable[[], None]]:
+        self._clients = StrongClients(str(round.number), time.monotonic)
+        self._notes = []
+        self._conversion_count = 0
+        return [
+            *(partial(self._use_http, round, number) for number in range(HTTP_CLIENTS)),
+            *(partial(self._use_api, round, number, self._open()) for number in range(API_CLIENTS)),
+            partial(self._store_notes, round),
+            partial(self._convert, round),
+        ]
+
+    def _open(self) -> pynori.Database:
+        return pynori.open([f"{self.nodes.address(node)}/{DATABASE}" for node in self.nodes.holders])
+
+    def _status(self, database: str, node: int = 1) -> Any:
+        return self.nodes.ask(node, "GET", f"/admin/databases/consistency?name={database}", None, TIMEOUT_S)
+
+    # ---- the clients
+
+    def _send(self, node: int, request: Request) -> Response:
+        path = f"/databases/{DATABASE}{request.path}"
+        try:
+            body = self.nodes.ask(node, request.method, path, request.body, TIMEOUT_S)
+        except RequestFailed as failure:
+            return Response(failure.status, failure.body)
+        except ServerNotReachable:
+            return Response(0)
+        return Response(200, body)
+
+    def _perform(self, act: Act, choose_node: Callable[[], int]) -> list[str]:
+        """Run an act, and describe its requests that have failed."""
+        failures = []
+        with contextlib.suppress(StopIteration):
+            request = next(act)
+            while True:
+                response = self._send(choose_node(), request)
+                if response.status not in (200, 404):
+                    failures.append(f"{request.method} {request.path[:100]} gets {response}")
+                request = act.send(response)
+        return failures
+
+    def _use_http(self, round: Round, client: int) -> None:
+        random = round.random_for(f"strong/http/{client}")
+        acts = list(self._clients.acts.values())
+        while not round.stop.wait(random.random() * PAUSE_S_MAX):
+            self._perform(random.choice(acts)(random), partial(random.choice, self.nodes.holders))
+
+    def _use_api(self, round: Round, client: int, database: pynori.Database) -> None:
+        random = round.random_for(f"strong/api/{client}")
+        with database:
+            while not round.stop.wait(random.random() * PAUSE_S_MAX):
+                with contextlib.suppress(PynoriError):
+                    self._transact(database, random)
+
+    def _transact(self, database: pynori.Database, random: Random) -> None:
+        """Make a transfer that also depends on a third account, which it only reads."""
+        *ids, watched_id = random.sample(self._clients.accounts(), 3)
+        attempts: list[Transaction] = []
+
+        def attempt(session: pynori.Session) -> None:
+            if attempts:
+                self._clients.end(attempts[-1], Outcome.FAILED)
+            transfer = self._clients.begin("transaction")
+            attempts.append(transfer)
+            accounts: dict[str, Any] = {id: session.get("Accounts", id) for id in (*ids, watched_id)}
+            if None in accounts.values():  # The other clients create them.
+                return
+            watched = accounts.pop(watched_id)
+            for id, changed in apply_transfer(transfer, accounts).items():
+                accounts[id].update(changed)
+            transfer.reads[watched_id] = tuple(watched["Log"])
+
+        database.transaction(attempt)
+        self._clients.end(attempts[-1], Outcome.COMMITTED)
+
+    def _store_notes(self, round: Round) -> None:
+        random = round.random_for("strong/notes")
+        numbers = count()
+        while not round.stop.wait(random.random() * PAUSE_S_MAX):
+            id = f"notes/{round.number}-{next(numbers)}"
+            node = random.choice(self.nodes.holders)
+            begin = time.monotonic()
+            with contextlib.suppress(*FAILURES):
+                self.nodes.ask(node, "PUT", f"/databases/{CONVERTED}/docs?id={id}", {}, TIMEOUT_S)
+                self._notes.append(Observation(id, node, begin, time.monotonic(), None))
+
+    def _convert(self, round: Round) -> None:
+        random = round.random_for("strong/operator")
+        while not round.stop.wait(random.uniform(1, 4)):
+            node = random.choice(self.nodes.members)
+            with contextlib.suppress(*FAILURES):
+                mode = "eventual" if self._status(CONVERTED, node)["Consistency"] == strong.STRONG else "strong"
+                path = f"/admin/databases/consistency?name={CONVERTED}&mode={mode}"
+                self.nodes.ask(node, "POST", path, None, TIMEOUT_S)
+                self._conversion_count += 1
+
+    # ---- the checks
+
+    def checks(self, round: Round) -> Iterator[Check]:
+        nodes = self.nodes
+        for node in nodes.holders:
+            yield Check("every member serves all documents", 1, nodes.settle(partial(self._read_everything, node)))
+        history = self._clients.history
+        commit_count = sum(bool(write.appends) and write.outcome is Outcome.COMMITTED for write in history)
+        claim = "transfers, claims and unique values are strictly serializable"
+        yield Check(claim, commit_count, self._clients.problems())
+        yield Check("conversions end", self._conversion_count, nodes.settle(self._unfinished_conversion))
+        ids = [note.id for note in self._notes if not round.is_forgotten(note)]
+        yield Check("conversions lose no write", len(ids), nodes.settle(partial(self._missing_notes, ids)))
+
+    def _read_everything(self, node: int) -> list[str]:
+        return self._perform(self._clients.read_everything(), lambda: node)
+
+    def _unfinished_conversion(self) -> list[str]:
+        status = self._status(CONVERTED)
+        return [f"the conversion waits: {status['WaitsFor']}"] if status["IsConverting"] else []
+
+    def _missing_notes(self, ids: list[str]) -> list[str]:
+        problems = []
+        for node in self.nodes.holders:
+            for start in range(0, len(ids), LOAD_IDS_MAX):
+                asked = ids[start : start + LOAD_IDS_MAX]
+                notes = self.nodes.ask(node, "POST", f"/databases/{CONVERTED}/docs", {"Ids": asked})["Results"]
+                problems += [f"node {node} lacks {id}" for id, note in zip(asked, notes, strict=True) if not note]
+        return problems
+
+    # ---- failover
+
+    def measure_pauses(self, faults: Sequence[str]) -> Iterator[tuple[str, float]]:
+        nodes = self.nodes
+        for fault in ("kill", "freeze"):
+            if fault in faults and len(nodes.holders) == 3:
+                yield from self._measure_failover(fault)
+                nodes.require("the nodes recover from a failover", lambda: not nodes.unhealthy())
+
+    def _find_leader(self) -> int:
+        """Return the leader, once that is the node which clients prefer."""
+        nodes = self.nodes
+
+        def preferred_tag() -> str:
+            return str(nodes.ask(1, "GET", f"/admin/databases?name={DATABASE}")["Topology"]["Members"][0])
+
+        nodes.require("the preferred member leads", lambda: self._status(DATABASE)["Leader"] == preferred_tag())
+        return {nodes.tag(node): node for node in nodes.holders}[preferred_tag()]
+
+    def _measure_failover(self, fault: str) -> Iterator[tuple[str, float]]:
+        """Kill or freeze the leader until each of two clients writes again, and yield their longest pauses."""
+        nodes = self.nodes
+        leader = self._find_leader()
+        follower = next(node for node in nodes.holders if node != leader)
+        stop = threading.Event()
+        with self._open() as database, ThreadPoolExecutor() as pool:
+            writes: dict[str, Callable[[], object]] = {
+                "pynori.open": lambda: database.collection("Probes").put({}, id="probes/api"),
+                "another node": lambda: nodes.ask(follower, "PUT", f"/databases/{DATABASE}/docs?id=probes/http", {}),
+            }
+            times: dict[str, list[float]] = {way: [] for way in writes}
+            try:
+                for way, write in writes.items():
+                    pool.submit(_write_until, stop, write, times[way])
+                self._wait_for_writes(times)
+                with self._without(leader, fault):
+                    self._wait_for_writes(times)
+            finally:
+                stop.set()
+        for way, acknowledged in times.items():
+            pause_s = max(later - earlier for earlier, later in pairwise(acknowledged))
+            yield f"writes through {way} after a {fault} of the leader", pause_s
+
+    def _wait_for_writes(self, times: dict[str, list[float]]) -> None:
+        """Wait until each client has begun and finished another write."""
+        counts = {way: len(acknowledged) + 2 for way, acknowledged in times.items()}
+        self.nodes.require("writes succeed", lambda: all(len(times[way]) >= counts[way] for way in times))
+
+    @contextlib.contextmanager
+    def _without(self, node: int, fault: str) -> Iterator[None]:
+        if fault == "kill":
+            self.nodes.kill(node)
+            yield
+            self.nodes.start(node)
+        else:
+            self.nodes.signal([node], signal.SIGSTOP)
+            yield
+            self.nodes.signal([node], signal.SIGCONT)
+
+
+def _write_until(stop: threading.Event, write: Callable[[], object], times: list[float]) -> None:
+    """Repeat a write, and add the time of each acknowledgement to `times`."""
+    while not stop.wait(0.01):
+        with contextlib.suppress(PynoriError, *FAILURES):
+            write()
+            times.append(time.monotonic())
