@@ -366,7 +366,7 @@ class ServerBackend(Backend):
 
     @property
     def is_cluster_wide(self) -> bool:
-        return self._options.cluster_wide
+        return self._options.cluster_wide and not self.router.is_strong
 
     def new_write_id(self) -> str:
         return writes.new_write_id()
@@ -404,6 +404,9 @@ class ServerBackend(Backend):
         self, given: Sequence[Command], checks: dict[str, str], marks: str, guards: Guards | None
     ) -> list[ReceivedResult]:
         """Write by consensus. If the cluster has a node older than version 0.4.0, fall back to `old_servers`."""
+        if self.router.is_strong:  # Its members agree on every commit.
+            with suppress(writes.NotStrong):
+                return writes.write(self.router, self.name, given, checks, marks, guards, needs_strong=True)
         from pynori.client import cluster_wide
 
         commands = list(map(self._with_numbered_id, given))

@@ -21,15 +21,7 @@ from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
 from pynori.client.writes import await_replicas, check_commands, first_id, patience_ms, shape_of
 from pynori.documents.guards import Guards
-from pynori.documents.wire import (
-    CHECKED_MODE,
-    DELETED_MEANWHILE,
-    LEVELS_UNKNOWN,
-    PATIENCE_KEY,
-    SETTLE_KEY,
-    UNIQUE_KEY,
-    is_strong_ticket,
-)
+from pynori.documents.wire import CHECKED_MODE, DELETED_MEANWHILE, LEVELS_UNKNOWN, PATIENCE_KEY, SETTLE_KEY, UNIQUE_KEY
 from pynori.errors import (
     BadRequest,
     NodesNotReachable,
@@ -116,26 +108,16 @@ class _Batch:
 
     def call(self, query: Mapping[str, str]) -> Call:
         return Call(
-            "POST",
-            database_path(self._database, "/bulk_docs", query),
-            self._body,
-            document_id=self._document_id,
-            tells_ticket=self._router.is_strong,
+            "POST", database_path(self._database, "/bulk_docs", query), self._body, document_id=self._document_id
         )
 
     def send_once(self, unique: str) -> tuple[Reply, Node]:
         """Send the batch, and again only after the cluster has agreed that the last attempt is void."""
         for _ in range(limits.WRITE_TRIES_MAX + 1):
-            request_id = self._ticket() + SystemRand().random_bytes(16).hex()
+            request_id = SystemRand().random_bytes(16).hex()
             query = {REQUEST_ID_KEY: request_id, UNIQUE_KEY: unique, PATIENCE_KEY: str(patience_ms(self._router))}
             try:
                 return self._router.send(self.call(query), is_once=True)
-            except RequestIdExpired as error:
-                if not is_strong_ticket(request_id):
-                    raise
-                self._router.next_node().ticket = None
-                reason = str(error)
-                continue
             except (NoAnswer, OutcomeNotKnown, UnknownOutcome) as error:
                 reason = str(error)
                 if DELETED_MEANWHILE in reason:
@@ -143,13 +125,6 @@ class _Batch:
             if (response := self._settle(request_id, reason)) is not None:
                 return response
         raise NodesNotReachable(f"the write is not stored, because no attempt reached a node: {reason}")
-
-    def _ticket(self) -> str:
-        """Return the start of a request id by which a strong database knows its age, or "" for any other database."""
-        router = self._router
-        if router.is_strong and not is_strong_ticket(router.next_node().ticket or ""):
-            router.send(Call("GET", database_path(self._database, "/stats"), tells_ticket=True))
-        return (router.next_node().ticket or "") if router.is_strong else ""
 
     def _settle(self, request_id: str, reason: str) -> tuple[Reply, Node] | None:
         """Return the response to an attempt that is committed, or None for one that never will be."""

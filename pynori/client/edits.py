@@ -47,6 +47,8 @@ class ServerEdits:
         wait_ms = self._router.options.timeout_ms * (bool(edit.query) + bool(edit.doubts))
         try:
             response = writes.post(self._router, self._database, "/bulk_docs/edit", body, wait_ms, _read)
+        except writes.NotStrong:
+            return None
         except (RouteNotFound, NotSupportedInSharding):
             self._are_refused = True
             return None
@@ -69,6 +71,8 @@ class ServerEdits:
             return None
         try:
             upserted = writes.post(self._router, self._database, "/bulk_docs/upsert", body, 0, _read_upserted)
+        except writes.NotStrong:
+            return None
         except (RouteNotFound, NotSupportedInSharding):
             self._are_upserts_refused = True
             return None

@@ -63,6 +63,7 @@ from pynori.runtime.time.clock import SystemClock
 BALANCES: dict[str, ReadBalance] = {"None": "none", "RoundRobin": "round_robin", "FastestNode": "fastest"}
 REFUSED = (408, 410, 503)  # the node has changed nothing, and another may do better
 LOST = (502, 504)  # a proxy has got no answer
+_TICKET_KEY = TICKET_FIELD.lower()
 _now_ms = SystemClock().monotonic_ms
 
 
@@ -211,8 +212,8 @@ class Router:
             reply = node.send(call, self.options.timeout_ms, {**etag_fields, **fields}, is_watched)
         if reply.status in LOST or (reply.status in REFUSED and "raven-server-version" not in reply.fields):
             raise NoAnswer(f"{node.url} did not respond: a proxy returned {reply.status}", True, reply.status == 504)
-        if reply.status < 300 and call.tells_ticket:
-            (self.shard_of(call.document_id) or node).ticket = reply.fields.get(TICKET_FIELD.lower(), "")
+        if reply.status < 300 and (call.tells_ticket or is_strong_ticket(reply.fields.get(_TICKET_KEY, ""))):
+            (self.shard_of(call.document_id) or node).ticket = reply.fields.get(_TICKET_KEY, "")
             self.is_strong = self._shards is None and is_strong_ticket(node.ticket or "")
         with contextlib.suppress(NoAnswer, DatabaseDoesNotExist, Forbidden):  # the next answer says it again
             if "refresh-topology" in reply.fields or reply.status == 410:
@@ -317,6 +318,8 @@ class Router:
 
     def note_written(self, node: Node, vectors: Iterable[str]) -> None:
         """Remember a write of this client, so that its reads go to nodes that have it."""
+        if self.is_strong:
+            return
         counts: Counts = {}
         for vector in vectors:
             counts = merged(counts, counts_of(vector))
@@ -329,6 +332,8 @@ class Router:
 
         After a lost response, it tells which documents are certainly older than the write. Raises the errors of `send`.
         """
+        if self.is_strong:  # Any member tells the outcome by the request id.
+            return {}
         if _now_ms() >= self._existing_due_ms and self._shards is None:  # a write must not depend on all shards
             self._existing = _counts_in(self.send(self._statistics)[0])
             self._existing_due_ms = _now_ms() + limits.KNOWN_VECTOR_AGE_MS_MAX

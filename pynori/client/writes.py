@@ -87,6 +87,10 @@ class _Lost(Exception):
     is_stored: bool = False
 
 
+class NotStrong(Exception):
+    """Raised in place of sending a write with `needs_strong`, if the database may be eventually consistent by now."""
+
+
 class OtherResult(ReceivedResult, frozen=True):
     """The result of a command that is neither a put nor a delete."""
 
@@ -94,13 +98,19 @@ class OtherResult(ReceivedResult, frozen=True):
 
 
 def write(
-    router: Router, database: str, given: Sequence[Command | dict[str, Any]], checks: dict[str, str] | None = None,
-    unique: str = "", guards: Guards | None = None,
-) -> list[ReceivedResult]:  # fmt: skip
+    router: Router,
+    database: str,
+    given: Sequence[Command | dict[str, Any]],
+    checks: dict[str, str] | None = None,
+    unique: str = "",
+    guards: Guards | None = None,
+    needs_strong: bool = False,
+) -> list[ReceivedResult]:
     """Write the commands as one transaction, exactly once, and return their results.
 
     `checks` maps the ids of documents that must be unchanged to their change vectors; a result for them may precede the
-    others. `unique` names the unique fields that the write was checked for, and is sent as UNIQUE_KEY.
+    others. `unique` names the unique fields that the write was checked for, and is sent as UNIQUE_KEY. With
+    `needs_strong`, each attempt has a request id that only a strong database accepts.
 
     Raises: the server's error, or NodesNotReachable, when nothing is stored; OutcomeNotKnown; TimeoutExpired.
     """
@@ -113,7 +123,7 @@ def write(
         for command in given
     ]
     known_versions = router.known_versions()
-    send = partial(_send, router, database, checks, guards, unique)
+    send = partial(_send, router, database, checks, guards, unique, needs_strong)
     # Reading cannot show whether a checked document was unchanged at the time of the write.
     can_be_read = guards is None and not (checks and any(checks.values()))
     for _ in range(limits.WRITE_TRIES_MAX + 1):
@@ -132,9 +142,10 @@ def write(
 
 def post(router: Router, database: str, route: str, body: bytes, wait_ms: int, read: Read[T]) -> T:
     """As `write`, for another route that takes a request id. `read` gives the result for its response."""
+    needs_strong = router.options.has_strong_writes  # These routes neither wait for replicas nor ask the cluster.
     for _ in range(limits.WRITE_TRIES_MAX + 1):
         try:
-            reply, node = _post_once(router, database_path(database, route), [], body, wait_ms, "")
+            reply, node = _post_once(router, database_path(database, route), [], body, wait_ms, "", needs_strong)
             return read(router, node, reply)
         except _Lost as error:
             lost = error
@@ -159,7 +170,7 @@ def await_replicas(router: Router, database: str, node: Node | None = None) -> N
     `node` is the one that has taken the write, since no other can confirm it. The default is the node that requests go
     to. The request is an empty batch with the options for waiting.
     """
-    if not router.options.wait_for_replicas or router.is_strong:
+    if not router.options.wait_for_replicas:
         return
     path = database_path(database, f"/bulk_docs?{_replicas_query(router)}")
     call = Call("POST", path, b'{"Commands":[]}', router.options.timeout_ms)
@@ -316,6 +327,7 @@ def _send(
     checks: dict[str, str] | None,
     guards: Guards | None,
     unique: str,
+    needs_strong: bool,
     commands: list[Command],
 ) -> list[ReceivedResult]:
     """Send the commands as one batch, and raise _Lost if its outcome is unknown."""
@@ -326,12 +338,12 @@ def _send(
     if wait_ms:
         query_parts.append(_replicas_query(router))
     query_parts.append(f"{PATIENCE_KEY}={patience_ms(router)}")
-    reply, node = _post_once(router, path, query_parts, body, wait_ms, first_id(shapes, checks))
+    reply, node = _post_once(router, path, query_parts, body, wait_ms, first_id(shapes, checks), needs_strong)
     return _results(router, node, reply)
 
 
 def _post_once(
-    router: Router, path: str, query_parts: list[str], body: bytes, wait_ms: int, document_id: str
+    router: Router, path: str, query_parts: list[str], body: bytes, wait_ms: int, document_id: str, needs_strong: bool
 ) -> tuple[Reply, Node]:
     """Send a write with a request id, and raise _Lost if its outcome is unknown.
 
@@ -342,6 +354,8 @@ def _post_once(
 
     def call_for(node: Node) -> Call:
         ticket = router.ticket_of(node, document_id) if expired_count < limits.WRITE_TRIES_MAX else ""
+        if needs_strong and not is_strong_ticket(ticket):
+            raise NotStrong
         id = ticket and ticket + _random_bytes(16).hex()
         query = "&".join([*query_parts, f"{QUERY_KEY}={id}"] if id else query_parts)
         target = f"{path}?{query}"

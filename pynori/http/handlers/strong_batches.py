@@ -18,9 +18,9 @@ from pynori_core.base import xxh3_64_of
 from pynori.cluster.state.pending_commits import encode_condition
 from pynori.documents import receipts
 from pynori.documents.database import Batch, CommandResult
-from pynori.documents.receipts import Receipt, RequestId
+from pynori.documents.receipts import Receipt
 from pynori.documents.view import key
-from pynori.documents.wire import SETTLE_KEY, counts_of, is_strong_ticket
+from pynori.documents.wire import SETTLE_KEY, counts_of
 from pynori.errors import (
     ClusterTransactionConcurrency,
     ConcurrencyError,
@@ -35,7 +35,7 @@ from pynori.errors import (
 )
 from pynori.http.batch.commands import CheckReads, Delete, Put, ValueCommand, loaded_vector
 from pynori.http.batch.planning import BatchKind, ParsedBatch
-from pynori.http.core.request import REQUEST_ID, Request
+from pynori.http.core.request import Request
 from pynori.http.core.response import Response
 from pynori.http.handlers import cluster_batches, request_ids
 from pynori.http.handlers.save_waits import Waits
@@ -62,8 +62,6 @@ async def post(request: Request, parsed: ParsedBatch) -> Response:
     except PynoriError as error:
         if (receipt := _find_receipt(request)) is not None:
             return await batch.repeat(receipt)
-        if request.raft_request_id() and _has_expired(request):
-            raise RequestIdExpired("the request id has expired, and this request was not applied") from error
         if type(error) is ConcurrencyError and parsed.kind is BatchKind.CLUSTER_WIDE:
             raise _as_violation(error) from error
         raise
@@ -179,9 +177,7 @@ def _loaded_version(command: Put | Delete) -> str | None:
 
 
 def _receipt_name(request: Request) -> bytes:
-    """Return the name of a batch's receipt. Only an id that is made from a ticket says how old it is."""
-    if is_strong_ticket(request.text(REQUEST_ID)):
-        return RequestId.parse(request.text(REQUEST_ID)).name
+    """Return the name of a batch's receipt. A `raft-request-id` does not say how old it is."""
     return receipts.NEVER_EXPIRED + sha256(request.raft_request_id().encode()).digest()[:16]
 
 
@@ -190,11 +186,6 @@ def _find_receipt(request: Request) -> bytes | None:
         return None
     with closing(request.open_database().database.snapshot()) as snapshot:
         return receipts.find(snapshot, _receipt_name(request))
-
-
-def _has_expired(request: Request) -> bool:
-    with closing(request.open_database().database.snapshot()) as snapshot:
-        return receipts.has_expired(snapshot, _receipt_name(request))
 
 
 def _as_violation(error: ConcurrencyError) -> ClusterTransactionConcurrency:
