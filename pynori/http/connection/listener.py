@@ -116,6 +116,7 @@ class Listener:
         self.limits = limits
         self.unloaded: Collection[str] = ()
         self.sharded: Mapping[str, ShardMap] = {}
+        self.converted: Collection[str] = ()
         self.strong_groups: Collection[int] = ()
         self.gates: Mapping[str, Gate] = {}
         size_bytes = limits.budget_bytes or budget_bytes(Settings()) // BUDGET_PARTS
@@ -454,6 +455,7 @@ async def listen(server: Server, address: Address, limits: ListenerLimits | None
     listener = Listener(server, Router(ROUTES), replace(limits, budget_bytes=size_bytes))
     listener.unloaded = server.databases.unloaded
     listener.sharded = server.state.sharded.maps
+    listener.converted = server.strong.converted
     listener.strong_groups = server.strong.table.entries
     register_calls(listener)
     register_forwarding(listener)

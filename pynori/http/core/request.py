@@ -41,6 +41,7 @@ from pynori_core.encoding import strict_json
 from pynori_core.http import RequestBase
 
 from pynori.cluster.model.sharding import ShardMap, plain_name
+from pynori.cluster.model.strong import is_strong
 from pynori.documents.database import Database
 from pynori.documents.wire import LITERAL_IDS_FIELD
 from pynori.errors import (
@@ -178,17 +179,37 @@ class Route:
         unloaded = request.listener.unloaded
         if unloaded and self.loads and request.database_name.lower() in unloaded:
             return self._watch(request, self._call_loaded(request, request.database_name))
-        if request.listener.strong_groups:
+        if request.listener.strong_groups or request.listener.converted:
             return self._run_by_rule(request, self._run_handler)
         return self._run_handler(request)
 
     def _run_by_rule(self, request: Request, run: Handler) -> Reply:
         """Call `run`, through the route's rule if the database is strong."""
-        if self.strong is not None:
-            opened, _ = request.listener.server.databases.look_up(request.database_name.lower())
-            if opened is not None and opened.strong is not None:
-                return self.strong(request, opened.strong, run)
+        if self.strong is None:
+            return run(request)
+        name = request.database_name.lower()
+        opened, _ = request.listener.server.databases.look_up(name)
+        if opened is not None and opened.strong is not None:
+            return self.strong(request, opened.strong, run)
+        if opened is None or (name in request.listener.converted and opened.mode.is_switching):
+            return self._run_in_known_mode(request, self.strong, run)
         return run(request)
+
+    async def _run_in_known_mode(self, request: Request, rule: StrongRule, run: Handler) -> Answer:
+        """Serve a database that may be strong by the time at which a handler reads it.
+
+        It may be about to open. Or it is fenced for a conversion, which the other nodes may have finished.
+        """
+        server = request.server
+        name = request.database_name.lower()
+        opened, _ = server.databases.look_up(name)
+        if opened is not None and opened.mode.is_switching:
+            await server.state.driver.read_barrier()
+            if is_strong(server.state.records.shared(name)):
+                await opened.mode.wait_for_switch()
+            opened, _ = server.databases.look_up(name)
+        instance = None if opened is None else opened.strong
+        return await settle(run(request) if instance is None else rule(request, instance, run))
 
     def _run_handler(self, request: Request) -> Reply:
         try:
@@ -338,6 +359,7 @@ class RequestListener(Protocol):
     unloaded: Collection[str]  # the lower-case names of the databases that a request has to load first
     sharded: Mapping[str, ShardMap]  # by the lower-case names of sharded databases, and of their shards
     strong_groups: Collection[int]  # empty until the cluster has its first strong database
+    converted: Collection[str]  # the lower-case names of the databases whose consistency has begun to change here
     audit: AuditLog | None
     bodies: Budget
     answers: Budget

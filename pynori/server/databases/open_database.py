@@ -164,6 +164,8 @@ class OpenDatabase:
         if record is None or group_id(record) != self.group_id:
             return
         record = self.mode.take_record(record)
+        if self._strong_node is not None and self.mode.is_switching:
+            self._strong_node.converted.add(self.name.lower())
         topology = Topology.of_record(record)
         self.is_retired = topology.is_retired(self._state.node_tag)
         self.database.precedence.is_replicated = len(topology.instances) > 1 and self.strong is None

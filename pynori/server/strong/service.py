@@ -48,6 +48,7 @@ class StrongService(Service):
         self, state: ClusterState, settings: Settings, clock: Clock, rand: Rand, directory: Path | None, key: Key | None
     ) -> None:
         self.sequences = Sequences(rand, limits.STRONG_TIMEOUT_MS / 1_000)
+        self.converted: set[str] = set()
         self.table = GroupTable(state)
         self.hosting: Hosting | None = None
         self._state = state

@@ -29,6 +29,7 @@ class StrongNode(Protocol):
     """What the instances of strong databases need of their node."""
 
     sequences: Sequences
+    converted: set[str]  # the lower-case names of the databases whose mode has begun to change since the start
 
     @property
     def host(self) -> Host | None: ...
