@@ -7,6 +7,7 @@ horizon. So no id is applied twice, whatever the numbers are. They follow the cl
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from datetime import datetime
 from typing import Final
 
@@ -14,7 +15,8 @@ from pynori.documents.receipts import SHARED_NUMBER_MIN, RequestId
 from pynori.documents.wire import STRONG_ISSUER
 
 HORIZON_MARGIN: Final = 1_000  # After a jump of a clock, the horizon of another member may be a little higher.
-_NUMBER_MAX: Final = SHARED_NUMBER_MIN + (1 << 56)  # far beyond any clock
+_CLOCK_NUMBER_MAX: Final = SHARED_NUMBER_MIN + (1 << 48)  # after the year 9999
+_LEAD_MAX: Final = 1_000 * HORIZON_MARGIN  # of a higher number over the horizon
 
 
 def issuer_of(epoch: int) -> str:
@@ -26,5 +28,8 @@ def number_at(now: datetime) -> int:
     return SHARED_NUMBER_MIN + max(0, int(now.timestamp() * 1_000))
 
 
-def is_of_sequence(id: RequestId, epoch: int) -> bool:
-    return id.instance == issuer_of(epoch) and SHARED_NUMBER_MIN <= id.etag < _NUMBER_MAX
+def is_of_sequence(id: RequestId, epoch: int, read_horizon: Callable[[], int]) -> bool:
+    """Return whether a member may have issued an id. An invented number must not push the horizon to its end."""
+    if id.instance != issuer_of(epoch) or id.etag < SHARED_NUMBER_MIN:
+        return False
+    return id.etag < _CLOCK_NUMBER_MAX or id.etag < read_horizon() + _LEAD_MAX

@@ -97,6 +97,23 @@ def test_a_request_id_is_applied_once_or_voided_on_any_member(db, views):
     assert db.load("things/1")["n"] == 1
 
 
+def test_a_request_id_from_the_far_future_is_neither_applied_nor_voided(db):
+    id = new_request_id(db)[:-48] + "fffffffffffffffe" + os.urandom(16).hex()
+    with pytest.raises(Refused, match="request_id_expired"):
+        db.ask("POST", "/bulk_docs", {"Commands": [put("things/1", {})]}, requestId=id)
+    assert db.ask("POST", "/bulk_docs/outcome", requestId=id)["Outcome"] == "Unknown"
+
+
+@pytest.mark.parametrize("path", ["/docs?id=things/1", "/docs?startsWith=things", "/queries?query=from+Things"])
+def test_no_node_confirms_a_cached_response_after_a_change(views, path):
+    cached = {}
+    for number in range(12):
+        views[number % 3].save(put("things/1", {"n": number}))
+        response = views[number // 4].send("GET", path, headers=cached)
+        assert response.status == 200
+        cached = {"If-None-Match": response.headers["ETag"]}
+
+
 def test_a_definition_holds_on_every_node_when_its_request_returns(views):
     for number in range(1, 10):
         views[number % 3].ask("POST", "/admin/revisions/config", {"Default": {"MinimumRevisionsToKeep": number}})

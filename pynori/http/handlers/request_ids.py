@@ -48,20 +48,21 @@ def ticket_field(request: Request, accepted: RequestId | None = None) -> bytes:
     database = opened.database
     if opened.strong is None:
         return _TICKET % receipts.ticket(database.node_tag, database.id, database.last_etag).encode("ascii")
-    if accepted is None:
-        with closing(database.snapshot()) as snapshot:
-            number_min = receipts.shared_horizon(snapshot) + shared_ids.HORIZON_MARGIN
-    else:
-        number_min = accepted.etag
+    number_min = _read_horizon(database) + shared_ids.HORIZON_MARGIN if accepted is None else accepted.etag
     number = max(number_min, shared_ids.number_at(request.server.clock.now()))
     issuer = shared_ids.issuer_of(opened.strong.sequence.epoch)
     return _TICKET % receipts.ticket(database.node_tag, issuer, number).encode("ascii")
 
 
+def _read_horizon(database: Database) -> int:
+    with closing(database.snapshot()) as snapshot:
+        return receipts.shared_horizon(snapshot)
+
+
 def _may_apply(request: Request, database: Database, id: RequestId) -> bool:
     if request.listener.strong_groups and (instance := request.open_database().strong) is not None:
-        return shared_ids.is_of_sequence(id, instance.sequence.epoch)
-    return id.is_for(database.id)
+        return shared_ids.is_of_sequence(id, instance.sequence.epoch, partial(_read_horizon, database))
+    return id.is_for(database.id) and id.etag < receipts.SHARED_NUMBER_MIN
 
 
 async def once(
@@ -75,6 +76,8 @@ async def once(
     id = RequestId.parse(request.text(QUERY_KEY))
     is_long = len(request.body) > LOOP_BODY_SIZE_BYTES_MAX
     digest = xxh3_64_of(request.body)
+    if request.listener.converted and (mode := request.open_database().mode).is_switching:
+        await mode.wait_for_switch()  # An id is valid in only one mode, and its client may count on that mode.
     try:
         if not _may_apply(request, database, id):
             raise RequestIdExpired(f"the request id is for another instance of the database, on node {id.node_tag}")
