@@ -69,6 +69,7 @@ nav:
       - operating.md
       - cores.md
       - cluster.md
+      - strong.md
       - sharding.md
       - sharding-features.md
       - key-value-operations.md
