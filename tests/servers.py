@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Self
 
 import pytest
 
-from pynori.drill.launcher import LaunchedServer, find_damage
+from pynori.drill.launcher import SERVE, LaunchedServer, find_damage
 from tests.ports import reserve
 from tests.waiting import wait_until
 
@@ -22,14 +22,16 @@ STOP_SECONDS_MAX = 20
 class RestartableServer:
     """A server that chooses a free port at its first start, and keeps the port and its files for later starts."""
 
-    def __init__(self, directory: Path, *options: str) -> None:
+    def __init__(self, directory: Path, *options: str, command: Sequence[str] = SERVE) -> None:
+        self.command = command
         self.directory = directory
         self.url = ANY_PORT_URL
         self._options = options
 
     def start(self) -> Self:
         """Start the server and wait until it listens."""
-        self._server = LaunchedServer("--url", self.url, "--data-dir", self.directory, *self._options, cwd=ROOT)
+        options = ("--url", self.url, "--data-dir", self.directory, *self._options)
+        self._server = LaunchedServer(*options, command=self.command, cwd=ROOT)
         self.process = self._server.process
         self.url = self._server.wait_until_listening().url
         return self

@@ -32,14 +32,15 @@ def document(id: str, collection: str = "Things", metadata: dict[str, Any] | Non
 
 
 class Remote:
-    """A new database. In a cluster, `node` must be the tag of the node at `url`."""
+    """A new database, or that of `existing_name`. In a cluster, `node` must be the tag of the node at `url`."""
 
-    def __init__(self, url: str, node: str = "") -> None:
-        self.url, self.name = url, f"dumps-{uuid.uuid4().hex[:12]}"
+    def __init__(self, url: str, node: str = "", existing_name: str = "") -> None:
+        self.url, self.name = url, existing_name or f"dumps-{uuid.uuid4().hex[:12]}"
         self.http = requests.Session()
         self.http.trust_env = False
         record = {"DatabaseName": self.name, "Topology": {"Members": [node]}} if node else {"DatabaseName": self.name}
-        self.http.put(f"{url}/admin/databases", json=record).raise_for_status()
+        if not existing_name:
+            self.http.put(f"{url}/admin/databases", json=record).raise_for_status()
 
     def close(self) -> None:
         with self.http:

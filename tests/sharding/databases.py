@@ -5,13 +5,13 @@ from __future__ import annotations
 import http.client
 import itertools
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
-from pynori.drill.launcher import find_damage
+from pynori.drill.launcher import SERVE, find_damage
 from tests.servers import RestartableServer, stop_all
 from tests.waiting import wait_until
 
@@ -158,9 +158,9 @@ class Cluster:
 
 
 @contextmanager
-def running_cluster(directory: Path, count: int, *options: str) -> Iterator[Cluster]:
+def running_cluster(directory: Path, count: int, *options: str, command: Sequence[str] = SERVE) -> Iterator[Cluster]:
     """Yield a cluster. At the end, each node must run, stop cleanly and leave sound files."""
-    nodes = [RestartableServer(directory / str(number), *options).start() for number in range(count)]
+    nodes = [RestartableServer(directory / str(number), *options, command=command).start() for number in range(count)]
 
     def knows_all_members(node: RestartableServer) -> bool:
         return len(node.ask("GET", "/cluster/topology")["Topology"]["Members"]) == count

@@ -30,3 +30,10 @@ def convert(database, mode):
 def assert_members_equal(database):
     report = database.server.ask("POST", "/admin/databases/verify", name=database.name)
     assert not (report["Differences"] or report["Behind"] or report["NotCompared"]), report
+
+
+def wait_for_members(database, count):
+    def members():
+        return database.server.ask("GET", "/admin/databases", name=database.name)["Topology"]["Members"]
+
+    wait_until(lambda: len(members()) == count)

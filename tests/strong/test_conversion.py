@@ -6,9 +6,11 @@ from contextlib import contextmanager
 
 import pytest
 
+from pynori.documents.wire import CHECKED_MODE
 from tests.sharding.databases import put
 from tests.strong.clusters import STRONG
-from tests.strong.conversions import ask_for, assert_members_equal, convert, status_of, wait_for_mode
+from tests.strong.conversions import ask_for, assert_members_equal, convert, status_of, wait_for_members, wait_for_mode
+from tests.strong.tuned_server import kill_after, running_tuned_cluster
 from tests.waiting import wait_until
 
 
@@ -58,7 +60,9 @@ def convert_under_load(cluster, database):
         return save
 
     writers = [saving(node, tag) for node, tag in zip(cluster.nodes, cluster.tags, strict=True)]
-    with repeating(*writers) as advance:
+    writers += [saving(cluster.nodes[1], mode, TransactionMode=mode) for mode in ("ClusterWide", CHECKED_MODE)]
+    readers = [lambda _, node=node: database.through(node).load("A/0") for node in cluster.nodes]
+    with repeating(*writers, *readers) as advance:
         for mode in ("Strong", "Eventual", "Strong"):
             convert(database, mode)
             advance()
@@ -101,9 +105,15 @@ def test_a_conversion_says_what_it_waits_for_and_can_be_cancelled(cluster):
         assert other.load("things/1")["by"] == "both"
 
 
-def test_a_member_that_was_down_catches_up_by_links_and_is_needed_for_the_way_back(own_cluster):
-    database = own_cluster.create(0, 3, Settings=STRONG)
-    absent = own_cluster.nodes[2]
+@pytest.fixture(scope="module")
+def tuned(tmp_path_factory):
+    with running_tuned_cluster(tmp_path_factory.mktemp("conversions")) as running:
+        yield running
+
+
+def test_a_member_that_was_down_catches_up_by_links_and_is_needed_for_the_way_back(tuned):
+    database = tuned.create(0, 3, Settings=STRONG)
+    absent = tuned.nodes[2]
     database.through(absent).store({"things/1": {}, "things/2": {}})
     absent.kill()
     database.save({"Type": "DELETE", "Id": "things/1"}, put("things/3", {}))
@@ -115,3 +125,29 @@ def test_a_member_that_was_down_catches_up_by_links_and_is_needed_for_the_way_ba
     wait_for_mode(database, "Strong")
     assert [bool(database.through(absent).load(f"things/{number}")) for number in range(1, 5)] == [0, 1, 1, 1]
     assert_members_equal(database)
+
+
+@pytest.mark.parametrize(
+    ("step", "is_driver", "earlier_mode", "mode"),
+    [
+        ("seal", False, "Eventual", "Strong"),
+        ("store_positions", True, "Eventual", "Strong"),
+        ("pause", False, "Strong", "Eventual"),
+        ("end", True, "Strong", "Eventual"),
+    ],
+)
+def test_a_kill_after_a_step_loses_nothing_and_leaves_no_fence(tuned, step, is_driver, earlier_mode, mode):
+    with tuned.database(0, 3, Settings={"Replication.Consistency": earlier_mode}) as database:
+        driver = tuned.tags.index(database.server.ask("GET", "/cluster/topology")["Leader"])
+        victim = tuned.nodes[driver if is_driver else driver - 1]
+        survivor = database.through(tuned.nodes[driver - 2])
+        database.through(victim).store({"things/1": {}})
+        with kill_after(victim, step):
+            ask_for(survivor, mode)
+        survivor.store({"things/2": {}})
+        victim.start()
+        wait_for_mode(survivor, mode)
+        wait_for_members(survivor, 3)
+        database.through(victim).store({"things/3": {}})
+        assert_members_equal(survivor)
+        assert count_of(survivor) == 3
