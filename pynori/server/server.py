@@ -72,6 +72,7 @@ from pynori.server.strong import copies as strong_copies
 from pynori.server.strong import hosting as strong_hosting
 from pynori.server.strong.conversions import Conversions
 from pynori.server.strong.departures import Departures
+from pynori.server.strong.downgrades import guard_against_downgrade
 from pynori.server.strong.recovery import StrongRecovery
 from pynori.server.strong.service import StrongService
 from pynori.server.strong.status import ConsistencyStatus
@@ -296,6 +297,8 @@ class Server:
         key = None if ring is None else ring.system
         self.strong = StrongService(self.state, self.settings, self.clock, self.rand, folder, key)
         self.databases.register_strong_node(self.strong)
+        if self.data_directory is not None:
+            guard_against_downgrade(self.state, self.data_directory)
         self.conversions = Conversions(self.databases, self.state, self.sharding.network, self.sharding.calls)
         self.consistency = ConsistencyStatus(self.databases, self.state, self.sharding.network, self.sharding.calls)
         self.strong_copies = strong_copies.StrongCopies(self.databases, self.state, self.clock, self.rand)

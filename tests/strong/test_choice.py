@@ -1,11 +1,22 @@
 """Choosing the consistency of a database, and what cannot change it."""
 
+import sys
+
 import pytest
 
+from tests.servers import RestartableServer
 from tests.sharding.databases import Refused, running_cluster
 from tests.strong.clusters import STRONG
+from tests.strong.conversions import ask_for
 
 SETTING = "Replication.Consistency"
+# A server that tells the others the level of version 0.3.0.
+OLDER_SERVER = """
+import runpy
+from pynori.cluster.commands import levels
+levels.NEWEST = 4
+runpy.run_module("pynori", run_name="__main__")
+"""
 
 
 def record_of(database):
@@ -26,8 +37,11 @@ def test_another_value_is_refused(cluster, settings):
 
 def test_the_setting_of_the_server_is_the_default_of_unsharded_databases(tmp_path):
     with running_cluster(tmp_path, 1, "--consistency", "strong") as cluster:
-        assert "StrongSequence" in record_of(cluster.create())
+        format_file = cluster.nodes[0].directory / "PYNORI"
         assert "StrongSequence" not in record_of(cluster.create(Settings={SETTING: "eventual"}))
+        assert format_file.read_text().startswith("format 1\n")
+        assert "StrongSequence" in record_of(cluster.create())
+        assert format_file.read_text().startswith("format 2\n"), "version 0.3.0 would start on these files"
         assert record_of(cluster.create(2))["Settings"] == {}
 
 
@@ -49,3 +63,19 @@ def test_records_and_settings_that_do_not_name_the_mode_keep_it(cluster, db):
     assert record_of(db)["StrongSequence"] == sequence
     with cluster.database(StrongSequence=sequence, StrongConversion={}) as other:
         assert not {"StrongSequence", "StrongConversion"} & record_of(other).keys()
+
+
+def test_an_older_node_and_a_strong_database_exclude_each_other(db, tmp_path):
+    older = RestartableServer(tmp_path / "older", command=(sys.executable, "-c", OLDER_SERVER, "serve")).start()
+    try:
+        with pytest.raises(Refused, match="runs an older version than this cluster"):
+            db.server.ask("PUT", "/admin/cluster/node", url=older.url)
+        with running_cluster(tmp_path, 1) as mixed:
+            database = mixed.create()
+            database.server.ask("PUT", "/admin/cluster/node", url=older.url)
+            with pytest.raises(Refused, match="or later on every node"):
+                mixed.create(Settings=STRONG)
+            with pytest.raises(Refused, match="or later on every node"):
+                ask_for(database, "Strong")
+    finally:
+        older.kill()

@@ -21,6 +21,7 @@ from pynori.errors import CannotStart
 from pynori.runtime.files.folders import sync_directory
 
 FORMAT = 1
+STRONG_FORMAT = 2  # the same, in a cluster that has had a strong database. Versions before 0.4.0 refuse it.
 SYSTEM = "System"
 SHARDS = "Shards"
 STRONG_LOGS = "StrongLogs"
@@ -71,6 +72,12 @@ class DataDirectory:
     def imports(self) -> Path:
         return self.path / "Imports"
 
+    def mark_strong_format(self) -> None:
+        """Raise the format to STRONG_FORMAT. Only one byte changes, which is atomic and needs no free space."""
+        with (self.path / "PYNORI").open("r+b", buffering=0) as file:
+            file.write(f"format {STRONG_FORMAT}".encode())
+            os.fsync(file.fileno())
+
     def write_run_file(self, content: dict[str, Any]) -> None:
         """Write `run.json`, by which tools find the running server."""
         temporary = self.path / "run.json.new"
@@ -118,7 +125,8 @@ def _check_format(path: Path) -> None:
     first_line = "nothing"
     with contextlib.suppress(IndexError):
         first_line = format_file.read_text(errors="replace").splitlines()[0]
-    if first_line != f"format {FORMAT}":
+    if first_line not in (f"format {FORMAT}", f"format {STRONG_FORMAT}"):
         raise CannotStart(
-            f"data directory {path} has '{first_line}', but this version of pynori reads 'format {FORMAT}'"
+            f"data directory {path} has '{first_line}', but this version of pynori reads 'format {FORMAT}' "
+            f"and 'format {STRONG_FORMAT}'"
         )
