@@ -124,6 +124,8 @@ class Person:
         fill(self.page, Name=database)
         if factor:
             self.page.get_by_label("Replication factor").select_option(str(factor))
+        if factor or on:  # The scenarios write in a minority, and make conflicts.
+            self.page.get_by_role("dialog").get_by_label("Consistency").select_option("Eventual")
         for tag in on:
             self.page.get_by_label(f"On node {tag}").check()
         confirm(self.page, "Create")

@@ -253,3 +253,27 @@ def test_sharding_a_database(page: Page, cluster: Scenario, database: str) -> No
 
     visit(page, cluster.url(1), "databases/documents", database=database)
     expect(row(page, "users/1")).to_contain_text("Ada")
+
+
+def test_a_replicated_database_is_strong_and_can_be_converted(page: Page, cluster: Scenario) -> None:
+    visit(page, cluster.url(1), "databases")
+    press(page, "Create database")
+    fill(page, Name="Ledger")
+    for tag in "AB":
+        page.get_by_label(f"On node {tag}").check()
+    confirm(page, "Create")
+    visit(page, cluster.url(1), "databases/group", database="Ledger")
+    section = page.get_by_role("region", name="Strong consistency")
+    expect(section).to_contain_text("Node C is the witness")
+    cluster.put(1, "Ledger", "users/1", {"Name": "Ada"})
+    expect(section.get_by_role("row")).to_contain_text(
+        [re.compile(r"A \(leader\)ready\s*none"), re.compile(r"Bready\s*none")]
+    )
+    expect(page.get_by_role("button", name="Pause replication")).to_have_count(0)
+    check_accessibility(page, "strong")
+    press(page, "Convert to eventual")
+    confirm(page, "Convert to eventual")
+    expect(page.get_by_role("heading", name="Eventual consistency")).to_be_visible()
+    expect(row(page, "A → B")).to_contain_text("connected")
+    page.goto("about:blank")
+    cluster.ask(1, "DELETE", "/admin/databases", {"DatabaseNames": ["Ledger"], "HardDelete": True})

@@ -41,6 +41,7 @@ export interface Database {
   LoadError?: string;
   Disabled?: boolean;
   IsEncrypted?: boolean;
+  Consistency?: string;
   LockMode?: string;
   BackupInfo?: { LastBackup: string } | null;
   DocumentsCount?: number;

@@ -11,6 +11,7 @@ import { databasePath, POLL_MS, pathOf, post, useAnswer } from "../../server";
 import { may } from "../../session";
 import { refusalToDelete } from "../start/state";
 import type { Task } from "../tasks/kinds";
+import { Consistency } from "./Consistency";
 import { Decisions } from "./Decisions";
 import { GroupGraph } from "./GroupGraph";
 import { type GroupInfo, type GroupNode, nodesOf } from "./groups";
@@ -146,46 +147,50 @@ function Options({ group }: { group: GroupInfo }) {
           call={reorderCall(group, { Fixed: !isFixed })}
         />
       </div>
-      <div class="bar">
-        <span class="grow">
+      {group.Consistency !== "Strong" && (
+        <div class="bar">
+          <span class="grow">
+            {isPaused ? (
+              <>
+                <Badge text="paused" isBad /> Replication is paused for{" "}
+                {topology.PausedReplication.includes("*")
+                  ? "all nodes"
+                  : `node ${topology.PausedReplication.join(", ")}`}
+                .
+              </>
+            ) : (
+              "Replication is on."
+            )}
+          </span>
           {isPaused ? (
-            <>
-              <Badge text="paused" isBad /> Replication is paused for{" "}
-              {topology.PausedReplication.includes("*") ? "all nodes" : `node ${topology.PausedReplication.join(", ")}`}
-              .
-            </>
+            <Action
+              key="resume"
+              label="Resume replication"
+              done="Replication is on again."
+              needs="operator"
+              call={post(databasePath(name, "admin/replication/pause", { value: false }))}
+            />
           ) : (
-            "Replication is on."
+            <Action
+              key="pause"
+              label="Pause replication"
+              done="Replication is paused."
+              needs="operator"
+              title={`Pause the replication of ${name}?`}
+              fields={[
+                {
+                  name: "node",
+                  label: "To and from",
+                  options: [["", "All nodes"], ...Object.keys(topology.Status).toSorted()],
+                },
+              ]}
+              call={({ node }) => post(databasePath(name, "admin/replication/pause", { node: node || undefined }))}
+            >
+              <p>Nodes still take writes, which may then be in conflict.</p>
+            </Action>
           )}
-        </span>
-        {isPaused ? (
-          <Action
-            key="resume"
-            label="Resume replication"
-            done="Replication is on again."
-            needs="operator"
-            call={post(databasePath(name, "admin/replication/pause", { value: false }))}
-          />
-        ) : (
-          <Action
-            key="pause"
-            label="Pause replication"
-            done="Replication is paused."
-            needs="operator"
-            title={`Pause the replication of ${name}?`}
-            fields={[
-              {
-                name: "node",
-                label: "To and from",
-                options: [["", "All nodes"], ...Object.keys(topology.Status).toSorted()],
-              },
-            ]}
-            call={({ node }) => post(databasePath(name, "admin/replication/pause", { node: node || undefined }))}
-          >
-            <p>Nodes still take writes, which may then be in conflict.</p>
-          </Action>
-        )}
-      </div>
+        </div>
+      )}
     </section>
   );
 }
@@ -326,11 +331,12 @@ export function Group({ database }: { database: string }) {
     .filter((tag) => group && !(tag in group.NodesTopology.Status))
     .toSorted();
   const isDown = (tag: string) => cluster?.Status[tag]?.Connected === false;
+  const isStrong = group?.Consistency === "Strong";
   if (group?.IsSharded) return <Shards database={database} />;
   return (
     <>
       <Heading title="Group" note="The nodes that hold this database. Clients prefer the first member.">
-        {group && !database.includes("$") && <Divide database={database} label="Shard the database" />}
+        {group && !isStrong && !database.includes("$") && <Divide database={database} label="Shard the database" />}
         {free.length > 0 && (
           <Action
             label="Add node"
@@ -360,11 +366,12 @@ export function Group({ database }: { database: string }) {
       )}
       {cluster && !cluster.Leader && cluster.CurrentState !== "Passive" && (
         <p class="error">
-          The <a href={link("cluster", {})}>cluster</a> has no leader, so the roles below cannot change. The nodes that
-          run still read and write.
+          The <a href={link("cluster", {})}>cluster</a> has no leader, so the roles below cannot change.
+          {!isStrong && " The nodes that run still read and write."}
         </p>
       )}
       <Loaded answer={answer}>{(loaded) => <Topology group={loaded} instances={instances} isDown={isDown} />}</Loaded>
+      {group && may("operator") && !database.includes("$") && <Consistency database={database} />}
       {may("operator") && <Decisions database={database} />}
     </>
   );

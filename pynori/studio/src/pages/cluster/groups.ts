@@ -16,6 +16,7 @@ export type GroupNode = Placed & { role: "Member" | "Promotable" | "Rehab" };
 export interface GroupInfo {
   Name: string;
   IsEncrypted: boolean;
+  Consistency?: string;
   IsSharded?: boolean;
   NodesTopology: Record<"Members" | "Promotables" | "Rehabs", Placed[]> & {
     Status: Record<string, { LastStatus: string; Detail?: string; LastError?: string }>;

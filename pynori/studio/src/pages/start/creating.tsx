@@ -46,16 +46,18 @@ function unused(name: string, taken: string[]): string {
 }
 
 /** Builds the request that creates a database. Ticked checkboxes named "node TAG" choose its nodes. */
-function creation({ name, copies = "1", shards = "", ...rest }: Values): Call {
+function creation({ name, copies = "1", shards = "", consistency, ...rest }: Values): Call {
   const Members = Object.keys(rest)
     .filter((field) => field.startsWith("node ") && rest[field])
     .map((field) => field.slice(5));
   const Topology = Members.length ? { Members } : undefined;
   const Shards = Object.fromEntries(Array.from({ length: Number(shards) }, (_, number) => [number, Topology ?? {}]));
+  const hasReplicas = (Members.length || Number(copies)) > 1;
+  const Settings = hasReplicas && !shards ? { "Replication.Consistency": consistency } : undefined;
   return {
     method: "PUT",
     path: pathOf("admin/databases", { name: name.trim(), replicationFactor: Members.length || copies }),
-    body: { DatabaseName: name.trim(), Topology, Sharding: shards ? { Shards } : undefined },
+    body: { DatabaseName: name.trim(), Topology, Settings, Sharding: shards ? { Shards } : undefined },
   };
 }
 
@@ -79,6 +81,15 @@ export function CreateDatabase() {
             value: `${Math.min(3, nodes.length)}`,
             options: nodes.map((_, index) => `${index + 1}`),
             hint: "So many nodes keep the database. The cluster chooses them, unless you do below.",
+          },
+          {
+            name: "consistency",
+            label: "Consistency",
+            value: "Strong",
+            options: ["Strong", "Eventual"],
+            hint:
+              "Strong replicas act as one server, and survive the loss of a node if the cluster has three. " +
+              "Eventual ones always take writes, which may conflict. A sharded database is always eventual.",
           },
           {
             name: "shards",

@@ -34,6 +34,7 @@ export function Holders({ database, page }: { database: Database; page: string }
   const isSilent = (tag: string) => Status[tag]?.LastStatus === "NotResponding";
   return (
     <>
+      {database.Consistency === "Strong" && <span class="badge plain">strong</span>}
       {Members.map(({ NodeTag, NodeUrl }) =>
         isSilent(NodeTag) ? (
           <span class="badge warning">{NodeTag} does not respond</span>

@@ -1,0 +1,94 @@
+// Shows whether a database is strong, with its leader and the lag of its members, and lets operators convert it.
+
+import { counted } from "../../format";
+import { Action } from "../../parts/Action";
+import { Badge } from "../../parts/display";
+import { List } from "../../parts/List";
+import { useSteady } from "../../parts/steady";
+import { POLL_MS, pathOf, useAnswer } from "../../server";
+
+type Mode = "Strong" | "Eventual";
+
+interface Status {
+  Consistency: Mode;
+  Wanted: Mode;
+  IsConverting: boolean;
+  WaitsFor: string | null;
+  Leader: string | null;
+  Witness: string | null;
+  HasMajority: boolean | null;
+  Members: { NodeTag: string; State: string; Lag: number | null }[];
+}
+
+const PATH = "admin/databases/consistency";
+const MEANINGS: Record<Mode, string> = {
+  Strong: "The copies act as one server while a majority is up, and refuse requests otherwise.",
+  Eventual: "Every copy takes writes, even when it is cut off. Reads may be stale, and writes may conflict.",
+};
+
+function Convert({ database, status }: { database: string; status: Status }) {
+  const mode = status.Wanted === "Strong" ? "Eventual" : "Strong";
+  const cancels = mode === status.Consistency;
+  return (
+    <Action
+      label={cancels ? "Cancel the conversion" : `Convert to ${mode.toLowerCase()}`}
+      needs="operator"
+      title={`Give ${database} ${mode.toLowerCase()} consistency`}
+      done={cancels ? "The conversion is cancelled." : "The conversion has begun."}
+      call={{ method: "POST", path: pathOf(PATH, { name: database, mode }) }}
+    >
+      <p>{MEANINGS[mode]}</p>
+      {!cancels && <p class="quiet">The database stays in use, but its writes wait during the last step.</p>}
+    </Action>
+  );
+}
+
+function Voters({ status }: { status: Status }) {
+  return (
+    <List
+      label="Members of the strong database"
+      rows={status.Members}
+      keyOf={(member) => member.NodeTag}
+      columns={[
+        { title: "Member", cell: ({ NodeTag }) => (NodeTag === status.Leader ? `${NodeTag} (leader)` : NodeTag) },
+        {
+          title: "State",
+          cell: ({ State }) => (
+            <Badge text={State === "NeedsCopy" ? "needs a copy" : State.toLowerCase()} isBad={State !== "Ready"} />
+          ),
+        },
+        {
+          title: "Lag",
+          kind: "number",
+          cell: ({ Lag }) => (Lag === null ? "not known" : Lag ? counted(Lag, "commit") : "none"),
+        },
+      ]}
+    />
+  );
+}
+
+export function Consistency({ database }: { database: string }) {
+  const status = useSteady(useAnswer<Status>({ path: pathOf(PATH, { name: database }) }, POLL_MS).value);
+  if (!status) return null;
+  return (
+    <section class="stack" aria-labelledby="consistency">
+      <h2 id="consistency">{status.Consistency} consistency</h2>
+      <p>
+        {MEANINGS[status.Consistency]}
+        {status.Witness && ` Node ${status.Witness} is the witness: it votes, but has no documents.`}
+        {status.Witness && status.Witness === status.Leader && " It leads at present."}
+      </p>
+      {status.HasMajority === false && <p class="error">The database has no majority, and refuses requests.</p>}
+      {status.IsConverting && (
+        <p class="note">
+          It is being converted to {status.Wanted.toLowerCase()} consistency
+          {status.WaitsFor ? `, and waits: ${status.WaitsFor}` : "."}
+        </p>
+      )}
+      {status.Consistency === "Strong" && <Voters status={status} />}
+      <div>
+        <Convert database={database} status={status} />
+      </div>
+    </section>
+  );
+}
