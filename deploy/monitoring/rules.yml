@@ -14,7 +14,7 @@ groups:
       - alert: PynoriCriticalAlert
         expr: |
           pynori_alerts{severity="critical"} > 0
-          or pynori_alerts{kind=~"majority|shards-quorum|shards-damaged|damaged-pages|database"} > 0
+          or pynori_alerts{kind=~"majority|strong-majority|shards-quorum|shards-damaged|damaged-pages|database"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -23,7 +23,7 @@ groups:
 
       - alert: PynoriAlert
         expr: |
-          pynori_alerts{severity="error", kind!~"node|majority|shards-quorum|shards-damaged|damaged-pages|database"} > 0
+          pynori_alerts{severity="error", kind!~"node|majority|strong-majority|shards-quorum|shards-damaged|damaged-pages|database"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:

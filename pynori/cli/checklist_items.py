@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from pynori.cli.columns import size
-from pynori.cli.nodes import names_of
+from pynori.cli.nodes import name_of, names_of
 from pynori.runtime.sharding.shard_names import describe_group
 from pynori.runtime.time.clock import SystemClock
 
@@ -230,9 +230,28 @@ def _replication_factor(evidence: Evidence) -> Result:
         factors["the key-value service"] = min(shards["ReplicationFactor"], shards["NodeCount"])
     if not factors:
         return UNKNOWN, "the cluster has no data yet"
+    modes = "".join(f"; {sentence}" for sentence in _describe_modes(evidence))
     if low := [f"{name} has {factor}" for name, factor in factors.items() if factor < COPIES_MIN]:
-        return MISSING, _some(low)
-    return DONE, f"at least {COPIES_MIN} copies of {_some(list(factors))}"
+        return MISSING, _some(low) + modes
+    return DONE, f"at least {COPIES_MIN} copies of {_some(list(factors))}{modes}"
+
+
+def _describe_modes(evidence: Evidence) -> Iterator[str]:
+    """Name the strong databases with their leaders and lags, and the databases that are being converted."""
+    databases = evidence.facts["Databases"]
+    if names := [database["Name"] for database in databases if database.get("Voters")]:
+        yield f"strong: {_some([_describe_members(evidence, name) for name in names])}"
+    if names := [database["Name"] for database in databases if database.get("IsConverting")]:
+        yield f"being converted: {_some(names)}"
+
+
+def _describe_members(evidence: Evidence, name: str) -> str:
+    members = {node["Tag"]: node["Strong"][name] for node in evidence.nodes if name in node.get("Strong", ())}
+    if not members:
+        return f"{name} (not loaded)"
+    leaders = names_of(sorted({member["leader"] for member in members.values() if member["leader"]}))
+    lags = ", ".join(f"{name_of(tag)} {member['lag_commits']}" for tag, member in members.items())
+    return f"{name} (leader {leaders or 'none'}, lag in commits: {lags})"
 
 
 def _zones(evidence: Evidence) -> Result:
@@ -245,6 +264,11 @@ def _zones(evidence: Evidence) -> Result:
     zone, count = Counter(zones.get(tag) for tag in voters).most_common(1)[0]
     if 2 * count >= len(voters):
         return MISSING, f"{text}; without zone {zone} there is no majority"
+    for database in evidence.facts["Databases"]:
+        if database_voters := database.get("Voters"):
+            zone, count = Counter(map(zones.get, database_voters)).most_common(1)[0]
+            if 2 * count >= len(database_voters):
+                return MISSING, f"{text}; without zone {zone} the strong database {database['Name']} has no majority"
     confined = [
         describe_group(database["Name"])
         for database in evidence.facts["Databases"]

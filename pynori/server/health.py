@@ -16,6 +16,7 @@ from pynori.runtime.reporting.problems import ALL_DATABASES, Problem, Severity
 from pynori.runtime.time.clock import wire_time
 from pynori.server.server import Server
 from pynori.server.services.disk_watch import DiskSpace
+from pynori.server.strong.status import describe_local_members
 
 
 def live(server: Server) -> tuple[int, bytes]:
@@ -47,6 +48,7 @@ def full(server: Server, *, has_causes: bool = True) -> dict[str, Any]:
         problems.append(Problem("server", text, severity=Severity.CRITICAL, since=server.clock.now()))
     space = None if server.disk_watch is None else server.disk_watch.measure()
     certificate = server.certificate_health
+    strong_members = describe_local_members(server.databases) if has_causes else {}
     return {
         "status": _status(server, problems),
         **_node(server),
@@ -54,6 +56,7 @@ def full(server: Server, *, has_causes: bool = True) -> dict[str, Any]:
         "databases": len(server.databases.names()),
         "disk": _disk(space),
         **({} if certificate is None else {"certificate": certificate.shape()}),
+        **({"strong_databases": strong_members} if strong_members else {}),
         **_problem_lists(problems),
     }
 

@@ -35,10 +35,12 @@ RANKS = {Severity.CRITICAL: 0, Severity.ERROR: 1, Severity.HINT: 2}
 _CLUSTER_WIDE_KINDS = frozenset(
     ("backup", "conflicts", "huge-documents", "index", "index-setting", "majority", "merge-script", "node", "node-id",
      "record", "rehab", "replication-paused", "shards-leaving", "shards-replicas", "shards-upgrade", "shards-zones",
-     "snapshots")
+     "snapshots", "conversion")
 )  # fmt: skip
 # Every node of a cluster has these for a moment after its start.
-_START_UP_KINDS = frozenset(("majority", "seeds", "shards-quorum", "shards-upgrade", "shards-replicas"))
+_START_UP_KINDS = frozenset(
+    ("majority", "seeds", "shards-quorum", "shards-upgrade", "shards-replicas", "strong-majority")
+)
 
 # What to do about a problem whose source gives no advice of its own, by its kind.
 _DEFAULT_ADVICE = "The work is retried by itself. If the alert stays, fix the cause that it names."

@@ -8,12 +8,13 @@ from datetime import datetime
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.model import keyvalue, topology
+from pynori.cluster.model import keyvalue, strong, topology
 from pynori.cluster.model.sharding import plain_name
 from pynori.config import OPTIONS
 from pynori.errors import Unavailable
 from pynori.server.monitor.service import Monitor
 from pynori.server.services.backups.scheduler import Backups
+from pynori.server.strong.status import describe_local_members
 
 Facts = dict[str, Any]
 
@@ -34,6 +35,7 @@ def of_node(monitor: Monitor) -> Facts:
         "ElectionTimeoutMs": settings.election_timeout_ms, "RoundTripMs": max(trips_ms, default=None),
         "LogFormat": settings.log_format, "HasLogFiles": settings.log_directory is not None, "Zone": settings.zone,
         "SnapshotsFail": monitor.kv is not None and bool(monitor.kv.schedules.problems()),
+        "Strong": describe_local_members(monitor.databases),
     }  # fmt: skip
 
 
@@ -69,12 +71,15 @@ def of_cluster(monitor: Monitor, backups: Backups) -> Facts:
     failing = {problem.database for problem in backups.problems()}
     databases = []
     for key, group in state.records.topologies().items():
-        name = state.records.shared(key)["DatabaseName"]
+        record = state.records.shared(key)
+        name = record["DatabaseName"]
         nodes = group.instances
         databases.append(
             {
                 "Name": name,
                 "Nodes": nodes,
+                "Voters": strong.voter_tags(group, state.topology) if strong.is_strong(record) else None,
+                "IsConverting": strong.is_converting(record),
                 "Backup": _backup_state(plain_name(name) in scheduled, plain_name(name) in failing),
             }
         )

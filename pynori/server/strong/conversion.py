@@ -1,7 +1,7 @@
 """Drives the conversion of one database, until its record has the mode that its setting asks for.
 
 It keeps nothing that another node would need. A conversion to strong consistency that is interrupted lifts its fence,
-and starts again. One to eventual consistency repeats its steps. `DESIGN.md` has the reasons for each.
+and starts again. One to eventual consistency repeats its steps. `server/DESIGN.md` has the reasons for each.
 """
 
 from __future__ import annotations

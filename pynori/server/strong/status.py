@@ -18,6 +18,7 @@ from pynori.runtime.reporting.problems import Problem
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.parts.strong.mode import obstacle_of
 from pynori.server.sharding.calls import ShardCalls
 from pynori.server.strong.steps import find_instance
 from pynori.sharding.shards import Instance, Network, together
@@ -53,6 +54,22 @@ def _report_of(opened: OpenDatabase) -> _Report:
         return _Report("NeedsCopy", strong.STRONG, instance.leader_tag, None, last_number)
     position = follower.position
     return _Report(state, strong.STRONG, instance.leader_tag, position, max(position, last_number))
+
+
+def describe_local_members(databases: Databases) -> dict[str, dict[str, Any]]:
+    """Return the leader, and this node's position and lag, of each open strong database. No other node is asked."""
+    members = {}
+    for opened in databases.open_databases():
+        if opened.strong is not None:
+            with suppress(PynoriError):  # A database reports its own failure.
+                report = _report_of(opened)
+                lag = report.last_number - (report.position or 0)
+                members[opened.name] = {
+                    "leader": report.leader or None,
+                    "position": report.position,
+                    "lag_commits": lag,
+                }
+    return members
 
 
 class ConsistencyStatus(Service):
@@ -96,7 +113,7 @@ class ConsistencyStatus(Service):
             "Wanted": strong.STRONG if strong.is_wanted(record) else strong.EVENTUAL,
             "IsConverting": strong.is_converting(record) or any(member["State"] == "Converting" for member in members),
             "Stage": conversion.stage,
-            "WaitsFor": conversion.waits_for or None,
+            "WaitsFor": obstacle_of(record, self._state) or None,
             "Leader": max(leaders, key=leaders.count, default=None) if is_strong and has_majority else None,
             "Witness": (is_strong and strong.witness_of(group, self._state.topology)) or None,
             "HasMajority": has_majority if is_strong else None,
