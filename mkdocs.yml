@@ -69,6 +69,7 @@ nav:
       - operating.md
       - cores.md
       - cluster.md
+      - strong-conversion.md
       - strong.md
       - sharding.md
       - sharding-features.md

@@ -28,15 +28,15 @@ with nodes("zone-a", "zone-b", "zone-c") as cluster:
     for node in cluster:
         node.wait()
     first = cluster[0]
-    run("database", "create", "Shop", "--replication-factor", 3, "--url", first.url)
+    run("database", "create", "Shop", "--replication-factor", 3, "--consistency", "strong", "--url", first.url)
     with pynori.open(f"{first.url}/Shop") as db, pynori.kv.connect(list(grpc.values()), timeout=60) as keys:
         orders = db.collection("Orders")
         orders.put({"total": 10}, id="orders/1")
         keys.put("balance", "10")
-        wait_until("all zones have the order", lambda: all(has(each, "orders/1") for each in cluster))
 
         print("The first zone is lost.")
         first.kill()
+        wait_until("the other zones have the order", lambda: all(has(node, "orders/1") for node in cluster[1:]))
         orders.put({"total": 20}, id="orders/2")
         wait_until("the key is still there", lambda: (found := keys.get("balance")) and found.value == b"10")
         keys.put("balance", "30")

@@ -2,14 +2,17 @@
 
 import re
 import shlex
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import pynori
+from pynori.drill.launcher import LaunchedServer
 from tests.api.test_verbs import run as run_verb
 from tests.embed.compile import ROOT
+from tests.servers import ANY_PORT_URL
 
 
 @pytest.mark.filterwarnings("ignore:the restore left out")
@@ -36,15 +39,31 @@ def test_the_page_of_expressions() -> None:
     names["db"].close()
 
 
-def test_the_tutorial(url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
-    names: dict[str, Any] = {"__name__": "__main__"}
-    text = (ROOT / "docs/tutorial.md").read_text().replace("http://127.0.0.1:8080/Chores", url)
+def run_examples(text: str, names: dict[str, Any]) -> None:
+    """Run the code and the commands of a page, except those that start servers."""
     for kind, block in re.findall(r"```(\w*)\n(.*?)```", text, re.DOTALL):
         if kind == "python":
             exec(block, names)
-        else:
-            run_verb(*shlex.split(block)[1:])
+        elif not block.startswith("pynori serve"):
+            for line in block.splitlines():
+                run_verb(*shlex.split(line)[1:])
+
+
+def test_the_tutorial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    names: dict[str, Any] = {"__name__": "__main__"}
+    text = (ROOT / "docs/tutorial.md").read_text()
+    with ExitStack() as stack:
+        servers = []
+        for port in (8080, 8081, 8082):
+            server = LaunchedServer("--url", ANY_PORT_URL, "--data-dir", tmp_path / str(port), cwd=ROOT)
+            servers.append(stack.enter_context(server))
+            text = text.replace(f"http://127.0.0.1:{port}", server.url)
+        monkeypatch.setenv("PYNORI_URL", servers[0].url)
+        before, after = text.split("Now kill the first server.")
+        run_examples(before, names)
+        servers[0].kill()
+        run_examples(after, names)
     with pynori.open("mem://") as db:
         names["test_a_new_task_is_open"](db)
 
