@@ -1,6 +1,7 @@
 """Strong databases while nodes are replaced, stopped or short of space. The servers run in this process."""
 
 import asyncio
+import shutil
 
 import pytest
 
@@ -114,6 +115,30 @@ def test_a_rehab_behind_the_trim_takes_a_copy_and_the_leads_spread_again(tmp_pat
         await until(are_spread)
 
     run(tmp_path, steps, rotate_after_seconds=1, rehab_after_seconds=2)
+
+
+def test_the_last_holder_of_a_write_is_not_removed_in_favour_of_an_emptied_member(tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "REPAIR_HAND_OVER_MS", 200)
+
+    async def steps(cluster):
+        (a,) = await cluster.of(1)
+        b = await cluster.add()
+        await a.server.nodes.add(b.server.url, "B", is_watcher=True)  # The cluster keeps its majority without it.
+        await create(a, "AB", Settings=STRONG)
+        await write(b, "only")
+        await wait_for_trim(b)
+        await b.stop()
+        await a.stop()
+        shutil.rmtree(a.directory / "Databases/db")
+        await a.start()
+        await opened_on(a)
+        order = {"DatabaseNames": ["db"], "HardDelete": True, "FromNodes": ["B"]}
+        assert "that the running nodes lack" in (await ask(a, "DELETE", "/admin/databases", order, 500))["Message"]
+        assert (await ask(a, "DELETE", "/admin/databases", order | {"Force": True}))["Losses"]
+        await b.start()
+        await until(lambda: list(b.directory.glob("Databases/db.*.old")))
+
+    run(tmp_path, steps)
 
 
 def test_the_copy_of_an_encrypted_database_leaves_no_plain_text(tmp_path, certificates):

@@ -14,7 +14,8 @@ An instance that cannot be read or reached has no hand-over. It is removed if a 
 that it has unsent writes. Its node keeps the files if they hold more than the keeper had.
 
 An instance of a strong database has no writes of its own. But a commit that the log has trimmed is only in the files of
-the instances, so a majority of those that stay must have caught up before one is retired.
+the instances, so a majority of those that stay must have caught up before one is retired. One that cannot be compared
+is removed when another has *confirmed* with the log that it is current.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ class CopyReport(msgspec.Struct, frozen=True):
     is_damaged: bool = False
     last_vectors: dict[str, str] = {}  # of the leader: what each instance had at its last report, by tag
     is_recovering: bool = False  # it has joined late or may be an old copy, and has not been fed since
+    is_confirmed: bool = False  # it is strong, and has just passed a read barrier
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,7 +235,7 @@ def _without_keeper(survey: Survey, tag: str, terms: Terms) -> Wait | Delete:
     raise refusal
 
 
-def _without_hand_over(survey: Survey, tag: str, terms: Terms) -> Delete:
+def _without_hand_over(survey: Survey, tag: str, terms: Terms) -> Wait | Delete:
     """Decide the removal of an instance without comparing it, mostly because it cannot be read or reached."""
     name, topology = survey.title, survey.topology
     holders = _staying(topology.complete_copies, tag, terms)
@@ -243,10 +245,8 @@ def _without_hand_over(survey: Survey, tag: str, terms: Terms) -> Delete:
     if not holders or (deletes_blindly and not complete and tag not in topology.promotables):
         raise _last_copy(survey, tag, terms)
     keeper = (complete or sound or holders)[0]
-    if survey.is_strong and complete:
-        return Delete(keeper, None if deletes_blindly else survey.vector(keeper))
-    if survey.is_strong and not terms.force and tag not in topology.promotables:
-        raise _last_copy(survey, tag, terms)
+    if survey.is_strong:
+        return _without_strong_hand_over(survey, tag, terms, keeper, complete)
     loss = f"any writes to {name} that node {tag} has not sent"
     if deletes_blindly:
         return Delete(keeper, None, loss)
@@ -264,6 +264,22 @@ def _without_hand_over(survey: Survey, tag: str, terms: Terms) -> Delete:
             "Bring it back first. To give them up, add --force."
         )
     return Delete(keeper, survey.vector(keeper) or "", f"{loss}, which stay in its files")
+
+
+def _without_strong_hand_over(
+    survey: Survey, tag: str, terms: Terms, keeper: str, complete: list[str]
+) -> Wait | Delete:
+    """Decide the removal of a strong instance that is not compared. Unless another one is current, its files stay."""
+    if confirmed := [holder for holder in complete if survey.reports[holder].is_confirmed]:
+        return Delete(confirmed[0], None if terms.force and not terms.keeps_files else survey.vector(confirmed[0]))
+    if terms.force or tag in survey.topology.promotables or (survey.is_disabled and terms.is_lost and complete):
+        return Delete(keeper, "", f"any writes to {survey.title} that only node {tag} has, which stay in its files")
+    if not complete:
+        raise _last_copy(survey, tag, terms)
+    risk = f"node {tag} may have writes to the strong database {survey.title} that the running nodes lack"
+    if survey.is_disabled:
+        raise OperationFailed(f"{risk}. Enable the database first. To give them up, add --force.")
+    return Wait(f"{risk}, because they have no majority. Start the other nodes, or run `pynori database recover`.")
 
 
 def _has_unsent_writes(survey: Survey, tag: str, holders: list[str]) -> bool:

@@ -23,10 +23,12 @@ from pynori.errors import PynoriError
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import only_nodes
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
 from pynori.server.parts.strong.standing import comparable_vector
 
 OPERATION = "copy"
+_CONFIRMATION_WAIT_S = 0.5  # well within NODE_QUESTION_MS. A removal that needs the confirmation asks again.
 
 
 class CopyReports:
@@ -115,6 +117,7 @@ class CopyReports:
         """Return the report on this node's instance. The files of a disabled database are opened briefly for it."""
         records = self._state.records
         databases = self._databases
+        confirmed = await self._confirm_strong(key)
         last_vectors = self._last_vectors(key, group)
         if not records.has(key) or records.group_id(key) != group or not records.is_here(key):
             return CopyReport(is_opening=True, last_vectors=last_vectors)  # this node is behind the asker
@@ -140,4 +143,17 @@ class CopyReports:
         else:
             is_opening = failure is None
         is_damaged = self._is_damaged(key) or (opened is not None and bool(opened.files_lost or opened.disk_failure))
-        return CopyReport(stamp, vector, is_opening, is_sealed, is_damaged, last_vectors, is_recovering)
+        is_confirmed = opened is not None and opened is confirmed
+        return CopyReport(stamp, vector, is_opening, is_sealed, is_damaged, last_vectors, is_recovering, is_confirmed)
+
+    async def _confirm_strong(self, key: str) -> OpenDatabase | None:
+        """Return this node's instance if it is strong and passes a read barrier soon."""
+        opened, _ = self._databases.look_up(key)
+        if opened is None or opened.strong is None or opened.is_retired:
+            return None
+        try:
+            async with asyncio.timeout(_CONFIRMATION_WAIT_S):
+                await opened.strong.member.read_barrier()
+        except (PynoriError, TimeoutError):
+            return None
+        return opened

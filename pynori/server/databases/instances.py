@@ -221,7 +221,7 @@ class Instances:
         """
         covered = self._state.files.covered(name)
         if covered is not None and self._files.copies.is_strong(name):
-            await self._remove_strong(name, database)
+            await self._remove_strong(name, database, is_covered=bool(covered))
         elif covered is None or not await self._files.has_more(name, covered):
             self._with_unsent_writes.discard(name)
             await self._files.remove(name, database)
@@ -236,11 +236,13 @@ class Instances:
             with contextlib.suppress(OSError):  # the problem then lasts until the process ends
                 await self._files.note_unsent_writes(name)
 
-    async def _remove_strong(self, name: str, database: Database | None) -> None:
-        """Remove the files of a strong instance if they are known to hold only agreed commits."""
+    async def _remove_strong(self, name: str, database: Database | None, is_covered: bool) -> None:
+        """Remove the files of a strong instance if the others are known to have all its commits."""
         vector, is_of_other_epoch = await self._files.read_standing(name)
         if vector is None or is_of_other_epoch:
             await self._put_aside(name, "is of another epoch" if is_of_other_epoch else "cannot be read")
+        elif vector and not is_covered:
+            await self._put_aside(name, "may have commits that the others lack")
         else:
             await self._files.remove(name, database)
 
