@@ -119,8 +119,10 @@ class Driver:
         self._tick_s = election_ms / limits.RAFT_ELECTION_TICKS / 1_000
         self.leaders = Leaders(max(limits.LEADERLESS_WAIT_MS, 4 * election_ms) / 1_000)
         self.applied_index = loaded.applied
+        self.promise_count = loaded.promise_count
         self.rounds_begun = self.rounds_written = 0  # they differ while the disk has a write
         self.on_publish: Callable[[Changed], None] = lambda changed: None
+        self.on_promise: Callable[[], None] = lambda: None  # one is durable, and no other node has heard of it yet
         self.on_leader: Callable[[], None] = lambda: None
         self.on_guard_change: Callable[[], None] = lambda: None  # the guard has begun or ended
         self.node_id = node_id
@@ -519,6 +521,8 @@ class Driver:
         entries, hard_state = stored_by(appends)
         first_index, last_index = self._log.first_index(), self._log.last_index()
         work = Round(entries=entries, last_index=last_index, hard_state=hard_state, first_index=first_index)
+        if entries or hard_state is not None:
+            work.promise_count = self.promise_count + 1
         due += self._agreed_alone(work.entries, due[-1].index if due else self.applied_index)
         try:
             applied = await self._apply(due) if due else None
@@ -529,6 +533,9 @@ class Driver:
         except Exception as error:
             self.fail(error)
             return
+        if work.promise_count:
+            self.promise_count = work.promise_count
+            self.on_promise()
         self._log.append(work.entries)
         if work.before is not None:
             self._log.compact(work.before)

@@ -52,6 +52,7 @@ _APPLIED_KEY = b"applied"
 _APPLIED_TERM_KEY = b"applied_term"
 _MEMBERSHIP_KEY = b"membership"
 _HARD_STATE_KEY = b"hard_state"
+_PROMISES_KEY = b"promises"
 _BEFORE_KEY = b"before_log"  # index and term of the entry before the first one that is kept
 _NODE_KEY = b"node"
 _RECENT_KEY = b"recent"  # the marks (see `entries.py`) that came with the last snapshot
@@ -76,6 +77,7 @@ class Loaded:
     applied_term: int = 0
     membership: Membership = field(default_factory=Membership)
     hard_state: HardState = field(default_factory=HardState)
+    promise_count: int = 0  # of the rounds that have stored entries, a term or a vote
     before: tuple[int, int] = (0, 0)  # index and term of the entry before the first of `entries`
     entries: list[Entry] = field(default_factory=list)
     recent: list[Mark] = field(default_factory=list)  # see `entries.py`
@@ -90,6 +92,7 @@ class Round:
     entries: Sequence[Entry] = ()
     last_index: int = 0  # of the log before this round; old entries after the new ones are deleted
     hard_state: HardState | None = None
+    promise_count: int = 0  # 0: it stays
     applied: int = 0  # 0: nothing was applied
     applied_term: int = 0
     changes: Changes = field(default_factory=dict)
@@ -159,6 +162,7 @@ class Store:
             if membership is not None:
                 loaded.membership = wire.decode_membership(bytes(membership))
             loaded.hard_state = _hard_state(txn)
+            loaded.promise_count = _number(state.get(_PROMISES_KEY))
             before = state.get(_BEFORE_KEY)
             if before is not None:
                 loaded.before = msgspec.json.decode(bytes(before), type=tuple[int, int])
@@ -197,6 +201,8 @@ class Store:
                     log.put(entry.index, wire.encode_entry(entry))
             if work.hard_state is not None:
                 state.put(_HARD_STATE_KEY, _hard_state_bytes(work.hard_state))
+            if work.promise_count:
+                state.put(_PROMISES_KEY, _number_bytes(work.promise_count))
             if work.applied:
                 state.put(_APPLIED_KEY, _number_bytes(work.applied))
                 state.put(_APPLIED_TERM_KEY, _number_bytes(work.applied_term))

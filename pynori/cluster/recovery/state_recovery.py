@@ -20,7 +20,7 @@ from pynori import limits
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.consensus.vote_guard import Cause, Stage
 from pynori.cluster.model import topology
-from pynori.cluster.recovery.file_age import FileAge, assess_files, gather_evidence
+from pynori.cluster.recovery.file_age import Evidence, FileAge, assess_files, gather_evidence
 from pynori.cluster.recovery.folder_marks import Origin, write_mark
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.recovery.local_node import LocalNode
@@ -40,6 +40,14 @@ class _PeerHello(msgspec.Struct):
     rebooted: bool = False  # its `has_just_rebooted`
 
 
+class _HighWaters:
+    """The high-water marks of the state. A vote or an acknowledged entry does not move the applied index."""
+
+    def __init__(self, folder: Path, node_id: int) -> None:
+        self.applied_index = HighWater(folder, str(node_id))
+        self.promise_count = HighWater(folder, f"{node_id}/promises")
+
+
 class StateRecovery:
     """The recovery of the cluster's state on one node. Call `start` before the node speaks to any other."""
 
@@ -49,7 +57,7 @@ class StateRecovery:
         self._folder = folder
         self._tasks = tasks
         self._folder_lock = asyncio.Lock()  # held while the mark or the notes are written
-        self._high_water: HighWater | None = None  # of the applied index; None in memory
+        self._high_waters: _HighWaters | None = None  # None in memory
         self._age = FileAge.CURRENT  # the verdict at the start
         self.origin = Origin.SAME  # what the folder's mark said at the start
         self.power_cut = PowerCut(trusts_power_cuts)
@@ -65,15 +73,20 @@ class StateRecovery:
         driver = self._node.driver
         owner = str(driver.node_id)
         evidence = await asyncio.to_thread(gather_evidence, self._folder, owner)
-        self._high_water = HighWater(self._folder, owner)
-        self._age = assess_files(evidence, driver.applied_index)
+        self._high_waters = _HighWaters(self._folder, driver.node_id)
+        position = driver.applied_index
+        of_promises = Evidence(evidence.mark, self._high_waters.promise_count.read())
+        if of_promises.proves_rollback(driver.promise_count):
+            evidence = of_promises
+            position = driver.promise_count
+        self._age = assess_files(evidence, position)
         self.origin = evidence.mark.origin
 
         if driver.is_alone or self._age in (FileAge.CURRENT, FileAge.UNWITNESSED):
             await self.mark_folder()
         elif self._age is FileAge.REBOOTED:
             driver.guard.begin_after_reboot(_now() + limits.REBOOT_VOTE_WAIT_MS / 1_000)
-        elif evidence.proves_rollback(driver.applied_index):
+        elif evidence.proves_rollback(position):
             # A reboot would erase the high-water mark, so the folder's mark gets the proof too.
             driver.guard.begin_for_old_files()
             self.record_guard_change()
@@ -105,18 +118,19 @@ class StateRecovery:
         async with self._folder_lock:
             await asyncio.to_thread(write_mark, self._folder, is_old=self._node.driver.guard.is_active)
             # A node that has joined or left a cluster has another raft id, and its log starts again.
-            self._high_water = HighWater(self._folder, str(self._node.driver.node_id))
-            self.note_applied_index()
+            self._high_waters = _HighWaters(self._folder, self._node.driver.node_id)
+            self.note_positions()
 
-    def note_applied_index(self) -> None:
-        """Update the high-water mark. A node that is alone needs none, since it has promised nothing to others.
+    def note_positions(self) -> None:
+        """Update the high-water marks. A node that is alone needs none, since it has promised nothing to others.
 
         While the guard is active, the mark of the last run stays. It may be the only proof of a rollback, if the disk
         has refused the folder's mark.
         """
         driver = self._node.driver
-        if self._high_water is not None and not driver.is_alone and not driver.guard.is_active:
-            self._high_water.note(driver.applied_index)
+        if self._high_waters is not None and not driver.is_alone and not driver.guard.is_active:
+            self._high_waters.applied_index.note(driver.applied_index)
+            self._high_waters.promise_count.note(driver.promise_count)
 
     # ------------------------------------------------------------ the peers
 

@@ -213,7 +213,7 @@ class ClusterState(Replica):
 
     def _published(self, changed: Changed) -> None:
         """React to applied changes, above all those of the topology, and tell the listeners."""
-        self.recovery.note_applied_index()
+        self.recovery.note_positions()
         if topology.KEY in changed:
             self._name_peers()
             self.driver.transport.tell_removed(lambda node_id: topology.is_removed(self.topology, node_id))
@@ -232,6 +232,7 @@ class ClusterState(Replica):
         """Connect the callbacks of a new driver, and start it and the gossip."""
         driver = self.driver
         driver.on_publish = self._published
+        driver.on_promise = self.recovery.note_positions
         driver.on_leader = self._leader_changed
         driver.on_guard_change = self.recovery.record_guard_change
         driver.transport.on_removed = self._handle_removal_notice
