@@ -133,7 +133,8 @@ class Mishaps:
     async def _empty_node(self, node: Node) -> None:
         """Restart a node without its files. At the end of the run, the operator adds it in place of its former self."""
         world = self._world
-        assert node.server is not None
+        while node.server is None:  # Another fault has come first.
+            await asyncio.sleep(LOOK_S)
         world.operator.emptied[node.server.state.driver.node_id] = node
         node.crash(True)
         node.storage.empty()

@@ -1,4 +1,4 @@
-"""Simulates a strong database under faults: `ci/soak strong [MINUTES] [--seed N]`.
+"""Simulates a strong database under faults: `ci/soak strong [MINUTES] [--seed N | --seeds N]`.
 
 The nodes, the faults and the operator are those of world.py. The clients are those of `pynori drill`, and send each
 request to another node. Their history must be strictly serializable, and in the end the members must have equal rows.
@@ -81,7 +81,7 @@ class StrongWorld(World):
         if strong.is_strong(record) == (self._present is not None):
             return
         self.note("", f"the sequence is {strong.sequence_of(record)}")
-        self.clients.work.counts["change of mode"] += 1
+        self.clients.work.counts["conversion"] += bool(self._histories) or not self.plan.is_strong
         self._present = None
         if strong.is_strong(record):
             self._present = StrongClients(str(len(self._histories)), lambda: self.time.now)
@@ -142,9 +142,9 @@ class StrongWorld(World):
             mock.patch("pynori.server.keyvalue.files.LsmDisk", simulated_node._Disks),
             mock.patch("pynori.server.keyvalue.recovery.HighWater", storage._HighWater),
             mock.patch("pynori.server.strong.hosting.HostOptions", lambda **given: HostOptions(**given | options)),
-            mock.patch(
-                "pynori.server.parts.unique_rules.rules_of", lambda indexes: [UNIQUE_RULE]
-            ),  # no index runs here
+            # No index runs here, so the rule cannot come from a definition.
+            mock.patch("pynori.server.parts.unique_rules.rules_of", lambda indexes: [UNIQUE_RULE]),
+            mock.patch.object(strong, "GROUPS_MAX", 16),
             mock.patch.object(limits, "STRONG_TIMEOUT_MS", timeout_ms),
             mock.patch.object(limits, "STRONG_BACKLOG_SIZE_BYTES_MAX", backlog_bytes),
         ):
@@ -193,11 +193,17 @@ class StrongWorld(World):
             self._again(2.0, float("inf"), self.operator.tidy_up)
         if "hang" in self.plan.armed:  # a channel has yet to time out
             self._go_on(self.time.now + 1.5 * limits.CHANNEL_SILENCE_MS / 1_000)
-        self._until("all is well", lambda: not self._not_well(), QUIET_S, self._not_well)
+        self._until("all is well", lambda: not self._not_well(), QUIET_S + self._vote_wait_s(), self._not_well)
         self.result.healed_s = self.time.now - began
         for act in ("note", "patch transfer", "read everything"):
             self._require(act)
         self._until("all is well again", lambda: not self._not_well(), QUIET_S, self._not_well)
+
+    def _vote_wait_s(self) -> float:
+        """Return how long a node that has rebooted may wait in vain for the report of a voter that has lost its disk."""
+        emptied = self.operator.emptied.values()
+        has_rebooted = any(node.storage.boots for node in self.nodes if node not in emptied)
+        return limits.REBOOT_VOTE_WAIT_MS / 1_000 if self.plan.mishap and has_rebooted else 0.0
 
     # ---- the judge
 
@@ -245,7 +251,7 @@ def _rows(opened: OpenDatabase) -> dict[Any, tuple[str, Any]]:
     """Return the change vector and the hash of each row that all instances must have."""
     with closing(opened.database.snapshot()) as snapshot:
         heads = (head for head in snapshot.heads_since(0, 100_000, True) if head.kind != "NOTE")
-        return {item_key(head).folded: (head.change_vector, digest_row(snapshot, head.etag)) for head in heads}
+        return {item_key(head).folded: (head.change_vector, digest_row(snapshot, head.etag)[:2]) for head in heads}
 
 
 run = partial(world.run, kind=StrongWorld)
