@@ -10,8 +10,10 @@ can work on a single server and then fail in a cluster.
 
 from __future__ import annotations
 
+import asyncio
 import inspect
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import contextmanager
 from enum import Enum
 from typing import Any, NamedTuple
 
@@ -43,11 +45,23 @@ class ShardCalls:
 
     def __init__(self, databases: OpenDatabases) -> None:
         self.is_stopping = False  # While set, calls from other nodes are refused, except those with Needs.OPEN.
+        self.unfinished: set[asyncio.Event] = set()  # of the calls that delay a stop
         self._databases = databases
         self._handlers: dict[str, _Registered] = {}
         self._node_handlers: dict[str, Handler] = {}
         for name, method, needs in _CALLS_OF_INSTANCES:
             self.register(name, _of_instance(method), needs)
+
+    @contextmanager
+    def delaying_stop(self) -> Iterator[None]:
+        """Have a server that stops wait for the call which runs in this context."""
+        finished = asyncio.Event()
+        self.unfinished.add(finished)
+        try:
+            yield
+        finally:
+            self.unfinished.remove(finished)
+            finished.set()
 
     def register(self, name: str, handler: Handler, needs: Needs = Needs.SERVING, takes_input: bool = False) -> None:
         """Add a call. With `takes_input`, the handler gets the caller's stream, or None, after the open database."""

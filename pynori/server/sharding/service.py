@@ -228,6 +228,8 @@ class ShardingService(Service):
         with suppress(TimeoutError):
             async with asyncio.timeout(min(grace_s, DRAIN_S_MAX)):
                 await asyncio.gather(*map(hand_over.finish_requests, shards))
+                for finished in list(self.calls.unfinished):
+                    await finished.wait()
 
     async def close(self) -> None:
         """Close the connections to other nodes. The databases have finished their batches by now."""
