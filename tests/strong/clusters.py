@@ -1,6 +1,7 @@
 """Strong databases on clusters of server processes."""
 
 STRONG = {"Replication.Consistency": "Strong"}
+PYTHON_CLIENT = {"User-Agent": "python-requests/2", "Raven-Client-Version": "7.2"}  # headers of RavenDB's client
 
 
 def strong_database(cluster, factor=3, **record):

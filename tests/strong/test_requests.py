@@ -9,6 +9,7 @@ from pynori.documents.wire import READ_CONSISTENCY_FIELD, TICKET_FIELD
 from pynori.http.routes import ROUTES
 from pynori.http.strong.table import LOCAL, RULES
 from tests.sharding.databases import Refused, put
+from tests.strong.clusters import PYTHON_CLIENT
 from tests.waiting import wait_until
 
 
@@ -118,6 +119,23 @@ def test_a_definition_holds_on_every_node_when_its_request_returns(views):
     for number in range(1, 10):
         views[number % 3].ask("POST", "/admin/revisions/config", {"Default": {"MinimumRevisionsToKeep": number}})
         assert views[(number + 1) % 3].ask("GET", "/revisions/config")["Default"]["MinimumRevisionsToKeep"] == number
+
+
+def test_a_schema_holds_on_every_node_when_its_request_returns(views):
+    for number, view in enumerate(views):
+        validators = {"Things": {"Schema": f'{{"required": ["field{number}"]}}'}}
+        view.ask("POST", "/admin/schema-validation/config", {"ValidatorsPerCollection": validators})
+        with pytest.raises(Refused, match=f"field{number}"):
+            views[number - 1].ask(
+                "POST", "/bulk_docs", {"Commands": [put("things/1", {})]}, waitForIndexesTimeout="00:00:30"
+            )
+
+
+def test_a_client_that_asks_all_nodes_in_turn_finds_its_operation(db, views):
+    wait_until(lambda: all(view.save(put("things/", {}))[0]["@id"].endswith("-A") for view in views))
+    assert views[1].send("GET", "/streams/queries", headers=PYTHON_CLIENT, query="from Things").json["Results"]
+    id = views[1].send("DELETE", "/queries", {"Query": "from Things"}, PYTHON_CLIENT).json["OperationId"]
+    assert [view.send("GET", "/operations/state", headers=PYTHON_CLIENT, id=id).status for view in views] == [200] * 3
 
 
 def test_a_cluster_wide_batch_notices_an_ordinary_write_and_leaves_no_guard(db, views):

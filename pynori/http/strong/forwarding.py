@@ -4,7 +4,8 @@ This affects only speed. A write runs where it has arrived if the leader is not 
 not carried it out. If its response is lost, it is not repeated, and the client gets OutcomeNotKnown. RavenDB's clients
 do not resend after that, and one with a request id asks for its outcome.
 
-The node that the client has reached checks the permission and writes the audit log.
+The node that the client has reached checks the permission. The leader gets the caller's permissions for the
+handler's own checks. A request that is audited has a line on both nodes, and the leader's has the details.
 """
 
 from __future__ import annotations
@@ -21,7 +22,6 @@ from pynori.http.core.access import ANYBODY
 from pynori.http.core.request import Request, RequestListener
 from pynori.http.core.response import Answer, Reply, settle
 from pynori.http.core.shapes import error_response
-from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES
 from pynori.http.sharding.forwarding import caller_of, describe_caller, response_of, result_of
 from pynori.runtime.net.calls import Items, NoResponse
 from pynori.server.parts.strong.instance import StrongInstance
@@ -48,12 +48,22 @@ def find_leader(request: Request, instance: StrongInstance) -> Instance | None:
     if not tag or tag == server.state.node_tag or len(request.body) > limits.LOOP_BODY_SIZE_BYTES_MAX:
         return None
     group = server.state.records.topology(request.database_name)
-    if tag not in group.instances or WAIT_FOR_INDEXES in request.query:  # The client will query this node's indexes.
+    if tag not in group.instances:
         return None
     if not server.sharding.network.has_channel(tag):
         server.sharding.network.connect_to([tag])
         return None
     return Instance(tag, request.database_name, group.group_id)
+
+
+async def connect_to_leader(request: Request, instance: StrongInstance) -> None:
+    """Learn which node leads, and open a channel to it."""
+    if not instance.leader_tag:
+        await instance.member.read_barrier()
+    network = request.server.sharding.network
+    tag = instance.leader_tag
+    if tag not in ("", network.node_tag) and not network.has_channel(tag):
+        await network.send(Instance(tag, request.database_name, ""), _PING_CALL, ())
 
 
 def at_leader(
@@ -128,7 +138,8 @@ async def _serve(
     caller = ANYBODY if described_caller is None else caller_of(name, *described_caller)
     request = ForwardedRequest(listener, caller, method, path, query, fields, route, name, body)
     try:
-        return result_of(await settle(route.call(request, is_admitted=True)))
+        with listener.server.sharding.calls.delaying_stop():
+            return result_of(await settle(route.call(request, is_admitted=not route.is_audited)))
     except (Unavailable, DiskFull):
         raise
     except PynoriError as error:

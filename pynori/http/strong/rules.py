@@ -13,6 +13,7 @@ from pynori.http.core.barriers import READ_CONSISTENCY, accepts_stale, after_bar
 from pynori.http.core.conditions import needs_version
 from pynori.http.core.request import Handler, Request
 from pynori.http.core.response import Answer, Reply, settle
+from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES
 from pynori.http.strong.forwarding import at_leader
 from pynori.server.parts.strong.instance import StrongInstance
 
@@ -21,6 +22,11 @@ _REPORT_WAIT_S: Final = 1.0  # after which statistics are those of this instance
 _GUARDED_START: Final = b'{"Commands":[{"Type":"Guards"'
 _SCAN_GUARD: Final = b'"Digest":""'
 _PRECEDENCE: Final = re.compile(rb'"Precedence":"([\w-]{1,100})"')
+
+
+def local(request: Request, instance: StrongInstance, run: Handler) -> Reply:
+    """Run a request that needs no other member."""
+    return run(request)
 
 
 def read(request: Request, instance: StrongInstance, run: Handler) -> Reply:
@@ -61,6 +67,8 @@ def save(request: Request, instance: StrongInstance, run: Handler) -> Reply:
         run_here = partial(write_here, request, instance, run)
     else:
         run_here = partial(run, request)
+    if request.query_text and WAIT_FOR_INDEXES in request.query:  # The client will query this node's indexes.
+        return run_here()
     if request.body.startswith(_GUARDED_START):
         # Only the instance that has run a query knows, without running it again, that its collection is unchanged.
         if precedence := _PRECEDENCE.search(request.body):

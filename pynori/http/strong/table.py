@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Route, StrongRule
-from pynori.http.strong import rules
+from pynori.http.strong import rotation, rules
 
 _DATABASE_PATH: Final = "/databases/{db}"
 
@@ -76,8 +77,12 @@ RULES: Final[dict[str, StrongRule]] = {
 
 def with_strong_rule(route: Route) -> Route:
     """Return a route with its rule, if it needs one."""
-    key = f"{route.method} {route.path.removeprefix(_DATABASE_PATH)}"
-    if not route.path.startswith(_DATABASE_PATH) or not route.loads or key in LOCAL:
+    path = route.path.removeprefix(_DATABASE_PATH)
+    key = f"{route.method} {path}"
+    if not route.path.startswith(_DATABASE_PATH) or not route.loads:
         return route
     is_read = route.method == "GET" or route.permission <= Permission.READ
-    return replace(route, strong=RULES.get(key, rules.read if is_read else rules.change))
+    rule = rules.local if key in LOCAL else RULES.get(key, rules.read if is_read else rules.change)
+    if path.startswith(rotation.PATHS):
+        rule = partial(rotation.serve, rule)
+    return route if rule is rules.local else replace(route, strong=rule)

@@ -1,0 +1,58 @@
+"""Gives RavenDB's Python client the indexes and operations of one node, although it asks all nodes in turn.
+
+Each instance has indexes and operations of its own. That client would wait for an index on one node and query it on the
+next, or ask for the state of an operation where it does not run. So the leader serves such requests.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from pynori.errors import PynoriError
+from pynori.http.core.access import Permission
+from pynori.http.core.barriers import accepts_stale
+from pynori.http.core.request import Handler, Request, StrongRule
+from pynori.http.core.response import Answer, Reply, settle
+from pynori.http.strong.forwarding import at_leader, connect_to_leader
+from pynori.server.parts.strong.instance import StrongInstance
+
+# The routes concerned begin with one of these, after the name of the database.
+PATHS: Final = (
+    "/admin/indexes",
+    "/bulk_docs",
+    "/hilo",
+    "/indexes",
+    "/multi_get",
+    "/operations",
+    "/queries",
+    "/stats",
+    "/streams/queries",
+)
+_CONNECT_S: Final = 1.0  # after which the request is served where it has arrived
+
+
+def serve(rule: StrongRule, request: Request, instance: StrongInstance, run: Handler) -> Reply:
+    """Apply a rule, and do so on the leader if the request comes from that client."""
+    fields = request.fields
+    is_rotating = b"raven-client-version" in fields and fields.get(b"user-agent", b"").startswith(b"python-")
+    if not is_rotating or type(request) is not Request or accepts_stale(request) or _names_own_operation(request):
+        return rule(request, instance, run)
+    return _serve_at_leader(rule, request, instance, run)
+
+
+def _names_own_operation(request: Request) -> bool:
+    if not request.route.path.endswith(("/operations/state", "/operations/kill")):
+        return False
+    return request.open_database().operations.state(request.number("id", 0)) is not None
+
+
+async def _serve_at_leader(rule: StrongRule, request: Request, instance: StrongInstance, run: Handler) -> Answer:
+    with suppress(PynoriError, TimeoutError):
+        async with asyncio.timeout(_CONNECT_S):
+            await connect_to_leader(request, instance)
+    route = request.route
+    is_read = route.method == "GET" or (route.permission <= Permission.READ and route.path.endswith("/queries"))
+    return await settle(at_leader(request, instance, partial(rule, request, instance, run), may_repeat=is_read))
