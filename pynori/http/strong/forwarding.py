@@ -13,12 +13,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
 from pynori import limits
 from pynori.errors import DiskFull, OutcomeNotKnown, PynoriError, Unavailable
-from pynori.http.core.access import ANYBODY
+from pynori.http.core.access import ANYBODY, Caller
 from pynori.http.core.request import Request, RequestListener
 from pynori.http.core.response import Answer, Reply, settle
 from pynori.http.core.shapes import error_response
@@ -77,7 +78,7 @@ def at_leader(
 async def _forward(
     request: Request, instance: StrongInstance, leader: Instance, run_here: Callable[[], Reply], may_repeat: bool
 ) -> Answer:
-    caller = None if request.caller is ANYBODY else describe_caller(request.caller, leader.name)
+    caller = _encode_caller(request.caller, leader.name)
     arguments = (request.method, request.path, request.query_text, request.fields, caller, request.body)
     call = asyncio.ensure_future(request.server.sharding.network.send(leader, _REQUEST_CALL, arguments))
     try:
@@ -118,6 +119,18 @@ async def _wait_while_alive(
         ping.cancel()
 
 
+def _encode_caller(caller: Caller, name: str) -> list[Any] | None:
+    """Return what an audit log says about a caller, and then its permissions for one database."""
+    return None if caller is ANYBODY else [caller.thumbprint, caller.address, *describe_caller(caller, name)]
+
+
+def _decode_caller(encoded: list[Any] | None, name: str) -> Caller:
+    if encoded is None:
+        return ANYBODY
+    thumbprint, address, *rights = encoded
+    return replace(caller_of(name, *rights), thumbprint=thumbprint, address=address)
+
+
 async def _serve(
     listener: RequestListener,
     name: str,
@@ -135,7 +148,7 @@ async def _serve(
     if opened.group_id != group_id or opened.strong is None or listener.server.sharding.calls.is_stopping:
         raise Unavailable(f"this node takes no writes for the other members of '{name}'")
     route, _ = listener.find(method, path)
-    caller = ANYBODY if described_caller is None else caller_of(name, *described_caller)
+    caller = _decode_caller(described_caller, name)
     request = ForwardedRequest(listener, caller, method, path, query, fields, route, name, body)
     try:
         with listener.server.sharding.calls.delaying_stop():
