@@ -10,7 +10,7 @@ from pynori.documents.wire import CHECKED_MODE
 from tests.sharding.databases import put
 from tests.strong.clusters import STRONG
 from tests.strong.conversions import ask_for, assert_members_equal, convert, status_of, wait_for_members, wait_for_mode
-from tests.strong.tuned_server import kill_after, running_tuned_cluster
+from tests.strong.tuned_server import kill_after, other_digest, running_tuned_cluster
 from tests.waiting import wait_until
 
 
@@ -151,3 +151,13 @@ def test_a_kill_after_a_step_loses_nothing_and_leaves_no_fence(tuned, step, is_d
         database.through(victim).store({"things/3": {}})
         assert_members_equal(survivor)
         assert count_of(survivor) == 3
+
+
+def test_an_instance_that_differs_without_a_loss_takes_a_copy(tuned):
+    with tuned.database(0, 3) as database, other_digest(tuned.nodes[2]):
+        database.store({"things/1": {}})
+        convert(database, "Strong")
+        assert len(database.server.ask("GET", "/admin/databases", name=database.name)["StrongSequence"]["Sources"]) == 2
+        wait_until(lambda: database.through(tuned.nodes[2]).send("GET", "/docs", id="things/1").status == 200)
+        wait_for_members(database, 3)
+        assert_members_equal(database)

@@ -28,11 +28,22 @@ def kill_after(node, step):
     order.unlink()
 
 
-def _with_kill(step, directory):
+@contextmanager
+def other_digest(node):
+    """Have a node report another digest of its items, as it does if it has purged other revisions."""
+    order = node.directory.with_suffix(".differs")
+    order.touch()
+    yield
+    order.unlink()
+
+
+def _with_faults(step, directory):
     async def run(*arguments):
         result = await step(*arguments)
         if directory.with_suffix(f".{step.__name__}").exists():
             os.kill(os.getpid(), signal.SIGKILL)
+        if step.__name__ == "digest" and directory.with_suffix(".differs").exists():
+            return b"other"
         return result
 
     return run
@@ -46,7 +57,7 @@ def _serve():
     limits.REPLICATION_STATUS_MS = 300
     member.ANNOUNCE_INTERVAL_S = 0.5
     directory = Path(sys.argv[sys.argv.index("--data-dir") + 1])
-    steps._STEPS.update({name: _with_kill(step, directory) for name, step in steps._STEPS.items()})
+    steps._STEPS.update({name: _with_faults(step, directory) for name, step in steps._STEPS.items()})
     runpy.run_module("pynori", run_name="__main__")
 
 
