@@ -14,6 +14,7 @@ from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, with_query
 from pynori.cluster.model.strong import STRONG
 from pynori.errors import RouteNotFound
+from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.scheduling import threads
 from pynori.runtime.time.clock import SystemClock
 
@@ -100,10 +101,11 @@ def require_support(client: HttpClient) -> None:
 def say_choice(client: HttpClient, name: str) -> None:
     """Say which consistency a new database has."""
     database = client.get_json(with_query("/databases", name=name))
+    conversion = format_group_command("consistency", name, "strong")
     if database.get("IsConverting"):
-        say(f"it takes over kept files, and is not strong yet. To wait: pynori database consistency {name} strong")
+        say(f"it takes over kept files, and is not strong yet. To wait: {conversion}")
     elif database.get("Consistency") == STRONG:
         say("it is strong: its copies act as one server while a majority is up")
     elif not database.get("IsSharded"):
         say("it is eventually consistent: every copy takes writes, and they may conflict")
-        say(f"to make the copies act as one server, run: pynori database consistency {name} strong")
+        say(f"to make the copies act as one server, run: {conversion}")

@@ -30,8 +30,8 @@ from pynori.runtime.time.clock_watch import NOT_COMPARED, distance
 from pynori.server.base.service import Service
 
 NO_MAJORITY = (
-    "cluster: this node can reach no majority; documents are served, but databases, indexes, identities and "
-    "compare-exchange values cannot be changed"
+    "cluster: this node can reach no majority; eventually consistent documents are served, but databases, indexes, "
+    "identities and compare-exchange values cannot be changed"
 )
 SET_CLOCKS = "Synchronize the clocks, for example with NTP."
 
