@@ -57,6 +57,8 @@ class Ending(msgspec.Struct, array_like=True, tag=4):
 
 
 Piece = Rows | Bitmap | Records | Ending
+_decode_piece = msgspec.msgpack.Decoder(Piece).decode
+_decode_spooled = msgspec.msgpack.Decoder(Rows | Records).decode
 
 
 def read_image(database: Database) -> Generator[Piece]:
@@ -110,10 +112,9 @@ class SpooledImage:
         self._file = file
         self._bitmaps: dict[int, bytes] = {}
         self._ending: Ending | None = None
-        self._decode = msgspec.msgpack.Decoder(Piece).decode
 
     def add(self, encoded: bytes) -> None:
-        match piece := self._decode(encoded):
+        match piece := _decode_piece(encoded):
             case Bitmap():
                 self._bitmaps[piece.number] = piece.bits
             case Ending():
@@ -131,7 +132,7 @@ class SpooledImage:
         self._file.seek(0)
         while size := self._file.read(_NUMBER.size):
             check()
-            piece = self._decode(self._file.read(*_NUMBER.unpack(size)))
+            piece: Rows | Records = _decode_spooled(self._file.read(*_NUMBER.unpack(size)))
             if isinstance(piece, Records):
                 entries = [(key, value) for key, value in piece.entries if not key.startswith(_OF_THE_SOURCE)]
                 restore_records(store, piece.of_collections, piece.entries if piece.of_collections else entries)
