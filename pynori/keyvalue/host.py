@@ -189,20 +189,14 @@ class Host:
         """Take no further part in a shard that the placement no longer has. Its replica stays readable."""
         control = self._control
         group = self.engine.group(shard)
-        control.roles.silence(group)
-        control.roles.halted.pop(shard, None)  # so that it is not resumed
-        group.is_halted = True
+        control.roles.freeze(group)
         control.snapshots.forget(group)
         control.recovery.forget(shard)
         control.flags_changed()
 
     def apply_whole_log(self, shard: int) -> None:
         """Apply all entries of a frozen shard, although the last ones may not be committed."""
-        group = self.engine.group(shard)
-        group.is_halted = False
-        group.commit = group.last
-        self.engine.apply(group)
-        self.freeze(shard)
+        self._control.roles.apply_whole_log(self.engine.group(shard))
 
     def drop(self, shard: int) -> None:
         """Freeze a shard, and delete its replica."""

@@ -245,6 +245,19 @@ class Roles:
         if group.is_leader:
             self.resign(group)
 
+    def freeze(self, group: Group) -> None:
+        """Halt a group for good. It is not among the `halted` ones, which are resumed."""
+        self.silence(group)
+        self.halted.pop(group.shard, None)
+        group.is_halted = True
+
+    def apply_whole_log(self, group: Group) -> None:
+        """Take all entries of a frozen group as committed, and apply them."""
+        group.is_halted = False
+        group.commit = group.last
+        self._engine.apply(group)
+        self.freeze(group)
+
     def resume_halted(self) -> None:
         """Retry the halted groups. A group stays in `halted` until it has run without an error from one call to the
         next.
