@@ -83,6 +83,12 @@ def test_hilo_ranges_of_all_nodes_are_distinct(views):
     assert sorted(lows) == list(range(1, 18 * 32, 32))
 
 
+def test_every_node_counts_the_identity_that_another_has_just_created(views):
+    for number in range(1, 10):
+        views[number % 3].ask("POST", "/identity/next", name=f"things{number}")
+        assert views[(number + 1) % 3].ask("GET", "/stats/detailed")["CountOfIdentities"] == number
+
+
 def test_a_request_id_is_applied_once_or_voided_on_any_member(db, views):
     db.save(put("things/1", {"n": 0}))
     body = {"Commands": [patch("this.n += 1;")]}

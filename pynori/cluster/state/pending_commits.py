@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import msgspec
 
@@ -13,9 +13,8 @@ from pynori.cluster.model.strong import Sequence
 from pynori.cluster.state.cluster_state import ClusterState
 from pynori.errors import LimitExceeded, PynoriError, Unavailable
 
-_CONDITION_SIZE_BYTES_MAX: Final = (
-    limits.STATE_COMMAND_SIZE_BYTES_MAX - limits.KIB
-)  # The command has a few more fields.
+# The command has a few more fields.
+_CONDITION_SIZE_BYTES_MAX: Final = limits.STATE_COMMAND_SIZE_BYTES_MAX - limits.KIB
 
 
 def encode_condition(changes: list[dict[str, Any]], request_id: str) -> bytes:
@@ -35,9 +34,8 @@ def encode_condition(changes: list[dict[str, Any]], request_id: str) -> bytes:
 async def decide(state: ClusterState, sequence: Sequence, pending_id: int, condition: bytes) -> dict[str, Any] | None:
     """Return the result of the command `compare_exchange.decide`. After Unavailable, ask again."""
     fields = {"group": sequence.group_number, "epoch": sequence.epoch, "pending": pending_id}
-    decision: dict[str, Any] | None
     try:
         _, decision = await state.driver.propose("compare_exchange.decide", fields | msgspec.json.decode(condition))
     except PynoriError as error:
         raise Unavailable(f"the cluster has not decided a batch with compare-exchange values: {error}") from error
-    return decision
+    return cast("dict[str, Any] | None", decision)

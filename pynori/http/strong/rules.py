@@ -46,6 +46,23 @@ async def report(request: Request, instance: StrongInstance, run: Handler) -> An
     return await settle(run(request))
 
 
+async def read_with_state(request: Request, instance: StrongInstance, run: Handler) -> Answer:
+    """As `read`, for a route that also reads what the cluster's state has beside the record, such as identities."""
+    if not accepts_stale(request):
+        await request.server.state.driver.read_barrier()
+    return await settle(read(request, instance, run))
+
+
+async def report_with_state(request: Request, instance: StrongInstance, run: Handler) -> Answer:
+    """As `report`, for such a route."""
+    if READ_CONSISTENCY in request.fields:
+        return await read_with_state(request, instance, run)
+    with suppress(PynoriError, TimeoutError):
+        async with asyncio.timeout(_REPORT_WAIT_S):
+            await request.server.state.driver.read_barrier()
+    return await report(request, instance, run)
+
+
 def write_here(request: Request, instance: StrongInstance, run: Handler) -> Reply:
     """Run a write after a barrier, because it may read before it reaches the writer."""
     return after_barrier(request, instance, partial(run, request))
