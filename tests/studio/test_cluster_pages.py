@@ -259,6 +259,7 @@ def test_a_replicated_database_is_strong_and_can_be_converted(page: Page, cluste
     visit(page, cluster.url(1), "databases")
     press(page, "Create database")
     fill(page, Name="Ledger")
+    expect(page.get_by_role("dialog").get_by_label("Consistency")).to_have_value("Strong")
     for tag in "AB":
         page.get_by_label(f"On node {tag}").check()
     confirm(page, "Create")
