@@ -1,7 +1,7 @@
 """A drill's clients of a strong database, whose common history must be strictly serializable.
 
 Some send each request to another node, and some use `pynori.open` with its failover and its cache. A second database is
-converted back and forth under writes. After each round, the leader is killed and frozen to measure how long writes pause.
+converted back and forth under writes. After each round, the leader is killed and frozen to time the pause of writes.
 """
 
 from __future__ import annotations

@@ -226,13 +226,57 @@ SHARDING = {
         missed="few runs cut off such a node; test_sharding.py finds it",
     ),
 }
-MUTANTS |= GUARDS | SHARDING
+# These are found by `strong_world.py`.
+STRONG = {
+    "an offer is appended at any position": one(
+        "pynori.strong.machine", "command.entry.parent_id != head.last_id", "False"
+    ),
+    "a strong read passes no barrier": one(
+        "pynori.http.strong.rules", "request.is_inner or accepts_stale(request)", "True"
+    ),
+    "a barrier asks only the local replica": one(
+        "pynori.strong.sequence", "_call(READ, ReadAfter", "_call(STALE, ReadAfter"
+    ),
+    "a barrier does not wait for the writer": one(
+        "pynori.strong.follower", "while self.position < page.last_number:", "while False:"
+    ),
+    "a pending commit is appended whatever its decision": one("pynori.strong.machine", "if command.holds:", "if True:"),
+}
+# These are found by `strong_scenes.py`.
+STRONG_SCENES = {
+    "a reader joins a barrier that has begun": one("pynori.strong.follower", "        self._readers = []\n", ""),
+    "a refusal is not confirmed": one(
+        "pynori.strong.member", "return offer.position >= self._confirmed_number", "return True"
+    ),
+    "an offer with an unknown outcome is accepted": one(
+        "pynori.strong.member",
+        'self._gate.fail(True, f"the write may or may not be stored: {error.message}")',
+        "self._gate.accept(commit_id)",
+    ),
+    "an offer with an unknown outcome is reported as not written": one(
+        "pynori.strong.member", 'self._gate.fail(True, f"', 'self._gate.fail(False, f"'
+    ),
+    "an author uses the etags of an agreed commit again": one(
+        "pynori.strong.follower", "etag_floor = last_etag if", "etag_floor = 0 if"
+    ),
+    "commits are trimmed before all members have them": one(
+        "pynori.strong.machine",
+        "        if trimmed <= head.trimmed:",
+        "        trimmed = head.last_number\n        if trimmed <= head.trimmed:",
+    ),
+    "a commit overtakes a pending one": one(
+        "pynori.strong.machine", "head.is_ended or state.pending:", "head.is_ended:"
+    ),
+}
+MUTANTS |= GUARDS | SHARDING | STRONG | STRONG_SCENES
 
 
 def hunt(package: str, mutant: Mutant, seeds: int, first_seed: int | None = None) -> str:
     """Plant a bug in this process, and run seeds until one fails. Return the count and the failure as table cells."""
     plant(mutant)
-    world = importlib.import_module(f"{package}.{'sharded_world' if mutant in SHARDING.values() else 'world'}")
+    tables = {"sharded_world": SHARDING, "strong_world": STRONG, "strong_scenes": STRONG_SCENES}
+    module = next((name for name, table in tables.items() if mutant in table.values()), "world")
+    world = importlib.import_module(f"{package}.{module}")
     if first_seed is None:
         first_seed = world.OPERATED_FROM if mutant in GUARDS.values() else FIRST_SEED
     for number in range(seeds):

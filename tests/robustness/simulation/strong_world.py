@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 from unittest import mock
 
 from pynori_core.tools import digest_row
@@ -24,10 +24,12 @@ from pynori_core.tools import digest_row
 from pynori import limits
 from pynori.cluster.model import strong
 from pynori.drill.strong_clients import UNIQUE_RULE, Act, Request, Response, StrongClients, put_command
+from pynori.http.strong import forwarding
 from pynori.keyvalue.types import HostOptions
 from pynori.replication.rows import item_key
 from pynori.runtime.reporting.problems import Severity
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.parts.strong.instance import StrongInstance
 from pynori.server.server import Server
 from tests.robustness.simulation import judge, soak, storage, world
 from tests.robustness.simulation.gated_writer import GatedWriter
@@ -39,10 +41,20 @@ from tests.robustness.simulation.watch import Broken
 from tests.robustness.simulation.world import DB, QUIET_S, SETUP_S, Result, World
 from tests.system.keyvalue import simulated_node
 
+SHORT_LOGS = {"log_size_bytes": 2_000, "log_entries_min": 4}
 BURSTS_PER_S = 0.7
 BURST_ACTS = 8
 AIMED_SHARE = 0.2  # of the bursts, during which a fault begins
 COMMIT_S = 0.02  # about as long as a commit takes
+
+
+class Tuning(NamedTuple):
+    """Short limits bring timeouts, snapshots and new copies within the reach of a fault of a few seconds."""
+
+    host_options: dict[str, int]
+    timeout_ms: int
+    backlog_bytes: int
+    forwards_writes: bool  # to the leader. Otherwise all members compete, as they do with large requests.
 
 
 class StrongWorld(World):
@@ -86,6 +98,17 @@ class StrongWorld(World):
         if strong.is_strong(record):
             self._present = StrongClients(str(len(self._histories)), lambda: self.time.now)
             self._histories.append(self._present)
+
+    def _noting_forks(self) -> Callable[[StrongInstance], None]:
+        """Return a `request_copy` that reports a forked member, since its new copy would hide the cause."""
+        plain = StrongInstance.request_copy
+
+        def request_copy(instance: StrongInstance) -> None:
+            if instance.member.follower.is_forked:
+                self.watch.tell("the files of a member are not a prefix of the sequence")
+            plain(instance)
+
+        return request_copy
 
     # ---- clients
 
@@ -132,11 +155,17 @@ class StrongWorld(World):
 
     # ---- the run
 
+    def _choose_tuning(self) -> Tuning:
+        return Tuning(
+            host_options=self._chance.choice(({}, SHORT_LOGS)),
+            timeout_ms=self._chance.choice((limits.STRONG_TIMEOUT_MS, 1_500)),
+            backlog_bytes=self._chance.choice((limits.STRONG_BACKLOG_SIZE_BYTES_MAX, 10_000)),
+            forwards_writes=self.result.seed % 4 != 3,
+        )
+
     def run(self) -> Result:
-        # Short limits bring timeouts, snapshots and new copies within the reach of a fault of a few seconds.
-        options = self._chance.choice(({}, {"log_size_bytes": 2_000, "log_entries_min": 4}))
-        timeout_ms = self._chance.choice((limits.STRONG_TIMEOUT_MS, 1_500))
-        backlog_bytes = self._chance.choice((limits.STRONG_BACKLOG_SIZE_BYTES_MAX, 10_000))
+        options, timeout_ms, backlog_bytes, forwards_writes = tuning = self._choose_tuning()
+        find_leader = forwarding.find_leader if forwards_writes else lambda request, instance: None
         with (
             mock.patch("pynori.documents.database.DocumentWriter", GatedWriter),
             mock.patch("pynori.server.keyvalue.files.LsmDisk", simulated_node._Disks),
@@ -144,11 +173,13 @@ class StrongWorld(World):
             mock.patch("pynori.server.strong.hosting.HostOptions", lambda **given: HostOptions(**given | options)),
             # No index runs here, so the rule cannot come from a definition.
             mock.patch("pynori.server.parts.unique_rules.rules_of", lambda indexes: [UNIQUE_RULE]),
+            mock.patch.object(StrongInstance, "request_copy", self._noting_forks()),
+            mock.patch.object(forwarding, "find_leader", find_leader),
             mock.patch.object(strong, "GROUPS_MAX", 16),
             mock.patch.object(limits, "STRONG_TIMEOUT_MS", timeout_ms),
             mock.patch.object(limits, "STRONG_BACKLOG_SIZE_BYTES_MAX", backlog_bytes),
         ):
-            self.note("", f"limits: {options}, {timeout_ms} ms, {backlog_bytes} bytes")
+            self.note("", str(tuning))
             result = super().run()
         for clients in self._histories:
             result.counts.update(f"{write.kind} {write.outcome.value}" for write in clients.history if write.appends)
@@ -200,7 +231,7 @@ class StrongWorld(World):
         self._until("all is well again", lambda: not self._not_well(), QUIET_S, self._not_well)
 
     def _vote_wait_s(self) -> float:
-        """Return how long a node that has rebooted may wait in vain for the report of a voter that has lost its disk."""
+        """Return how long a rebooted node may wait in vain for the report of a voter that has lost its disk."""
         emptied = self.operator.emptied.values()
         has_rebooted = any(node.storage.boots for node in self.nodes if node not in emptied)
         return limits.REBOOT_VOTE_WAIT_MS / 1_000 if self.plan.mishap and has_rebooted else 0.0
