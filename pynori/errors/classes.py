@@ -15,6 +15,7 @@ class PynoriError(Exception):
     status: ClassVar[int] = 500
     wire_name: str = RAVEN + "RavenException"
     code: ClassVar[str] = "error"
+    is_partly_done = False  # The message says what was done, which the error of a second attempt would omit.
 
     @property
     def message(self) -> str:

@@ -135,6 +135,7 @@ def note_departures(error: PynoriError, tags: Iterable[str], names: Iterable[str
         f"Node {', '.join(sorted(tags))} has left the group of {', '.join(sorted(map(describe_group, names)))} already."
     )
     error.args = (f"{error.message.rstrip('.')}. {note}",)
+    error.is_partly_done = True
 
 
 def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_late: bool) -> Wait | Retire | Delete:

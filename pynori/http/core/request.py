@@ -277,6 +277,8 @@ class Route:
         """Whether a node that knows more of the cluster's state might not raise this."""
         if self.body is Body.STREAM:
             return False  # a streamed body cannot be read a second time
+        if error.is_partly_done:
+            return False
         return isinstance(error, NOT_SERVED_HERE) or (self._is_about_state and isinstance(error, REFUSED))
 
     async def _watch(self, request: Request, reply: Coroutine[Any, Any, Answer]) -> Answer:

@@ -121,6 +121,9 @@ def test_the_removal_of_an_only_node_spares_an_instance_that_is_added_meanwhile(
 
 
 def test_a_removal_that_fails_late_says_which_instances_are_gone(tmp_path, monkeypatch):
+    async def was_behind(*arguments):
+        return True  # A request that has changed nothing would now be run again.
+
     async def refuse(*arguments):
         raise OperationFailed("the change was refused")
 
@@ -128,6 +131,7 @@ def test_a_removal_that_fails_late_says_which_instances_are_gone(tmp_path, monke
         a, _ = await cluster.of(2)
         await create(a, "AB")
         monkeypatch.setattr(a.server.nodes, "_change", refuse)
+        monkeypatch.setattr(a.server.databases, "catch_up", was_behind)
         assert "refused. Node B has left the group of db" in await command(a, "cluster", "remove", "B", code=1)
 
     run(tmp_path, steps)
