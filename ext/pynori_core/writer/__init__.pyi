@@ -80,7 +80,13 @@ class DocumentWriter:
         self, batch: Batch, future: asyncio.Future[list[CommandResult]], dispatcher: Dispatcher, ticket: int
     ) -> None: ...
     def submit_agreed(
-        self, batch: Batch, future: asyncio.Future[Applied], dispatcher: Dispatcher, sequence: int, etag_floor: int, parent_id: int
+        self,
+        batch: Batch,
+        future: asyncio.Future[Applied],
+        dispatcher: Dispatcher,
+        sequence: int,
+        etag_floor: int,
+        parent_id: int,
     ) -> None: ...
     def enable_expiration(self, clock: Callable[[], int] | None) -> None: ...
     def exempt_versions_before(self, ticks: int) -> None: ...

@@ -14,11 +14,9 @@ Dead rows are cleaned by the writer in bounded steps, as `cleaner` wants: in idl
 `merger_execute` is the synchronous face: when the writer is idle, the caller's own thread writes a small batch.
 """
 
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport uint64_t
 
-from pynori_core.base cimport Output
-from pynori_core.documents cimport CommandFailure, DocumentTables
+from pynori_core.documents cimport DocumentTables
 from pynori_core.storage cimport Env
 
 cdef enum:
@@ -28,38 +26,6 @@ cdef enum:
     QUEUE_WAIT_MS_MAX = 30000          # when the oldest has waited longer, more are refused with E_BUSY
     WRITER_IDLE_MS = 2000              # the writer's thread ends after that much idleness
     CLEAN_IDLE_AFTER_MS = 20           # without a commit, until cleaning begins
-
-cdef struct Sink:                      # where completed user transactions wait for an event loop
-    void* completed                    # UserTxn, newest first; atomic
-    uint64_t pushers                   # threads inside a push; atomic. The sink stays as long as there are any
-    int wake_fd                        # written to, and so readable, when `completed` was empty
-
-cdef struct Waiter                     # private: a thread in merger_execute
-
-cdef enum UserAnswer:                  # what its owner gets
-    ANSWER_LIST = 0                    # the results of all commands
-    ANSWER_SINGLE = 1                  # that of the only one
-    ANSWER_APPLIED = 2                 # what became of a frame
-
-cdef struct UserTxn:                   # one user transaction, from hand-over to completion
-    UserTxn* next                      # in the queue, in its merged transaction, in its sink
-    uint8_t* commands                  # malloc'd records
-    size_t commands_size
-    uint32_t command_count
-    uint64_t timestamp                 # ticks that its rows get; 0: those of the writer's clock
-    uint64_t sequence                  # the number of the agreed commit that it writes (gate.pyx), or 0
-    uint64_t etag_floor                # Of an agreed commit: its rows get higher etags.
-    uint64_t parent_id                 # Of an agreed commit: the id of the one on which it was executed.
-    uint64_t ticket                    # Unless 0, it is offered alone, and the offer names this.
-    bint met_no_schema                 # It was to be validated, and the database had no schema then.
-    Output results
-    CommandFailure failure             # failure.code is the outcome
-    uint64_t number                    # user transaction number, 0 when it failed
-    uint64_t queued_ns                 # monotonic
-    UserAnswer answer
-    Sink* sink                         # NULL: a thread waits
-    void* owner                        # the sink's side: the future, a reference that the sink gives back
-    Waiter* waiter                     # the thread's side
 
 cdef struct MergerCounters:            # since opening
     uint64_t transactions              # user transactions that were handed over
@@ -78,9 +44,6 @@ cdef struct MergerCounters:            # since opening
     uint64_t threads_started
 
 cdef struct Merger                     # private: merger.pyx
-
-cdef UserTxn* user_create(uint8_t* commands, size_t size, uint32_t count) noexcept nogil   # takes over `commands`
-cdef void user_destroy(UserTxn* user) noexcept nogil
 
 cdef Merger* merger_create(Env* env, const DocumentTables* tables) noexcept nogil      # NULL: no memory
 # Hand over: OK; or E_BUSY, E_CLOSED, E_NO_MEMORY, and then it is still the caller's.

@@ -18,8 +18,7 @@ from pynori_core.base cimport (
     E_BUSY, E_CLOSED, E_CONCURRENCY, E_INVALID, E_IO, E_NO_MEMORY, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex,
     Thread, atomic_add64, atomic_load64, atomic_load_pointer, compare_swap_pointer, condition_broadcast,
     condition_destroy, condition_init, condition_wait, condition_wait_ms, error_clear, error_set, max64, mutex_destroy,
-    mutex_init, mutex_lock, mutex_unlock, output_clear, output_expect, output_init, output_release, slice_shorten,
-    thread_join, thread_start,
+    mutex_init, mutex_lock, mutex_unlock, output_clear, slice_shorten, thread_join, thread_start,
 )
 from pynori_core.documents cimport (
     COMMAND_DELETE_PREFIX, COMMAND_EXTEND, INDEX_ID, Command, ExtensionOrder, command_decode, command_failure_release,
@@ -39,22 +38,11 @@ cdef extern from "<sched.h>":
 
 
 cdef enum:
-    RESULT_BYTES_EXPECTED = 192        # of one command: header, id, collection's name, change vector
     # Commands of this size are always sealed: a hand-over costs little beside them, and the next caller need not wait.
     SEALED_BYTES_MIN = 262144
     SEALED_COMMANDS_MIN = 32           # fewer are executed sooner than they are handed to the journal's thread
     CROWD_MIN = 8                      # user transactions a commit, from which the writer lets them gather
 
-
-cdef struct Waiter:
-    Condition done_changed
-    bint done
-
-cdef struct UserList:
-    UserTxn* first
-    UserTxn* last
-    uint64_t bytes
-    uint64_t commands
 
 cdef struct MergedTxn:                 # a sealed transaction, until the journal's thread reports it
     Merger* merger
@@ -83,82 +71,6 @@ cdef struct Merger:
     Cleaner cleaner
     uint64_t crowd                     # about how many user transactions waited for each of the last commits
     MergerCounters counters            # atomic
-
-
-# ---- user transactions and lists of them
-
-cdef UserTxn* user_create(uint8_t* commands, size_t size, uint32_t count) noexcept nogil:
-    cdef UserTxn* user = <UserTxn*>calloc(1, sizeof(UserTxn))
-    if user != NULL:
-        output_init(&user.results, 0)
-        # Allocate here, in the submitting thread, because the writer's time is the bottleneck.
-        output_expect(&user.results, count * RESULT_BYTES_EXPECTED)
-        user.commands = commands
-        user.commands_size = size
-        user.command_count = count
-    return user
-
-
-cdef void user_destroy(UserTxn* user) noexcept nogil:
-    free(user.commands)
-    output_release(&user.results)
-    command_failure_release(&user.failure)
-    free(user)
-
-
-cdef inline void list_clear(UserList* users) noexcept nogil:
-    users.first = NULL
-    users.last = NULL
-    users.bytes = 0
-    users.commands = 0
-
-
-cdef inline void list_add(UserList* users, UserTxn* user) noexcept nogil:
-    user.next = NULL
-    if users.last == NULL:
-        users.first = user
-    else:
-        users.last.next = user
-    users.last = user
-    users.bytes += user.commands_size
-    users.commands += user.command_count
-
-
-cdef inline void list_append(UserList* users, UserList* more) noexcept nogil:
-    if more.first == NULL:
-        return
-    if users.last == NULL:
-        users.first = more.first
-    else:
-        users.last.next = more.first
-    users.last = more.last
-    users.bytes += more.bytes
-    users.commands += more.commands
-
-
-cdef void list_without(UserList* users, UserTxn* unwanted) noexcept nogil:
-    cdef UserTxn* user = users.first
-    cdef UserTxn* next
-    list_clear(users)
-    while user != NULL:
-        next = user.next
-        if user != unwanted:
-            list_add(users, user)
-        user = next
-
-
-cdef uint64_t list_move_agreed(UserList* users, UserList* agreed) noexcept nogil:
-    """Move the agreed commits to another list, and return their number."""
-    cdef UserTxn* user = users.first
-    cdef UserTxn* next
-    cdef uint64_t count = 0
-    list_clear(users)
-    while user != NULL:
-        next = user.next
-        list_add(agreed if user.sequence else users, user)
-        count += user.sequence != 0
-        user = next
-    return count
 
 
 # ---- completion
