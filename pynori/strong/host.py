@@ -11,9 +11,13 @@ from pynori.strong.messages import Head, Pending
 class NeedsCopy(Unavailable):
     """The sequence cannot bring the files of an instance up to date, so they must be copied from another one."""
 
+    code = "needs_copy"
+
 
 class SequenceEnded(Unavailable):
     """The database has been converted or deleted, and this node has not followed that yet."""
+
+    code = "sequence_ended"
 
 
 class Decision(NamedTuple):
