@@ -128,13 +128,13 @@ def fail_batches(db, *, arrive, count):
     node, late = db.backend.router.nodes[0], []
     send, failures = node.send, iter(range(count))
 
-    def send_or_fail(call, timeout_ms, fields=None):
+    def send_or_fail(call, *arguments):
         if "/bulk_docs" not in call.path or next(failures, None) is None:
-            return send(call, timeout_ms, fields)
+            return send(call, *arguments)
         if arrive:
-            send(call, timeout_ms, fields)
+            send(call, *arguments)
         else:
-            late.append(lambda: send(call, timeout_ms, fields))
+            late.append(lambda: send(call, *arguments))
         raise NoAnswer("timed out", was_sent=True, is_pending=True)
 
     node.send = send_or_fail
@@ -170,8 +170,8 @@ def test_a_repeated_result_does_not_have_the_change_vector_of_a_later_write(tmp_
             first = db.backend.router.nodes[0]
             send = first.send
 
-            def lose_response(call, timeout_ms, fields=None):
-                reply = send(call, timeout_ms, fields)
+            def lose_response(call, *arguments):
+                reply = send(call, *arguments)
                 if "/bulk_docs" in call.path and "settle" not in call.path:
                     other.put("users/1", {"by": "other"})
                     raise NoAnswer("reset", was_sent=True)
@@ -275,8 +275,8 @@ def test_beside_an_older_node_the_client_uses_the_guards(tmp_path, monkeypatch):
             first = db.backend.router.nodes[0]
             send = first.send
 
-            def lose_response(call, timeout_ms, fields=None):
-                reply = send(call, timeout_ms, fields)
+            def lose_response(call, *arguments):
+                reply = send(call, *arguments)
                 if reply.status == 201:
                     raise NoAnswer("timed out", was_sent=True, is_pending=True)
                 return reply

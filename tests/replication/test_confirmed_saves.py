@@ -128,11 +128,11 @@ def lose_first_response(db):
     node = db.backend.router.nodes[0]
     send = node.send
 
-    def send_and_lose(call, timeout_ms, fields=None):
+    def send_and_lose(call, *arguments):
         if "/bulk_docs?" not in call.path:
-            return send(call, timeout_ms, fields)
+            return send(call, *arguments)
         del node.send
-        send(call, timeout_ms, fields)
+        send(call, *arguments)
         raise NoAnswer("the connection broke", was_sent=True)
 
     node.send = send_and_lose
