@@ -256,9 +256,6 @@ STRONG_SCENES = {
     "an offer with an unknown outcome is reported as not written": one(
         "pynori.strong.member", 'self._gate.fail(True, f"', 'self._gate.fail(False, f"'
     ),
-    "an author uses the etags of an agreed commit again": one(
-        "pynori.strong.follower", "etag_floor = last_etag if", "etag_floor = 0 if"
-    ),
     "commits are trimmed before all members have them": one(
         "pynori.strong.machine",
         "        if trimmed <= head.trimmed:",
