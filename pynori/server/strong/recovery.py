@@ -99,9 +99,10 @@ class StrongRecovery(Service):
         name = opened.name
         if self._service.host is None:
             raise Unavailable(f"the logs of node {tag} are not open: {self._service.sequences.obstacle}")
-        if await _has_majority(instance):
-            raise OperationFailed(f"database '{name}' has its majority, so there is nothing to recover")
+        is_served_here = await _passes_barrier(instance)
         survey = await self._databases.removal.reports.survey(name)
+        if is_served_here or any(report.is_confirmed for report in survey.reports.values()):
+            raise OperationFailed(f"database '{name}' has its majority, so there is nothing to recover")
         ahead = [other for other in survey.topology.instances if not survey.has_all(tag, survey.vector(other) or "")]
         if ahead and not force:
             raise OperationFailed(
@@ -177,7 +178,7 @@ class StrongRecovery(Service):
             await follower.close()
 
 
-async def _has_majority(instance: StrongInstance) -> bool:
+async def _passes_barrier(instance: StrongInstance) -> bool:
     try:
         await instance.member.read_barrier()
     except PynoriError:
