@@ -596,7 +596,7 @@ def changed_topology(
 
 
 async def put_settings(request: Request) -> Response:
-    """Replace the settings of the database. Only an operator changes its limits and the settings of its shards."""
+    """Replace the settings of the database. Only an operator changes its limits, consistency and shards' settings."""
     settings = checked_settings(request.json_object())
     request.note(settings=list(settings), limits=stated_limits(settings))
 
@@ -604,7 +604,7 @@ async def put_settings(request: Request) -> Response:
         stored = record["Settings"]
         refuse_missing_settings(settings, stored)
         if not operators_settings(settings).items() <= operators_settings(stored).items():
-            request.require(Permission.OPERATOR, "a change of the database's limits or of its shards' settings")
+            request.require(Permission.OPERATOR, "a change of the database's limits, consistency or shards' settings")
         record["Settings"] = (
             settings if request.may(Permission.OPERATOR) else with_operators_settings_of(stored, settings)
         )

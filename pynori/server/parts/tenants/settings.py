@@ -16,7 +16,7 @@ from pynori.runtime.scheduling.background import PRIORITIES
 
 PREFIX = "limits."
 # Only operators change these. The size limit holds for each shard, so whoever can split shards can raise it.
-OPERATORS_PREFIXES = (PREFIX, "sharding.")
+OPERATORS_PREFIXES = (PREFIX, "sharding.", "replication.consistency")
 
 
 class Limit(StrEnum):
