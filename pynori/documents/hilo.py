@@ -165,6 +165,8 @@ class HiloRanges:
         """Apply changes in their order as one transaction. Return for each the Max after it, or its own error."""
         tag = changes[0].tag
         id = ID_PREFIX + tag
+        if self._database.read_barrier is not None and not can_be_stored(id):
+            id += "-"  # Only the change vector of a document keeps two members from giving out the same range.
         for _ in range(limits.HILO_TRIES_MAX):
             stored = await self._database.fetch(id)
             document = msgspec.json.decode(stored.json) if stored else {"@metadata": {"@collection": "@hilo"}}
