@@ -14,6 +14,7 @@ from pynori_core import base
 from pynori_core.base import Busy, EngineError
 from pynori_core.documents import DocumentSnapshot, DocumentStore
 from pynori_core.storage import is_vacant
+from pynori_core.writer import STRONG_COMMIT_ID, STRONG_EPOCH, UNGATED_COMMIT_ID
 
 from pynori.documents.kinds import BUCKETS_NOTE, Kind
 from pynori.errors import DatabaseDoesNotExist, DatabaseInUse, InvalidArgument, WrongKey, from_engine
@@ -48,6 +49,7 @@ def open_store(directory: Path, create: bool, key: Key | None = None) -> Documen
             with ExitStack() as opened:
                 opened.callback(store.close)
                 _keep_to_shard(store, directory)
+                _warn_of_strong_member(store, directory)
                 opened.pop_all()
             return store
         if (directory / "PYNORI").exists():
@@ -65,6 +67,17 @@ def open_store(directory: Path, create: bool, key: Key | None = None) -> Documen
         raise WrongKey(f"{directory}: {error}") from error
     except EngineError as error:
         raise from_engine(error) from error
+
+
+def _warn_of_strong_member(store: DocumentStore, directory: Path) -> None:
+    if not store.position(STRONG_EPOCH) or store.position(STRONG_COMMIT_ID) == UNGATED_COMMIT_ID:
+        return
+    if directory.suffix != ".old" and (directory.resolve().parent.parent / "PYNORI").exists():
+        warnings.warn(
+            f"'{directory}' is a member of a strong database, and may lack its latest commits. A write here never "
+            "reaches the other members: the node will put these files aside, and take a copy.",
+            stacklevel=1,
+        )
 
 
 def _keep_to_shard(store: DocumentStore, directory: Path) -> None:

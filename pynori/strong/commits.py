@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 from pynori_core.documents import Batch, add_frame
-from pynori_core.writer import Offer
+from pynori_core.writer import STRONG_COMMIT_ID, Offer
 
 from pynori.documents.contents import CHUNK_NUMBER
 from pynori.documents.kinds import Kind
@@ -48,12 +48,13 @@ def encode_offer(offer: Offer, key: Key | None) -> bytes:
 
 
 @with_our_errors
-def decode_commit(body: bytes, key: Key | None) -> tuple[Batch, int]:
+def decode_commit(commit_id: int, body: bytes, key: Key | None) -> tuple[Batch, int]:
     """Return the batch of a commit, and the last etag that its author has used for it."""
     if key is not None:
         body = read_sealed(io.BytesIO(body), key, "a commit").read()
     commit = _decode(body)
     batch = Batch()
+    batch.set_position(STRONG_COMMIT_ID, commit_id)  # Only the frame and the receipts may exceed the limits of a batch.
     _add_effects(batch, commit.effects)
     add_frame(batch, commit.frame, commit.vector)
     add_arrived(batch, commit.receipts)

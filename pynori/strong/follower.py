@@ -14,7 +14,7 @@ from functools import partial
 from typing import Final
 
 from pynori_core.documents import Applied, Batch
-from pynori_core.writer import STRONG_COMMIT_ID, STRONG_POSITION
+from pynori_core.writer import STRONG_COMMIT_ID, STRONG_POSITION, UNGATED_COMMIT_ID
 
 from pynori.documents.database import Database
 from pynori.errors import ConcurrencyError, DatabaseClosed, PynoriError, Unavailable
@@ -34,7 +34,8 @@ class Follower:
 
     def __init__(self, database: Database, sequence: CommitSequence, host: MemberHost, is_of_epoch: bool) -> None:
         self.needs_copy = not is_of_epoch
-        self.is_forked = False  # The files have commits that the log has lost.
+        # The files have writes that the log has lost, or has never had.
+        self.is_forked = is_of_epoch and database.position(STRONG_COMMIT_ID) == UNGATED_COMMIT_ID
         self.write_failure: BaseException | None = None  # of the last agreed commit
         self.own_number = 0  # of an agreed commit that the writer has executed itself, and need not be given
         self.known_number = 0  # the highest number that is known to be agreed
@@ -154,7 +155,7 @@ class Follower:
         is_simple = not entry.part_count and self._host.has_record(entry.record_index)
         if is_simple and number == last_queued + 1 and len(self._unwritten) < _UNWRITTEN_MAX:
             with suppress(PynoriError):  # The next read or write fetches it, and reports the error.
-                self._queue(number, entry, *decode_commit(entry.body, self._database.options.key))
+                self._queue(number, entry, *decode_commit(entry.id, entry.body, self._database.options.key))
         else:
             self.catch_up_soon()
 
@@ -205,14 +206,14 @@ class Follower:
             await self._host.wait_for_record(entry.record_index)
         if (body := await self._sequence.read_body(number, entry)) is None:
             return
-        batch, last_etag = await gil.run(entry.part_count > 0, partial(decode_commit, body, self._database.options.key))
+        decode = partial(decode_commit, entry.id, body, self._database.options.key)
+        batch, last_etag = await gil.run(entry.part_count > 0, decode)
         if number == self.last_queued + 1:
             self._queue(number, entry, batch, last_etag)
 
     def _queue(self, number: int, entry: Entry, batch: Batch, last_etag: int) -> None:
         # An author that has rolled its commit back must not use those etags again, since change vectors name them.
         etag_floor = last_etag if entry.author == self._database.id else 0
-        batch.set_position(STRONG_COMMIT_ID, entry.id)
         written = self._database.admission.submit_agreed(batch, number, etag_floor, entry.parent_id)
         self._unwritten.append((number, written))
         written.add_done_callback(partial(self._note_written, number))

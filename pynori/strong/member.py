@@ -10,7 +10,7 @@ from itertools import count
 from typing import Final
 
 from pynori_core.documents import Batch, CommandResult
-from pynori_core.writer import STRONG_COMMIT_ID, STRONG_POSITION, Offer
+from pynori_core.writer import STRONG_COMMIT_ID, STRONG_EPOCH, STRONG_POSITION, Offer
 
 from pynori.documents.database import Database, barrier_batch
 from pynori.errors import OutcomeNotKnown, Overloaded, PynoriError, Unavailable
@@ -24,7 +24,7 @@ from pynori.strong.sequence import PART_SIZE_BYTES, CommitSequence
 from pynori.strong.turns import Turns, patience_ms
 
 ANNOUNCE_INTERVAL_S: Final = 30.0
-EPOCH_POSITION: Final = "strong epoch"  # the position that names the sequence of which the files are a prefix
+EPOCH_POSITION: Final = STRONG_EPOCH  # the position that names the sequence of which the files are a prefix
 
 
 @dataclass(slots=True)

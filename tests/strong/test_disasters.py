@@ -4,10 +4,13 @@ import shutil
 import subprocess
 import sys
 
+import pytest
+
+import pynori
 from tests.servers import RestartableServer, stop_all
-from tests.sharding.databases import Endpoint, put
+from tests.sharding.databases import Endpoint, Refused, put
 from tests.strong.clusters import STRONG
-from tests.strong.operations import documents_of, save_when_served, wait_for_members
+from tests.strong.operations import documents_of, recover, save_when_served, wait_for_members
 from tests.waiting import wait_until
 
 
@@ -48,6 +51,29 @@ def test_one_node_after_another_loses_files_and_no_write_is_lost(own_cluster, tm
     shutil.rmtree(first.directory / "Databases" / database.name)
     first.start()
     assert documents_of(database).keys() == {"things/1", "things/2", "things/3"}
+
+
+def test_a_write_to_the_folder_of_a_stopped_member_is_not_served_as_agreed(own_cluster):
+    first, second, _ = own_cluster.nodes
+    shared = own_cluster.create(0, 3, Settings=STRONG)
+    only = own_cluster.create(0, 1, Settings=STRONG)
+    for database in (shared, only):
+        database.save(put("things/1", {}))
+    first.kill()
+    for database in (shared, only):
+        with pytest.warns(UserWarning, match="member of a strong database"):
+            folder = pynori.open(first.directory / "Databases" / database.name)
+        with folder:
+            folder.collection("Things").put({}, id="things/2")
+    save_when_served(shared.through(second), "things/3")
+    first.start()
+
+    assert documents_of(shared).keys() == {"things/1", "things/3"}
+    assert len(list(first.directory.glob(f"Databases/{shared.name}.*.old"))) == 1
+    with pytest.raises(Refused, match="has its majority"):
+        recover(shared, "A", force="true")
+    recover(only, "A")
+    assert documents_of(only).keys() == {"things/1", "things/2"}
 
 
 def test_a_majority_without_its_logs_waits_for_a_recovery_that_keeps_all_writes(own_cluster):

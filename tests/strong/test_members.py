@@ -292,3 +292,40 @@ def test_a_large_transaction_travels_in_parts(run):
         assert json.loads(group[2].database.get("users/1").json)["text"] == text
 
     run(steps)
+
+
+@pytest.mark.parametrize(("count", "size_bytes"), [(51_000, 0), (34, 1_000_000)])
+def test_revisions_may_take_a_commit_beyond_the_limits_of_a_batch(run, count, size_bytes):
+    async def steps(group):
+        await group[0].database.extend(revision_rules({"Revisions": {"Default": {"Disabled": False}}}).command())
+        batch = Batch()
+        for number in range(count):
+            batch.put(f"users/{number}", user(text="x" * size_bytes))
+        await group[0].database.submit(batch)
+        await group[2].member.read_barrier()
+        assert group[2].database.last_etag >= 2 * count
+
+    run(steps, compares=False)
+
+
+def test_a_write_that_waits_while_rules_of_revisions_arrive_follows_them(run):
+    async def steps(group):
+        lone = group[0]
+        lone.is_cut_off = True
+        await group[1].member.publish_record(1)
+        waiting = lone.database.put("users/1", user())
+        configured = lone.database.extend(revision_rules({"Revisions": {"Default": {"Disabled": False}}}).command())
+        lone.connect()
+        await asyncio.gather(waiting, configured)
+        assert b"HasRevisions" in lone.database.get("users/1").json
+
+    run(steps)
+
+
+@pytest.mark.parametrize("tag", ["users", "users/"])
+def test_members_give_out_different_hilo_ranges(run, tag):
+    async def steps(group):
+        ranges = await asyncio.gather(*(node.database.next_hilo(tag, 0, None, "/", 0) for node in group))
+        assert len({range.low for range in ranges}) == 3
+
+    run(steps)

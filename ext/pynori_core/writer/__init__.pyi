@@ -104,6 +104,8 @@ class DocumentWriter:
 
 STRONG_POSITION: str
 STRONG_COMMIT_ID: str
+STRONG_EPOCH: str
+UNGATED_COMMIT_ID: int
 
 @final
 class Offer:

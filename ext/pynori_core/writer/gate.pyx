@@ -33,6 +33,10 @@ cdef enum:
 
 cdef const char* POSITION_KEY = "strong"
 cdef const char* COMMIT_ID_KEY = "strong commit"
+cdef const char* EPOCH_KEY = "strong epoch"
+cdef uint64_t UNGATED_ID = <uint64_t>-1  # in place of the id of a commit, after a write that has passed no gate
+UNGATED_COMMIT_ID = UNGATED_ID
+STRONG_EPOCH = EPOCH_KEY.decode()
 STRONG_POSITION = POSITION_KEY.decode()
 STRONG_COMMIT_ID = COMMIT_ID_KEY.decode()
 
@@ -79,15 +83,43 @@ cdef int strong_advance(Writer* writer, const GateState* gate) noexcept nogil:
     return strong_write(writer, POSITION_KEY, gate.position + 1) or strong_write(writer, COMMIT_ID_KEY, gate.commit_id)
 
 
+cdef int strong_leave(Writer* writer, bint* has_left) noexcept nogil:
+    """Note that files which are written without a gate are no longer a prefix of their sequence, if they have one."""
+    cdef uint64_t epoch = 0
+    cdef uint64_t commit_id = 0
+    cdef int code = strong_read(writer, EPOCH_KEY, &epoch) or strong_read(writer, COMMIT_ID_KEY, &commit_id)
+    if code != OK:
+        return code
+    has_left[0] = epoch == 0 or commit_id == UNGATED_ID
+    return OK if has_left[0] else strong_write(writer, COMMIT_ID_KEY, UNGATED_ID)
+
+
+cdef bint is_rules_command(const Command* command) noexcept nogil:
+    if command.header.kind != COMMAND_EXTEND or command.header.body_size <= sizeof(ExtensionOrder):
+        return False
+    cdef const ExtensionOrder* order = <const ExtensionOrder*>command.body
+    return order.kind == ITEM_REVISION and command.body[sizeof(ExtensionOrder)] == REVISIONS_CONFIGURE
+
+
+cdef bint sets_revision_rules(const UserTxn* user) noexcept nogil:
+    cdef Command command
+    if user.commands_size == 0:
+        return False
+    command_decode(user.commands, &command)
+    return is_rules_command(&command)
+
+
+cdef bint is_agreed(const UserTxn* user) noexcept nogil:
+    return user.sequence != 0
+
+
 cdef bint is_local_command(const Command* command) noexcept nogil:
     cdef const ExtensionOrder* order = <const ExtensionOrder*>command.body
     if command.header.kind == COMMAND_POSITION:
         return not is_shared_position(command)
     if command.header.kind != COMMAND_EXTEND:
         return command.header.kind == COMMAND_PURGE or command.header.flags & ITEM_FROM_INDEX
-    if order.kind == ITEM_REVISION and command.header.body_size > sizeof(ExtensionOrder):
-        return command.body[sizeof(ExtensionOrder)] == REVISIONS_CONFIGURE
-    return order.kind == ITEM_NOTE
+    return order.kind == ITEM_NOTE or is_rules_command(command)
 
 
 cdef bint is_local(const UserTxn* user) noexcept nogil:

@@ -66,6 +66,7 @@ cdef struct Merger:
     # Of the role, without the lock:
     Writer* writer
     GateState* gate                    # NULL unless the database is strong
+    bint has_left_sequence             # The files are known not to be those of a strong database.
     uint64_t next_user_txn
     bint began_settled                 # no sealed transaction was pending when the open one began
     Cleaner cleaner
@@ -375,14 +376,26 @@ cdef void run_offer(Merger* merger, UserList* users) noexcept nogil:
 
 cdef void run_agreed(Merger* merger, UserList* users) noexcept nogil:
     """Write the agreed commits of a list and of the queue first, since an offer would be outdated without them."""
-    cdef UserList agreed
-    list_clear(&agreed)
-    list_move_agreed(users, &agreed)
-    mutex_lock(&merger.lock)
-    merger.queue_count -= list_move_agreed(&merger.queue, &agreed)
-    mutex_unlock(&merger.lock)
+    cdef UserList agreed = take_ahead(merger, users, is_agreed)
+    cdef UserList reordered
     while run_attempt(merger, &agreed, False) == RUN_AGAIN:
         pass
+    # One of them may have published new rules, which bind the waiting batches. One with a ticket has passed a barrier.
+    if users.first != NULL and (users.first.ticket == 0 or users.first.next != NULL):
+        reordered = take_ahead(merger, users, sets_revision_rules)
+        list_append(&reordered, users)
+        users[0] = reordered
+
+
+cdef UserList take_ahead(Merger* merger, UserList* users, UserTest test) noexcept nogil:
+    """Take the batches that pass a test out of a list and out of the queue."""
+    cdef UserList taken
+    list_clear(&taken)
+    list_move(users, &taken, test)
+    mutex_lock(&merger.lock)
+    merger.queue_count -= list_move(&merger.queue, &taken, test)
+    mutex_unlock(&merger.lock)
+    return taken
 
 
 cdef int run_attempt(Merger* merger, UserList* users, bint may_seal) noexcept nogil:
@@ -465,6 +478,8 @@ cdef int run_transaction(Merger* merger, Txn* txn, UserList* users, bint may_sea
         complete(merger, users, NULL)
         return OK
     code = cleaner_press(&merger.cleaner, &merger.writer.tables.items, &merger.writer.state, users.commands)
+    if code == OK and merger.gate == NULL and not merger.has_left_sequence and not are_all_local(users.first):
+        code = strong_leave(merger.writer, &merger.has_left_sequence)
     if code == OK:
         code = writer_flush(merger.writer)
     if code != OK:
@@ -798,6 +813,7 @@ cdef void merger_use_gate(Merger* merger, GateState* gate) noexcept nogil:
     while merger.writing or merger.sealed:
         condition_wait(&merger.settled, &merger.lock)
     merger.gate = gate
+    merger.has_left_sequence = False
     merger.writer.is_strong = gate != NULL
     if gate != NULL:
         merger.writer.new_receipts = &gate.receipts

@@ -8,6 +8,8 @@ from pynori_core.documents cimport command_failure_release
 cdef enum:
     RESULT_BYTES_EXPECTED = 192        # of one command: header, id, collection's name, change vector
 
+ctypedef bint (*UserTest)(const UserTxn* user) noexcept nogil
+
 cdef struct Waiter:
     Condition done_changed
     bint done
@@ -79,15 +81,18 @@ cdef void list_without(UserList* users, UserTxn* unwanted) noexcept nogil:
         user = next
 
 
-cdef uint64_t list_move_agreed(UserList* users, UserList* agreed) noexcept nogil:
-    """Move the agreed commits to another list, and return their number."""
+cdef uint64_t list_move(UserList* users, UserList* moved, UserTest test) noexcept nogil:
+    """Move those that pass a test to another list, and return their number."""
     cdef UserTxn* user = users.first
     cdef UserTxn* next
     cdef uint64_t count = 0
     list_clear(users)
     while user != NULL:
         next = user.next
-        list_add(agreed if user.sequence else users, user)
-        count += user.sequence != 0
+        if test(user):
+            list_add(moved, user)
+            count += 1
+        else:
+            list_add(users, user)
         user = next
     return count

@@ -18,7 +18,7 @@ from pynori.keyvalue.host import Host
 from pynori.parts.part import Part, Record
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.parts.strong.marks import has_seal_of
-from pynori.server.parts.strong.standing import is_source
+from pynori.server.parts.strong.standing import is_of_sequence, is_source
 from pynori.strong.host import Decision, MemberHost
 from pynori.strong.member import Member
 from pynori.strong.messages import Head, Pending, Report
@@ -60,7 +60,7 @@ class StrongInstance(Part, MemberHost):
         database.contents.share(is_swept_here=False)
 
     async def open(self) -> None:
-        if self.member.follower.needs_copy and self._is_source:
+        if self._is_source and not is_of_sequence(self._database, self.sequence):
             await self.member.adopt_files()
 
     def follow(self, record: Record) -> None:
