@@ -192,7 +192,7 @@ class Follower:
         if self.needs_copy:
             self._host.request_copy()
             database = self._database
-            raise NeedsCopy(f"node {database.node_tag} is getting a copy of database '{database.name}'")
+            raise NeedsCopy(f"node {database.node_tag} needs a copy of database '{database.name}'. See its /health.")
 
     async def resolve(self, pending: Pending) -> Decision | None:
         """Have a pending commit decided, and tell the sequence. Return None if others have done so long ago."""

@@ -3,6 +3,7 @@
 import shutil
 import subprocess
 import sys
+import time
 
 import pytest
 
@@ -74,6 +75,31 @@ def test_a_write_to_the_folder_of_a_stopped_member_is_not_served_as_agreed(own_c
         recover(shared, "A", force="true")
     recover(only, "A")
     assert documents_of(only).keys() == {"things/1", "things/2"}
+
+
+def test_an_only_instance_that_lacks_trimmed_commits_is_recovered_only_by_force(own_cluster, tmp_path):
+    node = own_cluster.nodes[0]
+    database = own_cluster.create(0, 1, Settings=STRONG)
+    folder = node.directory / "Databases" / database.name
+    database.save(put("things/1", {}))
+    node.kill()
+    shutil.copytree(folder, tmp_path / "old")
+    node.start()
+    save_when_served(database, "things/2")
+
+    def starts_behind_the_trim():
+        time.sleep(2)  # A running instance reports its position once a second, and nothing shows the trim.
+        assert stop_all([node]) == [0]
+        shutil.rmtree(folder)
+        shutil.copytree(tmp_path / "old", folder)
+        node.start()
+        return b"needs a copy" in database.send("GET", "/docs", id="things/2").body
+
+    wait_until(starts_behind_the_trim)
+    with pytest.raises(Refused, match="no complete copy"):
+        recover(database, "A")
+    recover(database, "A", force="true")
+    assert documents_of(database).keys() == {"things/1"}
 
 
 def test_a_majority_without_its_logs_waits_for_a_recovery_that_keeps_all_writes(own_cluster):

@@ -227,6 +227,7 @@ def test_an_author_gets_back_the_commit_that_it_has_rolled_back(run):
         with pytest.raises(UnknownOutcome):
             await author.database.submit(batch)
         await author.member.read_barrier()
+        assert author.database.last_etag >= 5  # Its vector must cover the version that it has got back.
         vectors = {author.database.get("users/1").change_vector}
         for age in range(5):
             vectors.add((await author.database.put("users/1", user(age=age))).change_vector)

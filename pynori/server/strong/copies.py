@@ -64,8 +64,9 @@ class StrongCopies(Service):
 
     def problems(self) -> list[Problem]:
         text = "this instance serves nothing until it has a copy of another one"
+        advice = "Start a node that has one. If none is left, restore a backup or run: pynori database recover"
         return [
-            Problem("strong-copy", f"{text}, which has failed: {failure}", database=opened.name)
+            Problem("strong-copy", f"{text}, which has failed: {failure}", advice, database=opened.name)
             if failure
             else Problem("strong-copy", text, database=opened.name, severity=Severity.HINT)
             for opened, failure in self._waiting.items()

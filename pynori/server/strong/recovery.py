@@ -109,7 +109,8 @@ class StrongRecovery(Service):
                 f"node {', '.join(ahead)} has later commits of database '{name}' than node {tag}. "
                 "Recover it from there. To give them up, add --force."
             )
-        if survey.vector(tag):
+        follower = instance.member.follower
+        if survey.vector(tag) and (follower.is_forked or not follower.needs_copy):
             position = instance.member.position
             return f"any writes to database '{name}' after commit {position} that have not reached node {tag}"
         if not force:

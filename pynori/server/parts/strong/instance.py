@@ -98,7 +98,7 @@ class StrongInstance(Part, MemberHost):
         state = self._state
         voters = strong.voter_tags(self._topology, state.topology)
         text = f"no majority of the nodes {', '.join(sorted(voters))} responds to node {state.node_tag}"
-        return f"{text}, which the strong database '{self._database.name}' needs"
+        return f"{text}, which the strong database '{self._database.name}' needs. See /health of those nodes."
 
     # ---- for the member
 
