@@ -398,6 +398,24 @@ class WriteAdmission:
     def remove_gate(self) -> None:
         self._writer.remove_gate()
 
+    async def submit_checked(
+        self, batch: Batch, has_precedence: bool, check: Callable[[], object]
+    ) -> list[CommandResult]:
+        """Write a batch, unless `check` raises an error. It is called when the batch has nothing more to wait for."""
+        entry = self._precedence.enter_if_blocked(batch) if self._precedence.entries and not has_precedence else None
+        try:
+            if entry is not None:
+                await self._precedence.wait(entry)
+            await self._validate_with_latest(batch)
+            if self._database.locks:
+                await self._database.locks.wait_until_free(Lock(batch))
+            check()
+            submitted = self.submit_here(batch, is_accepted=False, timestamp=0)
+        finally:
+            if entry is not None:
+                self._precedence.leave(entry)
+        return await submitted
+
     @with_our_errors
     def submit_alone(self, batch: Batch, ticket: int) -> asyncio.Future[list[CommandResult]]:
         """Submit a validated batch that becomes an offer of its own. It waits for no lock and no precedence."""

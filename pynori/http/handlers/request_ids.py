@@ -83,7 +83,10 @@ async def once(
             raise RequestIdExpired(f"the request id is for another instance of the database, on node {id.node_tag}")
         attempt = partial(write, Receipt(id.name, digest))
         shard = request.open_database().shard if database.neighbours is not None else None
-        response = await (settle(attempt()) if shard is None else _remembered(shard, (id.name, digest), attempt))
+        if id.etag >= receipts.SHARED_NUMBER_MIN:
+            response = await request.open_database().mode.run_as_strong(id.name, lambda: settle(attempt()))
+        else:
+            response = await (settle(attempt()) if shard is None else _remembered(shard, (id.name, digest), attempt))
     except (TimeoutExpired, UnknownOutcome):
         raise  # this very request is stored, or may be
     except PynoriError as error:
@@ -147,6 +150,8 @@ async def outcome(request: Request) -> Response:
     await (void_name(database, id.name) if is_shared else void(database, id))
     with closing(database.snapshot()) as snapshot:
         receipt = receipts.find(snapshot, id.name)
+    if receipt == VOID and is_strong_ticket(text) and not _may_apply(request, database, id):
+        receipt = None  # It may have been voided after the end of the sequence, by an instance that lacks its commit.
     if receipt is not None:
         return json_response({"Outcome": NOT_STORED if receipt == VOID else STORED})
     return json_response({"Outcome": await _outcome_there(request, id.node_tag, text)})

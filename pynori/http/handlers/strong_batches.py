@@ -41,6 +41,7 @@ from pynori.http.handlers import cluster_batches, request_ids
 from pynori.http.handlers.save_waits import Waits
 from pynori.http.handlers.transactions import ServerCommitter
 from pynori.runtime.scheduling import gil
+from pynori.strong.member import Member
 
 
 def is_for_sequence(request: Request, batch: ParsedBatch) -> bool:
@@ -116,16 +117,18 @@ class _StrongBatch:
             Receipt(_receipt_name(request), xxh3_64_of(request.body)).add(batch)
         return batch
 
-    async def _write(self, batch: Batch, condition: bytes) -> list[CommandResult]:
-        database = self._opened.database
+    def _require_member(self) -> Member:
+        """Return the member, or raise ConsistencyChanged if a batch that is submitted now might not meet its gate."""
         if (instance := self._opened.strong) is None or self._opened.mode.is_switching:
-            raise ConsistencyChanged(f"the database '{database.name}' is being converted. Try again.")
-        if not condition and self._parsed.guards is None:
-            return await database.submit(batch)
+            raise ConsistencyChanged(f"the database '{self._opened.name}' is being converted. Try again.")
+        return instance.member
+
+    async def _write(self, batch: Batch, condition: bytes) -> list[CommandResult]:
         if not condition:
-            return await database.admission.submit_guarded(batch)
+            has_precedence = self._parsed.guards is not None
+            return await self._opened.database.admission.submit_checked(batch, has_precedence, self._require_member)
         await self._state.driver.read_barrier()  # A commit that the cluster cannot decide holds up all requests.
-        decision, results = await instance.member.write_if(batch, condition)
+        decision, results = await self._require_member().write_if(batch, condition)
         if not decision.holds:
             raise ClusterTransactionConcurrency(decision.result["message"], decision.result["violations"])
         self._index = decision.result["index"]

@@ -10,16 +10,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final
+from contextlib import suppress
+from typing import Final, TypeVar
 
 from pynori import limits
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model import strong
 from pynori.cluster.model.strong import Stage
 from pynori.cluster.state import ClusterState
+from pynori.documents import receipts
 from pynori.documents.database import Database, barrier_batch
 from pynori.documents.fence import Holding
-from pynori.errors import DatabaseClosed, PynoriError, Unavailable
+from pynori.errors import DatabaseClosed, InvalidArgument, PynoriError, Unavailable
 from pynori.parts.part import Part, Record
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem
@@ -28,6 +30,8 @@ from pynori.server.parts.strong.instance import StrongInstance
 from pynori.server.parts.strong.marks import SEAL, position_batch, shortfall_of
 
 _RETRY_S: Final = 0.5
+
+Result = TypeVar("Result")
 
 
 def obstacle_of(record: Record, state: ClusterState) -> str:
@@ -58,6 +62,7 @@ class Mode(Part):
         self._sequence_field = record.get(strong.FIELD)  # that the instance follows
         self._seal = database.position(SEAL)
         self._paused_for = 0  # the id of the conversion to eventual consistency for which writes wait
+        self._strong_writes: dict[object, bytes] = {}  # the receipt names of those that are on their way
         self._failure = ""
         self._is_working = False
         self._is_closing = False
@@ -160,6 +165,29 @@ class Mode(Part):
         self._set_fence()
         await self._admission.submit_past_fence(barrier_batch())
 
+    async def run_as_strong(self, receipt_name: bytes, write: Callable[[], Awaitable[Result]]) -> Result:
+        """Run a write that only the sequence may commit. If that ends first, the writer finds its receipt void.
+
+        A write that is cancelled stays noted, since its batch may still wait somewhere.
+        """
+        key = object()
+        self._strong_writes[key] = receipt_name
+        try:
+            result = await write()
+        except Exception:
+            self._strong_writes.pop(key, None)
+            raise
+        self._strong_writes.pop(key, None)
+        return result
+
+    async def _void_strong_writes(self) -> None:
+        async def void(name: bytes) -> None:
+            with suppress(InvalidArgument):  # The sequence has committed it, or it has expired.
+                await self._admission.submit_past_fence(receipts.voiding(name))
+
+        await asyncio.gather(*map(void, self._strong_writes.values()))
+        self._strong_writes.clear()
+
     # ---- switching
 
     def _next_step(self) -> Callable[[], Awaitable[None]] | None:
@@ -200,4 +228,6 @@ class Mode(Part):
         if strong.is_strong(record):
             self.instance = self._make_instance(record)
             await self.instance.open()
+        else:
+            await self._void_strong_writes()
         self._sequence_field = record.get(strong.FIELD)
