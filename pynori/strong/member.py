@@ -25,6 +25,8 @@ from pynori.strong.turns import Turns, patience_ms
 
 ANNOUNCE_INTERVAL_S: Final = 30.0
 EPOCH_POSITION: Final = STRONG_EPOCH  # the position that names the sequence of which the files are a prefix
+_PAUSE_MS_MAX: Final = 5_000  # Writers must not time out.
+_PAUSE_LOSS_COUNT: Final = 1 << 30  # more than any member has
 
 
 @dataclass(slots=True)
@@ -58,7 +60,7 @@ class Member:
         self._host = host
         self._loop = asyncio.get_running_loop()
         self._tasks = Tasks()
-        self._turns = Turns(database.id)
+        self.turns = Turns(database.id)
         self._tickets = count(1)
         self._terms: dict[int, _Terms] = {}  # by ticket
         self._offered: Entry | None = None  # while its verdict is awaited
@@ -87,6 +89,12 @@ class Member:
     def read_barrier(self) -> asyncio.Future[None]:
         """Return a future that ends when readers see every commit that was agreed before this call."""
         return self.follower.read_barrier()
+
+    async def claim_pause(self, claimant: str, duration_s: float) -> None:
+        """Ask all members to hold back their commits for a READER or a BACKUP. Some may still come."""
+        duration_ms = min(round(duration_s * 1_000), _PAUSE_MS_MAX)
+        with suppress(OutcomeNotKnown):
+            await self.sequence.apply(ClaimTurn(self.sequence.epoch, claimant, _PAUSE_LOSS_COUNT, duration_ms))
 
     async def adopt_files(self) -> None:
         """Make the present files the start of the sequence. All instances that do so must have the same content."""
@@ -128,7 +136,7 @@ class Member:
     # ---- what this node's replica applies
 
     def note_commit(self, number: int, entry: Entry) -> None:
-        self._turns.note_commit(entry.author)
+        self.turns.note_commit(entry.author)
         self.follower.known_number = max(self.follower.known_number, number)
         if self._offered is not None and entry.id == self._offered.id:
             self.follower.own_number = number
@@ -137,7 +145,7 @@ class Member:
             self.follower.take_commit(number, entry)
 
     def note_claim(self, claim: ClaimTurn) -> None:
-        self._turns.note_claim(claim)
+        self.turns.note_claim(claim)
 
     def note_head(self, head: Head, is_pending: bool) -> None:
         with suppress(PynoriError):
@@ -213,7 +221,7 @@ class Member:
     async def _append(self, offer: Offer, commit_id: int) -> bool:
         """Return whether an offer is the next commit. If not, the writer has been given commits that it lacked."""
         if offer.position >= self.follower.known_number:
-            await self._turns.give_way(offer.loss_count)
+            await self.turns.give_way(offer.loss_count)
         if offer.position >= self.follower.known_number and await self._propose(offer, commit_id):
             return True
         if offer.loss_count and self.follower.last_queued >= self.follower.known_number:

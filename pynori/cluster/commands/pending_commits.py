@@ -13,7 +13,7 @@ from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import strong
 from pynori.errors import ClusterTransactionConcurrency
 
-_DECISION: Final = f"{strong.PREFIX}decision/"
+DECISION: Final = f"{strong.PREFIX}decision/"
 # A decision stays in the memory of every node, so it does not keep all violations of a large batch.
 _VIOLATIONS_MAX: Final = 100
 _MESSAGE_LENGTH_MAX: Final = 10_000
@@ -27,7 +27,7 @@ def decide(view: View, fields: Fields, index: int) -> dict[str, Any] | None:
     group = view.get("cluster", strong.group_key(fields["group"]))
     if group is None or not group["database"] or group["epoch"] != fields["epoch"]:
         return None
-    key = f"{_DECISION}{fields['group']}"
+    key = f"{DECISION}{fields['group']}"
     last: dict[str, Any] | None = view.get("cluster", key)
     if last is not None and last["epoch"] == fields["epoch"] and last["pending"] >= fields["pending"]:
         return last if last["pending"] == fields["pending"] else None

@@ -8,6 +8,7 @@ import msgspec
 
 from pynori import limits
 from pynori.cluster.commands import compare_exchange, requests
+from pynori.cluster.commands.pending_commits import DECISION
 from pynori.cluster.model.compare_exchange import check_key
 from pynori.cluster.model.strong import Sequence
 from pynori.cluster.state.cluster_state import ClusterState
@@ -39,3 +40,8 @@ async def decide(state: ClusterState, sequence: Sequence, pending_id: int, condi
     except PynoriError as error:
         raise Unavailable(f"the cluster has not decided a batch with compare-exchange values: {error}") from error
     return cast("dict[str, Any] | None", decision)
+
+
+def read_last_decision(state: ClusterState, sequence: Sequence) -> bytes | None:
+    """Return the last decision as it is stored. The copy in memory changes later than the values that readers see."""
+    return state.store.get("cluster", f"{DECISION}{sequence.group_number}")

@@ -30,10 +30,10 @@ def accepts_stale(request: Request) -> bool:
 
 def after_barrier(request: Request, instance: StrongInstance, run: Callable[[], Reply]) -> Reply:
     """Return the reply of `run`, which is called after a read barrier."""
-    if _may_read_values(request):
+    if may_read_values(request):
         return _run_after_cluster(request, instance, run)
     if request.audit_line is not None:  # The audit log would take the end of a deferred future for the outcome.
-        return _run_after(request, instance, run)
+        return run_after(request, instance, run)
     recover = partial(_run_after_conversion, request, instance, run)
     try:
         return Deferred(instance.member.read_barrier(), lambda _: run(), recover)
@@ -41,7 +41,7 @@ def after_barrier(request: Request, instance: StrongInstance, run: Callable[[], 
         return recover(error)
 
 
-def _may_read_values(request: Request) -> bool:
+def may_read_values(request: Request) -> bool:
     """Return whether a load, a query or a script may read compare-exchange values, which the cluster's state has."""
     body = request.body if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX else request.body.lower()
     return b"cmpxchg" in body or "cmpxchg" in request.query_text.lower()
@@ -52,10 +52,11 @@ async def _run_after_cluster(request: Request, instance: StrongInstance, run: Ca
         await request.server.state.driver.read_barrier()
         return await settle(run())
 
-    return await _run_after(request, instance, run_with_latest_values)
+    return await run_after(request, instance, run_with_latest_values)
 
 
-async def _run_after(request: Request, instance: StrongInstance, run: Callable[[], Reply]) -> Answer:
+async def run_after(request: Request, instance: StrongInstance, run: Callable[[], Reply]) -> Answer:
+    """Return the response of `run`, which is called after the member's barrier alone."""
     try:
         await instance.member.read_barrier()
     except PynoriError as error:

@@ -14,6 +14,7 @@ import msgspec
 from pynori_core.http import result_member
 
 from pynori.errors import IndexDoesNotExist, InvalidArgument, LimitExceeded
+from pynori.http.core.barriers import READ_CONSISTENCY
 from pynori.http.core.body_values import check_values
 from pynori.http.core.intake import read_values
 from pynori.http.core.request import Body, Request
@@ -220,6 +221,8 @@ def inner_request(outer: Request, entry: Entry) -> Request:
         body = msgspec.json.decode(body).encode()
     query = str(entry.query or "").removeprefix("?")
     lowered = lowered_fields(outer, fields) if fields else {}
+    if listener.strong_groups and READ_CONSISTENCY in outer.fields:
+        lowered[READ_CONSISTENCY] = outer.fields[READ_CONSISTENCY]
     return InnerRequest(listener, outer.caller, method, path, query, lowered, route, database_name, body)
 
 

@@ -128,6 +128,7 @@ class _StrongBatch:
             has_precedence = self._parsed.guards is not None
             return await self._opened.database.admission.submit_checked(batch, has_precedence, self._require_member)
         await self._state.driver.read_barrier()  # A commit that the cluster cannot decide holds up all requests.
+        await self._require_member().turns.give_way_to_readers()
         decision, results = await self._require_member().write_if(batch, condition)
         if not decision.holds:
             raise ClusterTransactionConcurrency(decision.result["message"], decision.result["violations"])

@@ -8,7 +8,7 @@ from typing import Final
 
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Route, StrongRule
-from pynori.http.strong import rotation, rules
+from pynori.http.strong import rotation, rules, value_reads
 
 _DATABASE_PATH: Final = "/databases/{db}"
 
@@ -67,6 +67,12 @@ RULES: Final[dict[str, StrongRule]] = {
     "PUT /cmpxchg": rules.write_here,
     "DELETE /queries": rules.write_here,
     "PATCH /queries": rules.write_here,
+    "GET /docs": value_reads.read,
+    "POST /docs": value_reads.read,
+    "GET /queries": value_reads.read,
+    "POST /queries": value_reads.read,
+    "GET /streams/queries": value_reads.read,
+    "POST /streams/queries": value_reads.read,
     "GET /debug/identities": rules.read_with_state,
     "GET /export": rules.read_with_state,
     "POST /smuggler/export": rules.read_with_state,

@@ -24,9 +24,11 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import values_id
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions
+from pynori.errors import Overloaded
 from pynori.runtime.time.clock import Clock, SystemClock
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.strong.member import Member
+from pynori.strong.turns import BACKUP
 
 _STRONG_MOMENT_TRIES = 20
 
@@ -80,23 +82,29 @@ class ServedSource(Source):
             return self._moment_at(stack, cluster_dump)
 
     async def _strong_moment(self, stack: ExitStack, member: Member) -> Moment:
-        """Return a moment with all that was acknowledged, during which no compare-exchange value changed if possible.
+        """Return a moment with all that was acknowledged, and with the documents and values of the same time.
 
-        Otherwise its documents may be later than its values, but never earlier.
+        That holds if either of them do not change while it is taken. If both do, the members pause their commits.
         """
         database = self._opened.database
         attempt = stack.enter_context(ExitStack())
-        await self._state.driver.read_barrier()
-        for _ in range(_STRONG_MOMENT_TRIES):
-            attempt.close()
+        for try_number in range(1, _STRONG_MOMENT_TRIES + 1):
+            began_s = self._loop.time()
+            position = member.position
+            await self._state.driver.read_barrier()
             value_changes = database.value_changes
             cluster_dump = attempt.enter_context(closing(self._state.store.dump()))
             await member.read_barrier()
             moment = self._moment_at(attempt, cluster_dump)
+            if member.position == position:
+                return moment
             await self._state.driver.read_barrier()
             if database.value_changes == value_changes:
-                break
-        return moment
+                return moment
+            attempt.close()
+            await member.claim_pause(BACKUP, (self._loop.time() - began_s) * 2 * try_number)
+            await member.read_barrier()
+        raise Overloaded(f"the documents and compare-exchange values of database '{self.name}' change without pause")
 
     def _moment_at(self, stack: ExitStack, cluster_dump: Dump) -> Moment:
         """Return a moment with this state of the cluster, and with a snapshot that `stack` closes."""
