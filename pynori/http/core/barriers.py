@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from pynori.cluster.model.strong import is_strong
 from pynori.documents.wire import READ_CONSISTENCY_FIELD
 from pynori.errors import DatabaseClosed, InvalidArgument, PynoriError
 from pynori.http.core.request import Request
@@ -15,6 +18,7 @@ from pynori.server.parts.strong.instance import StrongInstance
 from pynori.strong.host import SequenceEnded
 
 READ_CONSISTENCY: Final = READ_CONSISTENCY_FIELD.lower().encode()
+REPORT_WAIT_S: Final = 1.0  # after which statistics and records are those of this node alone
 
 
 def accepts_stale(request: Request) -> bool:
@@ -75,3 +79,21 @@ async def _run_after_conversion(
     if opened.strong is instance:
         raise error
     return await settle(run() if opened.strong is None else after_barrier(request, opened.strong, run))
+
+
+def with_latest_record(request: Request, name: str, run: Callable[[], Reply]) -> Reply:
+    """Return the reply of `run`. If a database may be strong, this node first catches up with the cluster."""
+    records = request.server.state.records
+    may_be_strong = request.listener.strong_groups and (not records.has(name) or is_strong(records.shared(name)))
+    return _run_with_latest_record(request, run) if may_be_strong and not accepts_stale(request) else run()
+
+
+async def _run_with_latest_record(request: Request, run: Callable[[], Reply]) -> Answer:
+    driver = request.server.state.driver
+    if READ_CONSISTENCY in request.fields:
+        await driver.read_barrier()
+    else:
+        with suppress(PynoriError, TimeoutError):  # Whoever repairs a cluster needs the record.
+            async with asyncio.timeout(REPORT_WAIT_S):
+                await driver.read_barrier()
+    return await settle(run())

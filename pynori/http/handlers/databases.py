@@ -28,6 +28,7 @@ from pynori.errors import (
     PynoriError,
 )
 from pynori.http.core.access import Permission
+from pynori.http.core.barriers import with_latest_record
 from pynori.http.core.request import Request, one_spelling
 from pynori.http.core.response import Reply, Response, json_response
 from pynori.http.core.secrets import shown_to
@@ -259,8 +260,12 @@ def name_list(body: dict[str, Any]) -> list[str]:
     return [one_spelling(name) for name in names]
 
 
-def record(request: Request) -> Response:
+def record(request: Request) -> Reply:
     """Return the record of a database."""
+    return with_latest_record(request, request.named_database(), lambda: _show_named_record(request))
+
+
+def _show_named_record(request: Request) -> Response:
     shown = record_for_clients(request, request.named_database())
     return Response(404) if shown is None else json_response(with_deployments(shown))
 
@@ -277,8 +282,12 @@ def record_for_clients(request: Request, name: str) -> Record | None:
     return {**stored, "Topology": Topology.of_record(stored).for_clients()}
 
 
-def record_of_path(request: Request) -> Response:
+def record_of_path(request: Request) -> Reply:
     """Return the record of the database."""
+    return with_latest_record(request, request.database_name, lambda: _show_record_of_path(request))
+
+
+def _show_record_of_path(request: Request) -> Response:
     name = plain_name(request.database_name) if request.is_routed else request.database_name
     shown = with_deployments(record_for_clients(request, name) or record_of(request))
     return json_response(shown_to(request, shown) | {name: shown[name] for name in DEFINITIONS if name in shown})

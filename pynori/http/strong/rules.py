@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from pynori.errors import OutcomeNotKnown, PynoriError
-from pynori.http.core.barriers import READ_CONSISTENCY, accepts_stale, after_barrier
+from pynori.http.core.barriers import READ_CONSISTENCY, REPORT_WAIT_S, accepts_stale, after_barrier
 from pynori.http.core.conditions import needs_version
 from pynori.http.core.request import Handler, Request
 from pynori.http.core.response import Answer, Reply, settle
@@ -17,7 +17,6 @@ from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES
 from pynori.http.strong.forwarding import at_leader
 from pynori.server.parts.strong.instance import StrongInstance
 
-_REPORT_WAIT_S: Final = 1.0  # after which statistics are those of this instance alone
 # These find parts of a transaction's commit, as `pynori.open` writes it. They only choose the node that runs it.
 _GUARDED_START: Final = b'{"Commands":[{"Type":"Guards"'
 _SCAN_GUARD: Final = b'"Digest":""'
@@ -41,7 +40,7 @@ async def report(request: Request, instance: StrongInstance, run: Handler) -> An
     if READ_CONSISTENCY in request.fields:
         return await settle(read(request, instance, run))
     with suppress(PynoriError, TimeoutError):
-        async with asyncio.timeout(_REPORT_WAIT_S):
+        async with asyncio.timeout(REPORT_WAIT_S):
             await instance.member.read_barrier()
     return await settle(run(request))
 
@@ -58,7 +57,7 @@ async def report_with_state(request: Request, instance: StrongInstance, run: Han
     if READ_CONSISTENCY in request.fields:
         return await read_with_state(request, instance, run)
     with suppress(PynoriError, TimeoutError):
-        async with asyncio.timeout(_REPORT_WAIT_S):
+        async with asyncio.timeout(REPORT_WAIT_S):
             await request.server.state.driver.read_barrier()
     return await report(request, instance, run)
 
