@@ -5,6 +5,10 @@ Clients ask these first: the version, the nodes of the cluster and of a database
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
+from pynori.errors import PynoriError
+from pynori.server.databases.open_database import OpenDatabase
 from dataclasses import replace
 from typing import Any
 
@@ -19,6 +23,8 @@ from pynori.http.core.response import SERVER_VERSION, Response, encode_json, jso
 from pynori.replication.relay import relay
 from pynori.runtime.net.address import Address
 from pynori.server.databases.relocation import check_shards_can_move
+
+_RESPONSIBLE_WAIT_S = 1.0  # after which a worker gets the address of the node that it has asked
 
 BUILD = {
     "BuildVersion": 72000,
@@ -199,14 +205,31 @@ def tcp_of_database(request: Request) -> Response:
     return json_response(tcp_address(request))
 
 
-def tcp_of_task(request: Request) -> Response:
+async def tcp_of_task(request: Request) -> Response:
     """Return the TCP address for a task."""
     if request.flag("verify-database"):
         name = request.named_database("database")
         request.require(Permission.READ, database_name=name)
         if request.server.state.sharded.get(name) is None:
-            request.server.databases.find(name)
+            opened = request.server.databases.find(name)
+            if opened.strong is not None and (address := await _ask_responsible_node(request, opened)):
+                return Response(200, address)
     return json_response(tcp_address(request))
+
+
+async def _ask_responsible_node(request: Request, opened: OpenDatabase) -> bytes | None:
+    """Return the TCP address of the other node that serves a subscription, if any. A redirected worker waits 5 s."""
+    state = request.server.state
+    store = opened.subscriptions.store
+    with suppress(PynoriError, TimeoutError):
+        async with asyncio.timeout(_RESPONSIBLE_WAIT_S):
+            await state.driver.read_barrier()
+            tag = store.responsible(store.known(request.text("remote-task")))
+            url = state.node_urls("").get(tag)
+            # That node derives its address from this URL, which is of no use to a client that knows it by another.
+            if url and tag != state.node_tag and url == request.node_urls().get(tag):
+                return await relay(url, state.tls, "/info/tcp", {}, "GET")
+    return None
 
 
 def tcp_address(request: Request) -> dict[str, Any]:
