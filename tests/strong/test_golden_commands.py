@@ -1,0 +1,39 @@
+"""The cluster's commands for strong databases keep their fields and their effects, since logs outlive versions."""
+
+import json
+from pathlib import Path
+
+from pynori.cluster.commands.table import COMMANDS
+from pynori.cluster.commands.view import View
+from pynori.cluster.consensus.store import LARGE_TABLES, SMALL_TABLES
+from pynori.cluster.model import strong
+
+GOLDEN = Path(__file__).parents[1] / "compat" / "levels" / "5-strong.json"
+FIRST_INDEX = 10
+
+
+def apply_entries(golden):
+    """Yield the changes that each entry makes. Those of a record are cut down to the fields concerned."""
+    tables = {table: {} for table in (*SMALL_TABLES, *LARGE_TABLES)}
+    state = {("cluster", "topology"): golden["topology"]}
+    for index, entry in enumerate(golden["entries"], FIRST_INDEX):
+        view = View(tables, state, None, 1)
+        COMMANDS[entry["name"], entry["version"]].apply(view, entry["fields"], index)
+        state |= view.changes
+        changes = {f"{table} {key}": value for (table, key), value in view.changes.items()}
+        if record := changes.get("records db"):
+            changes["records db"] = {field: record[field] for field in strong.OWN_FIELDS if field in record}
+            changes["records db"] |= {role: record["Topology"][role] for role in ("Members", "Rehabs")}
+        yield json.loads(json.dumps(changes, default=bytes.hex))
+
+
+def test_the_golden_commands_have_their_effects():
+    golden = json.loads(GOLDEN.read_text())
+    for entry, changes in zip(golden["entries"], apply_entries(golden), strict=True):
+        assert changes == entry["changes"], entry["name"]
+
+
+def test_every_command_of_strong_databases_is_golden():
+    golden = {(entry["name"], entry["version"]) for entry in json.loads(GOLDEN.read_text())["entries"]}
+    commands = {(name, version) for name, version in COMMANDS if name.startswith("strong.")}
+    assert commands | {("compare_exchange.decide", 1), ("database.create", 3)} <= golden

@@ -1,0 +1,163 @@
+"""Requests that meet a conversion or a node that is behind. The nodes share a process, so a test can delay a step."""
+
+import asyncio
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+import pynori
+from pynori.http.core import barriers
+from pynori.server.services.backups.source import source_of
+from tests.cluster.cluster_of_nodes import make_leader, run
+from tests.sharding.databases import Db, put
+from tests.strong.clusters import STRONG
+from tests.strong.conversions import ask_for, convert
+from tests.strong.test_requests import put_value, save_cluster_wide
+from tests.waiting import until
+
+
+async def create(cluster, settings):
+    """Return three nodes, of which the first leads the cluster, and their instances of a new database."""
+    nodes = await cluster.of(3)
+    await make_leader(nodes[0], nodes[1:])
+    record = {"DatabaseName": "db", "Settings": settings, "Topology": {"Members": ["A", "B", "C"]}}
+    await nodes[0].server.databases.create(record, 3)
+    await until(lambda: all(node.server.databases.look_up("db")[0] for node in nodes))
+    return nodes, [node.server.databases.find("db") for node in nodes]
+
+
+def through(node):
+    return Db(node.server.url, "db")
+
+
+@contextmanager
+def behind_until_it_asks(node, others):
+    """Drop the cluster's messages to a node until it needs a barrier for a request. Yield a function to run that."""
+    driver = node.state.driver
+    read_barrier = driver.read_barrier
+    with pytest.MonkeyPatch.context() as patch:
+
+        async def reconnect():
+            patch.undo()
+            await read_barrier()
+
+        async def request(send, *arguments):
+            patch.setattr(driver, "read_barrier", reconnect)
+            return await asyncio.to_thread(send, *arguments)
+
+        def without_node(send):
+            return lambda message: None if message.target == driver.node_id else send(message)
+
+        for other in others:
+            transport = other.state.driver.transport
+            patch.setattr(transport, "send", without_node(transport.send))
+        yield request
+
+
+def test_a_node_that_is_behind_returns_the_latest_record(tmp_path, monkeypatch):
+    monkeypatch.setattr(barriers, "REPORT_WAIT_S", 60)
+
+    async def steps(cluster):
+        (a, b, c), _ = await create(cluster, STRONG)
+        paths = {"PreventDeletesError": "/admin/databases?name=db", "Unlock": "/databases/db/admin/record"}
+        for mode, path in paths.items():
+            with behind_until_it_asks(c, [a, b]) as request:
+                await a.state.records.update("db", lambda record, mode=mode: record.update(LockMode=mode))
+                assert (await request(through(c).server.ask, "GET", path))["LockMode"] == mode
+
+    run(tmp_path, steps)
+
+
+def test_a_fenced_instance_asks_the_cluster_before_a_read(tmp_path, monkeypatch):
+    async def steps(cluster):
+        (a, b, c), instances = await create(cluster, {})
+        driver_class = type(a.state.driver)
+        propose = driver_class.propose
+        request = None
+        with ExitStack() as stack:
+
+            async def propose_without_third_node(driver, name, *arguments, **options):
+                nonlocal request
+                if name == "strong.begin":
+                    request = stack.enter_context(behind_until_it_asks(c, [a, b]))
+                return await propose(driver, name, *arguments, **options)
+
+            monkeypatch.setattr(driver_class, "propose", propose_without_third_node)
+            await asyncio.to_thread(ask_for, through(a), "Strong")
+            await until(lambda: instances[0].strong is not None)
+            await instances[0].database.put("things/1", b"{}")
+            assert instances[2].strong is None and instances[2].database.get("things/1") is None
+            assert await request(through(c).load, "things/1")
+
+    run(tmp_path, steps)
+
+
+def put_with_own_client(node):
+    with pynori.open(f"{node.server.url}/db", cluster_wide=True) as db:
+        db.put("things/1", {})
+
+
+def put_in_batch(node):
+    save_cluster_wide(through(node), put("things/1", {}))
+
+
+def put_with_value(node):
+    save_cluster_wide(through(node), put("things/1", {}), put_value(0, 1))
+
+
+@pytest.mark.parametrize(
+    ("write", "owner", "step"),
+    [
+        (put_with_own_client, "pynori.documents.admission.WriteAdmission", "submit"),
+        (put_in_batch, "pynori.documents.admission.WriteAdmission", "_validate_with_latest"),
+        (put_with_value, "pynori.strong.turns.Turns", "give_way_to_readers"),
+    ],
+)
+def test_a_cluster_wide_write_that_a_conversion_overtakes_goes_through_the_cluster(
+    tmp_path, monkeypatch, write, owner, step
+):
+    async def steps(cluster):
+        nodes, instances = await create(cluster, STRONG)
+        await instances[0].database.put("things/0", b"{}")
+
+        async def convert_and_continue(self, *arguments):
+            await asyncio.to_thread(convert, through(nodes[0]), "Eventual")
+            return await getattr(self, step)(*arguments)
+
+        def delay_once(*arguments):
+            monkeypatch.undo()
+            return asyncio.ensure_future(convert_and_continue(*arguments))
+
+        monkeypatch.setattr(f"{owner}.{step}", delay_once)
+        await asyncio.to_thread(write, nodes[0])
+        await until(lambda: instances[0].database.head("things/1"))
+        assert "RAFT" in instances[0].database.head("things/1").change_vector
+
+    run(tmp_path, steps)
+
+
+def test_the_documents_of_a_backup_are_not_later_than_its_values(tmp_path, monkeypatch):
+    async def steps(cluster):
+        (a, _, c), instances = await create(cluster, STRONG)
+        member = instances[2].strong.member
+        read_barrier = member.read_barrier
+        writes = []
+
+        async def change_both_first():
+            key = f"keys/{len(writes)}"
+            await a.state.compare_exchange.put("db", key, 0, b'{"Object":1}')
+            writes.append(instances[0].database.put(key, b"{}"))
+            await asyncio.wait(writes, timeout=None if len(writes) == 1 else 0.1)  # Later ones may be paused.
+            await read_barrier()
+
+        def take_moment(source):
+            with source.moment() as moment:
+                keys = {key.decode() for key, _ in moment.values}
+                ids = {f"keys/{number}" for number in range(len(writes)) if moment.snapshot.get(f"keys/{number}")}
+                assert "keys/0" in ids and ids <= keys
+
+        monkeypatch.setattr(member, "read_barrier", change_both_first)
+        await asyncio.to_thread(take_moment, source_of(instances[2], c.state))
+        await asyncio.gather(*writes)
+
+    run(tmp_path, steps)
