@@ -9,7 +9,7 @@ import pynori
 from pynori.http.core import barriers
 from pynori.server.services.backups.source import source_of
 from tests.cluster.cluster_of_nodes import make_leader, run
-from tests.sharding.databases import Db, put
+from tests.sharding.databases import Db, Refused, put
 from tests.strong.clusters import STRONG
 from tests.strong.conversions import ask_for, convert
 from tests.strong.test_requests import put_value, save_cluster_wide
@@ -92,6 +92,20 @@ def test_a_fenced_instance_asks_the_cluster_before_a_read(tmp_path, monkeypatch)
     run(tmp_path, steps)
 
 
+def convert_before(monkeypatch, node, owner, step):
+    """Have the next call of a method wait for a whole conversion to eventual consistency."""
+
+    async def convert_and_continue(self, *arguments):
+        await asyncio.to_thread(convert, through(node), "Eventual")
+        return await getattr(self, step)(*arguments)
+
+    def delay_once(*arguments):
+        monkeypatch.undo()
+        return asyncio.ensure_future(convert_and_continue(*arguments))
+
+    monkeypatch.setattr(f"{owner}.{step}", delay_once)
+
+
 def put_with_own_client(node):
     with pynori.open(f"{node.server.url}/db", cluster_wide=True) as db:
         db.put("things/1", {})
@@ -119,16 +133,7 @@ def test_a_cluster_wide_write_that_a_conversion_overtakes_goes_through_the_clust
     async def steps(cluster):
         nodes, instances = await create(cluster, STRONG)
         await instances[0].database.put("things/0", b"{}")
-
-        async def convert_and_continue(self, *arguments):
-            await asyncio.to_thread(convert, through(nodes[0]), "Eventual")
-            return await getattr(self, step)(*arguments)
-
-        def delay_once(*arguments):
-            monkeypatch.undo()
-            return asyncio.ensure_future(convert_and_continue(*arguments))
-
-        monkeypatch.setattr(f"{owner}.{step}", delay_once)
+        convert_before(monkeypatch, nodes[0], owner, step)
         await asyncio.to_thread(write, nodes[0])
         await until(lambda: instances[0].database.head("things/1"))
         assert "RAFT" in instances[0].database.head("things/1").change_vector
@@ -159,5 +164,17 @@ def test_the_documents_of_a_backup_are_not_later_than_its_values(tmp_path, monke
         monkeypatch.setattr(member, "read_barrier", change_both_first)
         await asyncio.to_thread(take_moment, source_of(instances[2], c.state))
         await asyncio.gather(*writes)
+
+    run(tmp_path, steps)
+
+
+def test_a_save_that_a_conversion_overtakes_waits_for_its_replicas(tmp_path, monkeypatch):
+    async def steps(cluster):
+        nodes, instances = await create(cluster, STRONG)
+        await instances[0].database.put("things/0", b"{}")
+        convert_before(monkeypatch, nodes[0], "pynori.documents.admission.WriteAdmission", "submit")
+        path = "/bulk_docs?waitForReplicasTimeout=00:00:00.1&numberOfReplicasToWaitFor=5"
+        with pytest.raises(Refused, match="timeout"):
+            await asyncio.to_thread(through(nodes[0]).ask, "POST", path, {"Commands": [put("things/1", {})]})
 
     run(tmp_path, steps)

@@ -53,7 +53,7 @@ class Waits:
         """Read the waits from the query string. Call it before writing, since it may raise InvalidArgument."""
         is_majority = request.text("numberofreplicastowaitfor") == MAJORITY
         opened = request.open_database()
-        awaits_replicas = WAIT_FOR_REPLICAS in request.query and opened.strong is None  # A strong save has a majority.
+        awaits_replicas = WAIT_FOR_REPLICAS in request.query
         return cls(
             opened=opened,
             stored_waits=request.listener.stored_waits,
@@ -73,7 +73,7 @@ class Waits:
         """Wait as the first request did, for a save that is repeated here or on a replica. Raises: TimeoutExpired."""
         database = self.opened.database
         is_replica = not id.is_for(database.id)
-        if is_replica and self.replicas_ms is not None and self.needs_replicas:
+        if is_replica and self.opened.strong is None and self.replicas_ms is not None and self.needs_replicas:
             check = partial(has_arrived_whole, database, results, id)
             if not await gil.run(len(results) > GIL_STEP_ITEMS, check):
                 raise TimeoutExpired(f"the save is stored on node {id.node_tag}, but this node may lack a part of it")
@@ -118,7 +118,7 @@ class Waits:
         """Wait on this instance. `rows` are results that name all that the save has written, if that is known."""
         database = self.opened.database
         etag = database.last_etag
-        if self.replicas_ms is not None:
+        if self.replicas_ms is not None and self.opened.strong is None:  # A strong save has a majority.
             wait = self.opened.replication.wait_for_replicas(
                 etag,
                 self.replica_count,
