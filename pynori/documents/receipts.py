@@ -30,6 +30,8 @@ PREFIX = b"receipt"  # of all their keys in the tree `database`
 VOID = b"\0"  # the receipt of a request that is never applied
 NEVER_EXPIRED = b"\xff" * 8  # in the place of the etag in a name that the writer must never refuse as too old
 SHARED_NUMBER_MIN = 1 << 63  # The names of a strong database begin with such a number (`shared_ids.py`).
+# The writer evicts above 32 MiB, and a receipt has about 8 MiB at most. So more than this remains until they expire.
+_EVICTION_SIZE_BYTES_MIN = 20 << 20
 _SHARED_HORIZON = b"receipt horizon"
 _BY_NAME, _BY_ETAG, _TOTALS = b"receipt/", b"receipts/", b"receipts"
 # The count that marks receipts from another instance: the writer's RECEIPTS_ARRIVED.
@@ -170,6 +172,11 @@ def digest_in(receipt: bytes) -> int:
 def shared_horizon(snapshot: DocumentSnapshot) -> int:
     """Return the number below which this instance refuses the request ids of a strong database."""
     return int.from_bytes(_value(snapshot, _SHARED_HORIZON) or b"", "little")
+
+
+def may_have_evicted(snapshot: DocumentSnapshot) -> bool:
+    """Return whether a receipt whose time is not over may have been dropped for room."""
+    return int.from_bytes((_value(snapshot, _TOTALS) or b"")[8:16], "little") > _EVICTION_SIZE_BYTES_MIN
 
 
 def has_expired(snapshot: DocumentSnapshot, name: bytes) -> bool:

@@ -7,11 +7,13 @@ import pytest
 
 import pynori
 from pynori.http.core import barriers
+from pynori.limits import MIB
 from pynori.server.services.backups.source import source_of
 from tests.cluster.cluster_of_nodes import make_leader, run
 from tests.sharding.databases import Db, Refused, put
 from tests.strong.clusters import STRONG
 from tests.strong.conversions import ask_for, convert
+from tests.strong.test_receipts import save
 from tests.strong.test_requests import put_value, save_cluster_wide
 from tests.waiting import until
 
@@ -176,5 +178,25 @@ def test_a_save_that_a_conversion_overtakes_waits_for_its_replicas(tmp_path, mon
         path = "/bulk_docs?waitForReplicasTimeout=00:00:00.1&numberOfReplicasToWaitFor=5"
         with pytest.raises(Refused, match="timeout"):
             await asyncio.to_thread(through(nodes[0]).ask, "POST", path, {"Commands": [put("things/1", {})]})
+
+    run(tmp_path, steps)
+
+
+def test_a_batch_whose_receipt_is_evicted_is_not_settled_as_never_committed(tmp_path):
+    async def steps(cluster):
+        (node,) = await cluster.of(1)
+        await node.server.databases.create({"DatabaseName": "db", "Settings": STRONG}, 1)
+
+        def send(query):
+            body = {"Commands": [put("others/1", {})], "TransactionMode": "ClusterWide"}
+            return asyncio.to_thread(through(node).ask, "POST", f"/bulk_docs?raft-request-id={query}", body)
+
+        await send("sent")
+        with pytest.raises(Refused, match="request_id_expired"):
+            await send("lost&settle=true")
+        for number in range(35):
+            await save(node.server.databases.find("db"), number, MIB)
+        with pytest.raises(Refused, match="outcome_not_known"):
+            await send("sent&settle=true")
 
     run(tmp_path, steps)

@@ -153,6 +153,11 @@ class _StrongBatch:
         if receipt == receipts.VOID and self._index:
             raise TimeoutExpired("the transaction is committed, but its results are not kept")
         if receipt == receipts.VOID:
+            with closing(self._opened.database.snapshot()) as snapshot:
+                if receipts.may_have_evicted(snapshot):
+                    raise OutcomeNotKnown(
+                        "the result of the transaction with this raft-request-id may have been dropped"
+                    )
             raise RequestIdExpired("the transaction with this raft-request-id was not committed, and never will be")
         decode = partial(receipts.results_in, receipt, xxh3_64_of(request.body), self._opened.database.get)
         if (results := await gil.run(self._is_long, decode)) is None:
