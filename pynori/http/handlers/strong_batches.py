@@ -7,14 +7,16 @@ its `raft-request-id` makes a repetition return the first results.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from functools import partial
 from hashlib import sha256
-from typing import Any
+from typing import Any, Final
 
 from pynori_core.base import xxh3_64_of
 
+from pynori.cluster.model.compare_exchange import GUARD_PREFIX, StoredValue
 from pynori.cluster.state.pending_commits import encode_condition
 from pynori.documents import receipts
 from pynori.documents.database import Batch, CommandResult
@@ -23,6 +25,7 @@ from pynori.documents.view import key
 from pynori.documents.wire import SETTLE_KEY, counts_of
 from pynori.errors import (
     ClusterTransactionConcurrency,
+    CompareExchangeKeyTooBig,
     ConcurrencyError,
     ConsistencyChanged,
     InvalidArgument,
@@ -42,6 +45,8 @@ from pynori.http.handlers.save_waits import Waits
 from pynori.http.handlers.transactions import ServerCommitter
 from pynori.runtime.scheduling import gil
 from pynori.strong.member import Member
+
+_GUARDS_AT_ONCE: Final = 256  # far below the number of commands that may wait for the cluster
 
 
 def is_for_sequence(request: Request, batch: ParsedBatch) -> bool:
@@ -85,14 +90,34 @@ class _StrongBatch:
         waits = Waits.of(request)
         proposal = await cluster_batches.admit(request, self._commands)
         batch = await gil.run(self._is_long, partial(self._make_batch, proposal.documents))
+        old_guards = await gil.run(self._is_long, partial(self._find_old_guards, proposal.documents))
         condition = encode_condition(proposal.values, request.raft_request_id()) if proposal.values else b""
         if (guards := self._parsed.guards) is None:
             results = await self._write(batch, condition)
         else:
             committer = ServerCommitter(request)
             results = await committer.commit(guards, batch, lambda guard: self._write(guard(batch), condition))
+        await self._delete_guards(old_guards)
         await waits.run(results)
         return await self._respond(results)
+
+    def _find_old_guards(self, documents: list[dict[str, Any]]) -> list[StoredValue]:
+        """Return the atomic guards that the deleted documents have from a time of eventual consistency."""
+        guards = []
+        for document in {key(document["id"]): document for document in documents}.values():
+            if document["document"] is None:
+                with suppress(CompareExchangeKeyTooBig):
+                    guards.append(self._state.compare_exchange.get(self._opened.name, GUARD_PREFIX + document["id"]))
+        return [guard for guard in guards if guard is not None]
+
+    async def _delete_guards(self, guards: list[StoredValue]) -> None:
+        """Free the ids of deleted documents for the time after a conversion back."""
+        delete = partial(self._state.compare_exchange.delete, self._opened.name)
+        with suppress(PynoriError):  # The batch is stored. Its guards then stay, as after an ordinary deletion.
+            for start in range(0, len(guards), _GUARDS_AT_ONCE):
+                await asyncio.gather(
+                    *(delete(guard.key, guard.index) for guard in guards[start : start + _GUARDS_AT_ONCE])
+                )
 
     @with_our_errors
     def _make_batch(self, documents: list[dict[str, Any]]) -> Batch:
