@@ -2,6 +2,9 @@
 
 Each instance has indexes and operations of its own. That client would wait for an index on one node and query it on the
 next, or ask for the state of an operation where it does not run. So the leader serves such requests.
+
+No topology makes it keep to one node, except one without the others, which would end its failover. It compares the
+role of a node, which it has read as a string, with a member of an enum, and so takes no node for a Member.
 """
 
 from __future__ import annotations
