@@ -10,6 +10,7 @@ def test_no_guard_refuses_a_write_after_a_time_of_strong_consistency(cluster):
     with cluster.database(0, 3) as database:
 
         def replace(id, **metadata):
+            metadata["@collection"] = "Things"
             vector = database.load(id)["@metadata"]["@change-vector"]
             save_cluster_wide(
                 database, put(id, {}) | {"Document": {"@metadata": metadata}, "OriginalChangeVector": vector}

@@ -176,7 +176,7 @@ def test_a_save_that_a_conversion_overtakes_waits_for_its_replicas(tmp_path, mon
         await instances[0].database.put("things/0", b"{}")
         convert_before(monkeypatch, nodes[0], "pynori.documents.admission.WriteAdmission", "submit")
         path = "/bulk_docs?waitForReplicasTimeout=00:00:00.1&numberOfReplicasToWaitFor=5"
-        with pytest.raises(Refused, match="timeout"):
+        with pytest.raises(Refused, match="wait_expired"):
             await asyncio.to_thread(through(nodes[0]).ask, "POST", path, {"Commands": [put("things/1", {})]})
 
     run(tmp_path, steps)
