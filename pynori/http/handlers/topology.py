@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from pynori.errors import PynoriError
-from pynori.server.databases.open_database import OpenDatabase
 from dataclasses import replace
 from typing import Any
 
@@ -16,12 +14,13 @@ import pynori
 from pynori.cluster.model import strong
 from pynori.cluster.model.topology import PROMOTABLE, WATCHER
 from pynori.cluster.state.roll_call import abstaining_nodes
-from pynori.errors import BadRequest, DatabaseDoesNotExist, NodesNotReachable
+from pynori.errors import BadRequest, DatabaseDoesNotExist, NodesNotReachable, PynoriError
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import SERVER_VERSION, Response, encode_json, json_response
 from pynori.replication.relay import relay
 from pynori.runtime.net.address import Address
+from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.relocation import check_shards_can_move
 
 _RESPONSIBLE_WAIT_S = 1.0  # after which a worker gets the address of the node that it has asked
