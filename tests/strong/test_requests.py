@@ -184,3 +184,13 @@ def test_one_of_several_batches_gets_a_value(db, views):
         winners = [number for number, has_won in enumerate(pool.map(wins, range(9))) if has_won]
     assert winners == [db.ask("GET", "/cmpxchg", key="key")["Results"][0]["Value"]["Object"]]
     assert winners == [number for number in range(9) if db.load(f"things/{number}")]
+
+
+def test_a_cluster_wide_deletion_with_an_empty_change_vector_expects_no_document(db):
+    deletion = {"Type": "DELETE", "Id": "things/1", "ChangeVector": None}
+    save_cluster_wide(db, deletion | {"OriginalChangeVector": ""})
+    db.save(put("things/1", {}))
+    with pytest.raises(Refused, match="cluster_transaction_concurrency"):
+        save_cluster_wide(db, deletion | {"OriginalChangeVector": ""})
+    save_cluster_wide(db, deletion)
+    assert db.load("things/1") is None

@@ -206,7 +206,7 @@ def _loaded_version(command: Put | Delete) -> str | None:
     """Return the change vector that a write expects. Without one, a put expects no document, and a delete any."""
     vector = command.original_change_vector or command.change_vector
     if isinstance(command, Delete):
-        return vector or None
+        return command.original_change_vector if vector is None else vector  # An empty one expects no document.
     return vector or loaded_vector(command.body()) or ""
 
 
