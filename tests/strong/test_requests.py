@@ -10,6 +10,7 @@ from pynori.http.routes import ROUTES
 from pynori.http.strong.table import LOCAL, RULES
 from tests.sharding.databases import Refused, put
 from tests.strong.clusters import PYTHON_CLIENT
+from tests.strong.conversions import convert
 from tests.waiting import wait_until
 
 
@@ -194,3 +195,11 @@ def test_a_cluster_wide_deletion_with_an_empty_change_vector_expects_no_document
         save_cluster_wide(db, deletion | {"OriginalChangeVector": ""})
     save_cluster_wide(db, deletion)
     assert db.load("things/1") is None
+
+
+def test_a_cluster_wide_batch_that_is_sent_again_after_a_conversion_is_applied_once(db):
+    (first,) = save_cluster_wide(db, put("things/1", {"n": 1}), request_id=db.name)
+    db.save(put("things/1", {"n": 2}))
+    convert(db, "Eventual")
+    assert save_cluster_wide(db, put("things/1", {"n": 1}), request_id=db.name) == [first]
+    assert db.load("things/1")["n"] == 2

@@ -50,9 +50,9 @@ _GUARDS_AT_ONCE: Final = 256  # far below the number of commands that may wait f
 
 
 def is_for_sequence(request: Request, batch: ParsedBatch) -> bool:
-    """Return whether a cluster-wide batch is served here. One that was is also settled here after a conversion."""
+    """Return whether a cluster-wide batch is served here. One that was is also repeated here after a conversion."""
     if request.open_database().strong is None:
-        return request.flag(SETTLE_KEY) and _find_receipt(request) is not None
+        return _find_receipt(request) is not None
     return batch.guards is not None or not all(isinstance(command, ValueCommand) for command in batch.commands)
 
 
