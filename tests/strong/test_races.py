@@ -200,3 +200,39 @@ def test_a_batch_whose_receipt_is_evicted_is_not_settled_as_never_committed(tmp_
             await send("sent&settle=true")
 
     run(tmp_path, steps)
+
+
+@pytest.mark.parametrize(
+    "path", ["/docs?id=things/1&id=things/2&cmpxchg=key", "/queries?query=from+Things+include+cmpxchg(key)"]
+)
+def test_a_read_that_a_decision_overtakes_has_the_documents_of_that_batch(tmp_path, monkeypatch, path):
+    async def steps(cluster):
+        (a, _, c), instances = await create(cluster, STRONG)
+        await asyncio.to_thread(through(a).save, put("things/1", {"key": "key"}))
+        member = instances[2].strong.member
+        has_responded = asyncio.Event()
+        decide = type(instances[0].strong).decide
+        writes = []
+
+        async def decide_and_stall(instance, pending):
+            monkeypatch.undo()
+            decision = await decide(instance, pending)
+            await has_responded.wait()
+            return decision
+
+        async def pass_barrier_before_decision():
+            monkeypatch.undo()
+            await member.read_barrier()
+            monkeypatch.setattr(type(instances[0].strong), "decide", decide_and_stall)
+            write = asyncio.to_thread(save_cluster_wide, through(a), put("things/2", {}), put_value(0, 1))
+            writes.append(asyncio.ensure_future(write))
+            await until(lambda: c.state.compare_exchange.get("db", "key"))
+
+        monkeypatch.setattr(member, "read_barrier", pass_barrier_before_decision)
+        result = await asyncio.to_thread(through(c).ask, "GET", path)
+        has_responded.set()
+        await asyncio.gather(*writes)
+        assert result["CompareExchangeValueIncludes"]["key"]["Value"]["Object"] == 1
+        assert len(list(filter(None, result["Results"]))) == 2
+
+    run(tmp_path, steps)
