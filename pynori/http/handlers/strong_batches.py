@@ -137,6 +137,9 @@ class _StrongBatch:
                 is_first = key(document["id"]) not in written_keys
                 command.change_vector = _loaded_version(command) if is_guarded and is_first else None
                 written_keys.add(key(document["id"]))
+                if isinstance(command, Delete) and command.change_vector == "":  # The writer would always refuse it.
+                    batch.check(document["id"], "")
+                    command.change_vector = None
             command.add(batch)
         if request.raft_request_id():
             Receipt(_receipt_name(request), xxh3_64_of(request.body)).add(batch)
