@@ -32,6 +32,7 @@ from pynori.runtime.files.journal_folders import journal_folder
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.scheduling.rotation import Rotation
 from pynori.runtime.time.clock import Clock
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
@@ -41,6 +42,7 @@ LOOK_MS = 1_000
 PROBE_AFTER_MS = 3_000  # without progress
 HANG_MS = 10_000  # of a probe
 THREADS = 8  # of its own, because those of the server may all be waiting for the disk
+QUIET_CHECKS_MAX = 32  # databases without a recent write whose files are confirmed in one look
 RESTORED_SHOWN_MS = 3_600_000  # how long a restored journal stays a problem
 
 
@@ -165,8 +167,11 @@ class FileWatch(Service):
             writer.probe = asyncio.get_running_loop().run_in_executor(self._threads, probe_disk, writer.folder)
         for opened, writer in self._writers.items():
             stuck = writer if writer.hangs else self._system if self._system.hangs else None
+            if stuck is None:
+                opened.disk_failure = ""
+                continue
             has_siblings = self._state.records.has(opened.name) and len(self._state.records.instances(opened.name)) > 1
-            opened.disk_failure = _hang_text(stuck) if stuck is not None and has_siblings else ""
+            opened.disk_failure = _hang_text(stuck) if has_siblings else ""
         self._state.disk_hangs = self._system.hangs
         if self._hanging() and driver.is_leader:
             driver.step_down()
@@ -187,10 +192,14 @@ class FileWatch(Service):
     # ------------------------------------------------------------ files that vanish
 
     async def _watch_files(self) -> None:
+        rotation = Rotation(QUIET_CHECKS_MAX)
         while True:
             await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
+            recent_ms = self._clock.monotonic_ms() - PROBE_AFTER_MS
+            due = [opened for opened, writer in self._writers.items() if writer.moved_ms > recent_ms]
+            due += rotation.take(list(self._writers))
             # Skip a database whose turn is held, because the holder may be replacing or removing its files on purpose.
-            watched = {opened: writer for opened, writer in self._writers.items() if self._is_in_use(opened)}
+            watched = {opened: self._writers[opened] for opened in due if self._is_in_use(opened)}
             gone = await self._find_vanished([self._system, *watched.values()])
             if self._system in gone and not self._system.has_vanished:
                 self._system.has_vanished = self._state.has_lost_files = True

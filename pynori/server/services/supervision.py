@@ -25,6 +25,7 @@ from pynori.config import Settings
 from pynori.errors import InvalidArgument, PynoriError
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.scheduling.rotation import Rotation
 from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
@@ -32,6 +33,7 @@ from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.strong.standing import comparable_vector
 
 Disk = Callable[[], tuple[int, int]]  # free and total bytes
+SETTLED_REPORTS_MAX = 64  # that are renewed in one round
 SUSPENSION_EXPECTED_MS = 3_600_000  # a longer one is a problem, and not only a hint
 
 
@@ -52,6 +54,9 @@ class Supervision(Service):
         self._connection: object = None  # What `_sender` was created for: the leader, its term, and the channel to it.
         self._sender = Sender()
         self._etags: dict[str, int] = {}  # the last etag of each database at the last report
+        # The reports of strong groups that have only Members are renewed in turn, since their failover needs none.
+        self._settled: dict[str, tuple[Topology, InstanceReport]] = {}
+        self._rotation = Rotation(SETTLED_REPORTS_MAX)
         self._term = 0  # The term in which this node is the leader, or 0 if it is not.
         self._leads_since_ms = 0.0
         self._nodes: dict[str, NodeHealth] = {}  # by tag, while this node leads
@@ -117,9 +122,19 @@ class Supervision(Service):
     def _instance_reports(self) -> dict[str, InstanceReport]:
         tag = self._state.node_tag
         by_key = {}
+        for key in self._rotation.take(list(self._settled)):
+            del self._settled[key]
+        earlier = self._settled
+        self._settled = {}
         for key, group in self._state.records.topologies().items():
-            if tag in group.instances:
-                by_key[key] = self._instance_report(key, group, is_member=tag in group.members)
+            if (settled := earlier.get(key)) is not None and settled[0] is group:
+                self._settled[key] = settled
+                by_key[key] = settled[1]
+            elif tag in group.instances:
+                report = by_key[key] = self._instance_report(key, group, is_member=tag in group.members)
+                is_steady = report.state == OPEN and len(group.members) == len(group.instances)
+                if is_steady and strong.is_strong(self._state.records.shared(key)):
+                    self._settled[key] = group, report
         self._etags = {key: report.last_etag for key, report in by_key.items()}
         return by_key
 

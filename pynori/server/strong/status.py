@@ -135,8 +135,9 @@ class ConsistencyStatus(Service):
                 yield opened, strong.voter_tags(state.records.topology(opened.name), state.topology)
 
     def problems(self) -> list[Problem]:
+        if not (away := self._state.away()):
+            return []
         problems = []
-        away = self._state.away()
         for opened, voters in self._strong_databases():
             if not _is_majority_left(voters, away):
                 absent = ", ".join(sorted(set(voters).intersection(away)))
