@@ -15,7 +15,7 @@ from pynori.documents import receipts
 from tests.http.conftest import Answer, Api, opened_api
 
 DB = "/databases/db"
-NUMBERS = itertools.count()
+NUMBERS = itertools.count(1)  # A test uses 0 for the id of another instance.
 ADD = {"Type": "PATCH", "Id": "accounts/1", "Patch": {"Script": "this.n += args.n", "Values": {"n": 100}}}
 COUNT = {
     "Type": "Counters",
