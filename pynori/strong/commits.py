@@ -19,9 +19,11 @@ from pynori.documents.receipts import add_arrived
 from pynori.errors import with_our_errors
 from pynori.security.keys import Key
 from pynori.security.sealed import SealedWriter, read_sealed
+from pynori.strong.messages import Entry
 
 _EFFECT: Final = struct.Struct("<HHI")  # kind, size of the key, size of the body; see `writer/effects.pyx`
 _POSITION_EFFECT: Final = 2
+_FRAME_HEADER_SIZE_BYTES: Final = 16
 
 
 class Commit(msgspec.Struct, array_like=True, gc=False):
@@ -48,17 +50,22 @@ def encode_offer(offer: Offer, key: Key | None) -> bytes:
 
 
 @with_our_errors
-def decode_commit(commit_id: int, body: bytes, key: Key | None) -> tuple[Batch, int]:
-    """Return the batch of a commit, and the last etag that its author has used for it."""
+def decode_commit(entry: Entry, body: bytes, key: Key | None, instance_id: str) -> tuple[Batch, int]:
+    """Return the batch of a commit, and the etag above which an instance must continue.
+
+    An author that has rolled its commit back must not use those etags again, since change vectors name them. The others
+    keep up with it too, so that the ids that are made from etags rise across a failover or a copy.
+    """
     if key is not None:
         body = read_sealed(io.BytesIO(body), key, "a commit").read()
     commit = _decode(body)
     batch = Batch()
-    batch.set_position(STRONG_COMMIT_ID, commit_id)  # Only the frame and the receipts may exceed the limits of a batch.
+    batch.set_position(STRONG_COMMIT_ID, entry.id)  # Only the frame and the receipts may exceed the limits of a batch.
     _add_effects(batch, commit.effects)
     add_frame(batch, commit.frame, commit.vector)
     add_arrived(batch, commit.receipts)
-    return batch, commit.last_etag
+    has_rows = len(commit.frame) > _FRAME_HEADER_SIZE_BYTES
+    return batch, commit.last_etag if has_rows or entry.author == instance_id else 0
 
 
 def _add_effects(batch: Batch, effects: bytes) -> None:

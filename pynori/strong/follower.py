@@ -155,7 +155,7 @@ class Follower:
         is_simple = not entry.part_count and self._host.has_record(entry.record_index)
         if is_simple and number == last_queued + 1 and len(self._unwritten) < _UNWRITTEN_MAX:
             with suppress(PynoriError):  # The next read or write fetches it, and reports the error.
-                self._queue(number, entry, *decode_commit(entry.id, entry.body, self._database.options.key))
+                self._queue(number, entry, *self._decode(entry, entry.body))
         else:
             self.catch_up_soon()
 
@@ -206,14 +206,14 @@ class Follower:
             await self._host.wait_for_record(entry.record_index)
         if (body := await self._sequence.read_body(number, entry)) is None:
             return
-        decode = partial(decode_commit, entry.id, body, self._database.options.key)
-        batch, last_etag = await gil.run(entry.part_count > 0, decode)
+        batch, etag_floor = await gil.run(entry.part_count > 0, partial(self._decode, entry, body))
         if number == self.last_queued + 1:
-            self._queue(number, entry, batch, last_etag)
+            self._queue(number, entry, batch, etag_floor)
 
-    def _queue(self, number: int, entry: Entry, batch: Batch, last_etag: int) -> None:
-        # An author that has rolled its commit back must not use those etags again, since change vectors name them.
-        etag_floor = last_etag if entry.author == self._database.id else 0
+    def _decode(self, entry: Entry, body: bytes) -> tuple[Batch, int]:
+        return decode_commit(entry, body, self._database.options.key, self._database.id)
+
+    def _queue(self, number: int, entry: Entry, batch: Batch, etag_floor: int) -> None:
         written = self._database.admission.submit_agreed(batch, number, etag_floor, entry.parent_id)
         self._unwritten.append((number, written))
         written.add_done_callback(partial(self._note_written, number))

@@ -45,3 +45,20 @@ def test_writes_survive_the_leader_and_a_minority_says_why_it_refuses(own_cluste
     first.start()
     database.save(put("things/1", {}, change_vector=changed["@change-vector"]))
     third.start()
+
+
+def test_a_write_replaces_the_output_of_an_index_on_all_members(cluster, db):
+    index = {
+        "Name": "Sizes",
+        "Maps": ["from t in docs.Things select new { t.size, n = 1 }"],
+        "Reduce": "from r in results group r by r.size into g select new { size = g.Key, n = g.Sum(x => x.n) }",
+        "OutputReduceToCollection": "Sizes",
+    }
+    members = [db.through(node) for node in cluster.nodes]
+    db.ask("PUT", "/admin/indexes", {"Indexes": [index]})
+    db.store({f"things/{size}": {"size": size} for size in range(2)})
+    wait_until(lambda: all(len(member.query("from Sizes")["Results"]) == 2 for member in members))
+    replaced, deleted = (output["@metadata"]["@id"] for output in db.query("from Sizes")["Results"])
+    db.store({replaced: {"n": 99}}, "Sizes")
+    db.save({"Type": "DELETE", "Id": deleted})
+    assert [(member.load(replaced)["n"], member.load(deleted)) for member in members] == [(99, None)] * 3

@@ -330,3 +330,17 @@ def test_members_give_out_different_hilo_ranges(run, tag):
         assert len({range.low for range in ranges}) == 3
 
     run(steps)
+
+
+def test_generated_ids_rise_whichever_member_makes_them(run):
+    async def steps(group):
+        ids = []
+        for node in (*group, *group):
+            batch = Batch()
+            for age in range(5):  # The others get only the last of these rows.
+                batch.put("users/1", user(age=age))
+            await node.database.submit(batch)
+            ids += [(await author.database.put("users/", user())).id for author in group]
+        assert ids == sorted(ids)
+
+    run(steps)

@@ -599,9 +599,14 @@ cdef bint repeats_content(Writer* writer, Version interim, Version here) noexcep
         and body_relist(&here.body, &here.body_size, NULL, &writer.kept) == OK and same_content(&interim, &here)
 
 
-cdef inline bint may_be_purged_at_author(const Writer* writer, const Version* here) noexcept nogil:
-    """Whether an agreed commit must disregard a tombstone. If its author has one in conflict, the commit brings it."""
-    return writer.is_following and here.body_size == 0 and here.etag <= writer.etag_before_agreed
+cdef inline bint may_differ_at_author(const Writer* writer, const Version* here) noexcept nogil:
+    """Whether an agreed commit must disregard a stored version, which each member purges or makes by itself.
+
+    That is a tombstone, or the output of an index. If the author has one in conflict, the commit brings it.
+    """
+    if not writer.is_following or here.etag > writer.etag_before_agreed:
+        return False
+    return here.body_size == 0 or here.flags & ITEM_FROM_INDEX
 
 
 cdef int version_apply(Writer* writer, const Command* command, Output* results,
@@ -622,7 +627,7 @@ cdef int version_apply(Writer* writer, const Command* command, Output* results,
         code = versions_load(writer, &subject, versions, &count)
     if code != OK:
         return code
-    if count == 1 and not order.flags & ITEM_INTERIM and may_be_purged_at_author(writer, &versions[0]):
+    if count == 1 and not order.flags & ITEM_INTERIM and may_differ_at_author(writer, &versions[0]):
         count = 0
     if order.flags & ITEM_INTERIM and count == 1 and repeats_content(writer, arriving, versions[0]):
         return version_result(&subject, VERSION_IGNORED, results)

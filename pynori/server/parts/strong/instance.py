@@ -16,6 +16,8 @@ from pynori.documents.database import Database
 from pynori.errors import PynoriError, Unavailable
 from pynori.keyvalue.host import Host
 from pynori.parts.part import Part, Record
+from pynori.runtime.reporting.commands import format_group_command
+from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.parts.strong.marks import has_seal_of
 from pynori.server.parts.strong.standing import is_of_sequence, is_source
@@ -78,6 +80,14 @@ class StrongInstance(Part, MemberHost):
     async def close(self) -> None:
         await self._tasks.cancel()
         await self.member.close()
+
+    def problems(self) -> list[Problem]:
+        follower = self.member.follower
+        if follower.write_failure is None or follower.needs_copy:
+            return []
+        text = f"this instance cannot store an agreed commit, and refuses reads: {follower.write_failure}"
+        repair = format_group_command("repair", self._database.name, self._state.node_tag)
+        return [Problem("strong-copy", text, f"If its disk is in order, run: {repair}")]
 
     @property
     def leader_tag(self) -> str:
