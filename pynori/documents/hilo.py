@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Protocol
@@ -74,6 +74,7 @@ class HiloDatabase(SearchedDatabase, Protocol):
     """What the ranges need of their database."""
 
     id_tag: str
+    read_barrier: Callable[[], Awaitable[None]] | None  # of a strong database
 
     async def fetch(self, id: str) -> Any: ...
     def position(self, name: str) -> int: ...
