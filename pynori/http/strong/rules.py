@@ -79,7 +79,8 @@ def write_repeatably(request: Request, instance: StrongInstance, run: Handler) -
 
 def save(request: Request, instance: StrongInstance, run: Handler) -> Reply:
     """Run a write that only the writer decides. A batch of another kind passes a barrier when it has been parsed."""
-    if request.stream is not None or needs_version(request) or request.open_database().record.get("SchemaValidation"):
+    record = request.server.state.records.shared(request.database_name)
+    if request.stream is not None or needs_version(request) or record.get("SchemaValidation"):
         run_here = partial(write_here, request, instance, run)
     else:
         run_here = partial(run, request)
