@@ -26,6 +26,8 @@ from pynori.strong.messages import Entry, Page, Pending, Resolve
 from pynori.strong.sequence import CommitSequence
 
 _UNWRITTEN_MAX: Final = 64  # commits that wait for the writer, beyond which new ones are fetched later
+_GATHER_S: Final = 0.02  # for which a member without readers collects commits, so that they share a sync
+_DEMAND_S: Final = 1.0  # for which a read or a lost offer makes it write each commit at once
 _OWN_COMMIT_WAIT_S: Final = 0.1  # after which a reader no longer counts on the writer to finish its own commit
 
 
@@ -46,11 +48,15 @@ class Follower:
         self._tasks = Tasks()
         self._unwritten: deque[tuple[int, asyncio.Future[Applied]]] = deque()  # by number
         self._readers: list[asyncio.Future[None]] = []  # that wait for the next round to begin
+        self._gathered: list[tuple[int, Entry]] = []
+        self._gathering: asyncio.TimerHandle | None = None
+        self._in_demand_until_s = 0.0
         self._is_reading = False
         self._is_closed = False
 
     async def close(self) -> None:
         self._is_closed = True
+        self._gathered.clear()
         await self._tasks.cancel()
         _release(self._readers, self._closed_error())
 
@@ -77,6 +83,10 @@ class Follower:
         self._readers.append(reader)
         self.catch_up_soon()
         return reader
+
+    def catch_up_if_behind(self, last_number: int) -> None:
+        if not self._gathered and not self._unwritten and last_number > self.position:
+            self.catch_up_soon()
 
     def catch_up_soon(self) -> None:
         if not self._is_reading and not self._is_closed:
@@ -148,20 +158,39 @@ class Follower:
     # ---- agreed commits
 
     def take_commit(self, number: int, entry: Entry) -> None:
-        """Give the writer a commit that this node's replica has just applied, or else have it fetched."""
+        """Take a commit that this node's replica has just applied. One that closely follows another may wait."""
+        self._gathered.append((number, entry))
+        if self._gathering is None:
+            self._end_gathering()
+        elif self._loop.time() < self._in_demand_until_s or len(self._gathered) >= _UNWRITTEN_MAX // 2:
+            self._write_gathered()
+
+    def _end_gathering(self) -> None:
+        self._gathering = self._loop.call_later(_GATHER_S, self._end_gathering) if self._gathered else None
+        self._write_gathered()
+
+    def _write_gathered(self) -> None:
+        gathered = self._gathered
+        self._gathered = []
+        for number, entry in gathered:
+            with suppress(PynoriError):  # The next read or write fetches it, and reports the error.
+                self._write_or_fetch(number, entry)
+
+    def _write_or_fetch(self, number: int, entry: Entry) -> None:
         last_queued = self.last_queued
         if self.needs_copy or number <= last_queued:
             return
         is_simple = not entry.part_count and self._host.has_record(entry.record_index)
         if is_simple and number == last_queued + 1 and len(self._unwritten) < _UNWRITTEN_MAX:
-            with suppress(PynoriError):  # The next read or write fetches it, and reports the error.
-                self._queue(number, entry, *self._decode(entry, entry.body))
+            self._queue(number, entry, *self._decode(entry, entry.body))
         else:
             self.catch_up_soon()
 
     async def fetch(self) -> Page:
         """Read the sequence linearizably, and give the writer a page of the commits that it lacks."""
         self.check_files()
+        self._in_demand_until_s = self._loop.time() + _DEMAND_S
+        self._write_gathered()
         position = self.last_queued
         page = await self._sequence.read_after(position)
         if page.pending is not None:  # Its condition may have taken effect already. A later one cannot have.

@@ -141,8 +141,7 @@ class Member:
         if self._offered is not None and entry.id == self._offered.id:
             self.follower.own_number = number
             return
-        with suppress(PynoriError):  # The database has failed, or is closing.
-            self.follower.take_commit(number, entry)
+        self.follower.take_commit(number, entry)
 
     def note_claim(self, claim: ClaimTurn) -> None:
         self.turns.note_claim(claim)
@@ -150,8 +149,9 @@ class Member:
     def note_head(self, head: Head, is_pending: bool) -> None:
         with suppress(PynoriError):
             position = self.position
-            if is_pending or head.last_number > position:
+            if is_pending:
                 self.follower.catch_up_soon()
+            self.follower.catch_up_if_behind(head.last_number)
             if not self.follower.needs_copy:
                 self._host.note_head(head, position)
                 self._announce_etag_if_due()
