@@ -28,6 +28,7 @@ FIXTURE_SECONDS_MAX = 2
 LONGEST = (
     "tests/studio/",
     "tests/sharding/",
+    "tests/strong/",
     "tests/system/",
     "tests/robustness/",
 )
