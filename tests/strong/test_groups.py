@@ -62,3 +62,8 @@ def test_a_write_replaces_the_output_of_an_index_on_all_members(cluster, db):
     db.store({replaced: {"n": 99}}, "Sizes")
     db.save({"Type": "DELETE", "Id": deleted})
     assert [(member.load(replaced)["n"], member.load(deleted)) for member in members] == [(99, None)] * 3
+
+
+def test_members_give_out_different_operation_ids(cluster, db):
+    members = [db.through(node) for node in cluster.nodes]
+    assert len({member.ask("GET", "/operations/next-operation-id")["Id"] for member in members}) == 3

@@ -119,6 +119,7 @@ class OpenDatabase:
         self.operations = parts.add(Operations(clock, self._operation_changed, has_history))
         if shard_host is not None and self.database.options.buckets is not None:
             self.operations.start_at_random(shard_host.rand)
+        self._spread_operation_ids()
         self.backups = parts.add(DatabaseBackups(database, state))
         store = ClusterSubscriptions(state, self.name, shard_host.network if shard_host else None)
         self.subscriptions = parts.add(Subscriptions(database, self.tasks, store))
@@ -131,7 +132,13 @@ class OpenDatabase:
 
     def _follow_switch(self) -> None:
         self.strong = self.mode.instance
+        self._spread_operation_ids()
         self.follow()
+
+    def _spread_operation_ids(self) -> None:
+        """Keep a client that asks another member of a strong database from getting an unrelated operation."""
+        if self.strong is not None and self._strong_node is not None:
+            self.operations.start_at_random(self._strong_node.sequences.rand)
 
     async def open(self) -> None:
         """Open the indexes. When that fails the database is closed."""
