@@ -42,7 +42,7 @@ LOOK_MS = 1_000
 PROBE_AFTER_MS = 3_000  # without progress
 HANG_MS = 10_000  # of a probe
 THREADS = 8  # of its own, because those of the server may all be waiting for the disk
-QUIET_CHECKS_MAX = 32  # databases without a recent write whose files are confirmed in one look
+QUIET_CHECKS_MAX = 32  # strong databases without a recent write whose files are confirmed in one look
 RESTORED_SHOWN_MS = 3_600_000  # how long a restored journal stays a problem
 
 
@@ -196,7 +196,11 @@ class FileWatch(Service):
         while True:
             await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
             recent_ms = self._clock.monotonic_ms() - PROBE_AFTER_MS
-            due = [opened for opened, writer in self._writers.items() if writer.moved_ms > recent_ms]
+            due = [
+                opened
+                for opened, writer in self._writers.items()
+                if opened.strong is None or writer.moved_ms > recent_ms
+            ]
             due += rotation.take(list(self._writers))
             # Skip a database whose turn is held, because the holder may be replacing or removing its files on purpose.
             watched = {opened: self._writers[opened] for opened in due if self._is_in_use(opened)}
