@@ -12,7 +12,7 @@ from pynori.cluster.commands.pending_commits import DECISION
 from pynori.cluster.model.compare_exchange import check_key
 from pynori.cluster.model.strong import Sequence
 from pynori.cluster.state.cluster_state import ClusterState
-from pynori.errors import LimitExceeded, PynoriError, Unavailable
+from pynori.errors import InvalidArgument, LimitExceeded, PynoriError, Unavailable
 
 # The command has a few more fields.
 _CONDITION_SIZE_BYTES_MAX: Final = limits.STATE_COMMAND_SIZE_BYTES_MAX - limits.KIB
@@ -23,7 +23,10 @@ def encode_condition(changes: list[dict[str, Any]], request_id: str) -> bytes:
     for change in changes:
         check_key(change["key"])
         compare_exchange.check_size(change["key"], (change["value"] or "").encode())
-    condition = msgspec.json.encode({"changes": changes, "request": requests.check_id(request_id)})
+    try:  # Proposals have the same encoding, so whatever passes here can be proposed.
+        condition = msgspec.msgpack.encode({"changes": changes, "request": requests.check_id(request_id)})
+    except OverflowError:
+        raise InvalidArgument("the index of a compare-exchange value must fit in 64 bits") from None
     if len(condition) > _CONDITION_SIZE_BYTES_MAX:
         raise LimitExceeded(
             f"the compare-exchange values of a batch must have at most {_CONDITION_SIZE_BYTES_MAX} bytes "
@@ -36,7 +39,7 @@ async def decide(state: ClusterState, sequence: Sequence, pending_id: int, condi
     """Return the result of the command `compare_exchange.decide`. After Unavailable, ask again."""
     fields = {"group": sequence.group_number, "epoch": sequence.epoch, "pending": pending_id}
     try:
-        _, decision = await state.driver.propose("compare_exchange.decide", fields | msgspec.json.decode(condition))
+        _, decision = await state.driver.propose("compare_exchange.decide", fields | msgspec.msgpack.decode(condition))
     except PynoriError as error:
         raise Unavailable(f"the cluster has not decided a batch with compare-exchange values: {error}") from error
     return cast("dict[str, Any] | None", decision)
