@@ -23,6 +23,7 @@ from typing import Any
 from pynori_core.base import let_go
 from pynori_core.bulk import Save
 
+from pynori.cluster.model import strong
 from pynori.documents.database import Batch, CommandResult, Database
 from pynori.documents.guards import Guards
 from pynori.documents.other_shards import ForeignDocument
@@ -224,16 +225,18 @@ class _Saving:
         opened = request.open_database()
         if opened.mode.is_switching:
             return await self._write_after_conversion()
-        record_index = opened.record["Etag"]
+        record = request.server.state.records.shared(opened.name)
         try:
             if request.listener.strong_groups and strong_batches.is_for_sequence(request, batch):
                 return await strong_batches.post(request, batch)
+            if strong.END in record:
+                return await strong_batches.post_after_sequence(request, batch)
             if batch.kind is BatchKind.CLUSTER_WIDE:
                 return await cluster_batches.post(request, batch.commands)
             return await checked_batches.post(request, batch.commands, batch.guards)
         except ConsistencyChanged:
             await request.server.state.driver.read_barrier()
-            if opened.record["Etag"] == record_index:
+            if opened.record["Etag"] == record["Etag"]:
                 raise
         return await self._write_after_conversion()
 

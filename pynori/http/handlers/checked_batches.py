@@ -39,7 +39,9 @@ from pynori.server.parts.cluster_transactions import Outcome
 T = TypeVar("T")
 
 
-async def post(request: Request, given: Sequence[AnyCommand], guards: Guards | None) -> Response:
+async def post(
+    request: Request, given: Sequence[AnyCommand], guards: Guards | None, more_checks: Sequence[CheckCommand] = ()
+) -> Response:
     """Check a batch and have the cluster agree on it. One that writes nothing is only checked."""
     state = request.server.state
     await state.driver.read_barrier()
@@ -47,7 +49,7 @@ async def post(request: Request, given: Sequence[AnyCommand], guards: Guards | N
         raise _unsupported(state)
     is_long = is_long_request(request)
     checks, commands = await gil.run(is_long, partial(_separate, given))
-    batch = _CheckedBatch(request, checks, commands, guards)
+    batch = _CheckedBatch(request, [*checks, *more_checks], commands, guards)
     index, applied = await (batch.settle() if request.flag(SETTLE_KEY) else batch.commit())
     return await gil.run(is_long, partial(cluster_batches.answer, commands, index, applied))
 

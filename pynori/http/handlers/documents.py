@@ -17,6 +17,7 @@ from pynori_core.base import EngineError, TooLarge, xxh3_64_of
 from pynori_core.documents import DocumentSnapshot, LoadedDocuments
 from pynori_core.encoding import Document, Items, parse_json
 
+from pynori.cluster.model import strong
 from pynori.documents.database import CommandResult, Database
 from pynori.documents.requests import check_deletion
 from pynori.documents.view import is_large_document
@@ -141,7 +142,8 @@ def includes_guards(request: Request) -> bool:
     if request.text("txmode") != "ClusterWide":
         return False
     opened = request.open_database()
-    return opened.strong is None and opened.holds.has_all_documents
+    has_guards = opened.strong is None and strong.END not in request.server.state.records.shared(opened.name)
+    return has_guards and opened.holds.has_all_documents
 
 
 def load_fetched(request: Request, database: Database, ids: list[str], _: None) -> Reply:

@@ -20,6 +20,7 @@ from pynori.cluster.model.compare_exchange import GUARD_PREFIX, StoredValue
 from pynori.cluster.state.pending_commits import encode_condition
 from pynori.documents import receipts
 from pynori.documents.database import Batch, CommandResult
+from pynori.documents.patch import CheckCommand
 from pynori.documents.receipts import Receipt
 from pynori.documents.view import key
 from pynori.documents.wire import SETTLE_KEY, counts_of
@@ -33,6 +34,7 @@ from pynori.errors import (
     PynoriError,
     RequestIdExpired,
     TimeoutExpired,
+    Unavailable,
     UnknownOutcome,
     with_our_errors,
 )
@@ -40,7 +42,7 @@ from pynori.http.batch.commands import CheckReads, Delete, Put, ValueCommand, lo
 from pynori.http.batch.planning import BatchKind, ParsedBatch
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response
-from pynori.http.handlers import cluster_batches, request_ids
+from pynori.http.handlers import checked_batches, cluster_batches, request_ids
 from pynori.http.handlers.save_waits import Waits
 from pynori.http.handlers.transactions import ServerCommitter
 from pynori.runtime.scheduling import gil
@@ -69,6 +71,25 @@ async def post(request: Request, parsed: ParsedBatch) -> Response:
         if (receipt := _find_receipt(request)) is not None:
             return await batch.repeat(receipt)
         if type(error) is ConcurrencyError and parsed.kind is BatchKind.CLUSTER_WIDE:
+            raise _as_violation(error) from error
+        raise
+
+
+async def post_after_sequence(request: Request, parsed: ParsedBatch) -> Response:
+    """Commit a batch in a database that has been strong. Its documents lack guards, so versions are still checked."""
+    writes = [command for command in parsed.commands if isinstance(command, Put | Delete)]
+    opened = request.open_database()
+    if writes and not opened.holds.has_all_documents:  # It may lack the receipt of this very batch.
+        raise Unavailable(f"node {opened.database.node_tag} does not have all documents of '{opened.name}' yet")
+    if parsed.kind is not BatchKind.CLUSTER_WIDE:
+        return await checked_batches.post(request, parsed.commands, parsed.guards)
+    if not writes:
+        return await cluster_batches.post(request, parsed.commands)
+    checks = await gil.run(cluster_batches.is_long_request(request), partial(_expect_loaded_versions, request, writes))
+    try:
+        return await checked_batches.post(request, parsed.commands, None, checks)
+    except ConcurrencyError as error:
+        if type(error) is ConcurrencyError:
             raise _as_violation(error) from error
         raise
 
@@ -128,18 +149,13 @@ class _StrongBatch:
             if isinstance(reads, CheckReads):
                 for check in reads.steps():
                     batch.check(check.id, check.change_vector)
-        is_guarded = not request.flag("disableatomicdocumentwrites")
-        written_keys: set[bytes] = set()
-        writes = (command for command in self._commands if isinstance(command, Put | Delete))
+        writes = [command for command in self._commands if isinstance(command, Put | Delete)]
         for command, document in zip(writes, documents, strict=True):
             command.id = document["id"]
-            if self._parsed.kind is BatchKind.CLUSTER_WIDE:
-                is_first = key(document["id"]) not in written_keys
-                command.change_vector = _loaded_version(command) if is_guarded and is_first else None
-                written_keys.add(key(document["id"]))
-                if isinstance(command, Delete) and command.change_vector == "":  # The writer would always refuse it.
-                    batch.check(document["id"], "")
-                    command.change_vector = None
+        if self._parsed.kind is BatchKind.CLUSTER_WIDE:
+            for check in _expect_loaded_versions(request, writes):
+                batch.check(check.id, check.change_vector)
+        for command in writes:
             command.add(batch)
         if request.raft_request_id():
             Receipt(_receipt_name(request), xxh3_64_of(request.body)).add(batch)
@@ -203,6 +219,21 @@ class _StrongBatch:
         with suppress(PynoriError):  # A database that has closed since has not refused the write.
             response.fields += request_ids.ticket_field(self._request)
         return response
+
+
+def _expect_loaded_versions(request: Request, writes: list[Put | Delete]) -> list[CheckCommand]:
+    """Let the first write of each document expect the version that was loaded. Return the checks that must precede."""
+    is_guarded = not request.flag("disableatomicdocumentwrites")
+    written_keys: set[bytes] = set()
+    checks = []
+    for command in writes:
+        id = command.needed_id()
+        command.change_vector = _loaded_version(command) if is_guarded and key(id) not in written_keys else None
+        written_keys.add(key(id))
+        if isinstance(command, Delete) and command.change_vector == "":  # The writer would always refuse it.
+            checks.append(CheckCommand(id, ""))
+            command.change_vector = None
+    return checks
 
 
 def _loaded_version(command: Put | Delete) -> str | None:
