@@ -71,6 +71,7 @@ nav:
       - cluster.md
       - strong-conversion.md
       - strong.md
+      - strong-requests.md
       - sharding.md
       - sharding-features.md
       - key-value-operations.md
