@@ -340,9 +340,6 @@ class Collection(Generic[T]):
             value: The object to store.
             on: A field, or a combination of fields, that was declared in `unique`.
             ttl: As for `put`.
-
-        Raises:
-            AlreadyExists: No document has the value, and the object's id is that of a document with another value.
         """
         from pynori.api.upsert import Upsert, upsert_in_database
 

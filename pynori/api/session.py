@@ -12,6 +12,7 @@ every document that it reads in `_first_read`. Its save checks both.
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import deepcopy
 from decimal import Decimal
@@ -446,16 +447,17 @@ class Session:
 
     # ---- writes
 
-    def _refuse_if_ended(self) -> None:
+    def _warn_if_ended(self) -> None:
         if self._has_ended:
-            raise InvalidArgument("the transaction of this session has ended. Write inside its function.")
+            message = "the transaction of this session has ended, and will not store this. Write inside its function."
+            warnings.warn(message, RuntimeWarning, stacklevel=3)
 
     def put(self, value: Any, *, id: Key | None = None, collection: Kind | None = None) -> str:
         """Add an object to be stored by `save`, and return its id.
 
         An existing document with that id is replaced. A dict needs `collection`, or an id such as `"users/1"`.
         """
-        self._refuse_if_ended()
+        self._warn_if_ended()
         already_tracked = self._tracked_of(value)
         if already_tracked is not None:
             if id is not None and folded(already_tracked.id) not in map(folded, already_tracked.collection.ids_for(id)):
@@ -468,8 +470,7 @@ class Session:
             whole_id = self._database.backend.new_id(whole_id, self)
         if self._guards_reads:
             self._undo_log.watch(value)
-        with self._undo_log.record(value):
-            documents.model.note_id(value, {}, whole_id)
+        documents.model.note_id(value, {}, whole_id)
         key = folded(whole_id)
         self._deferred.discard(key)
         if (earlier := self._tracked.get(key)) is not None:
@@ -536,7 +537,7 @@ class Session:
 
     def _change(self, collection: Documents[Any], key: Key, update: Update) -> None:
         """Apply an update to the session's object for a key, or defer it if the session has none."""
-        self._refuse_if_ended()
+        self._warn_if_ended()
         ids = collection.ids_for(key)
         tracked_ids = [id for id in ids if folded(id) in self._tracked]
         if (value := self._object_among(collection, tracked_ids)) is not None:
@@ -550,7 +551,7 @@ class Session:
 
     def delete(self, what: object) -> None:
         """Mark an object of this session, or the document with a full id, to be deleted by `save`."""
-        self._refuse_if_ended()
+        self._warn_if_ended()
         tracked = self._tracked.get(folded(what)) if isinstance(what, str) else self._required(what)
         if tracked is None:
             self._deferred.discard(str(what))
@@ -599,7 +600,6 @@ class Session:
         Raises:
             ConcurrencyError: A document that the session loaded and now writes was changed by someone else.
         """
-        self._refuse_if_ended()
         for _, event in list(self._deleted.values()):
             _call(self.hooks.before_delete, event)
         if self.hooks.before_store:
@@ -678,8 +678,8 @@ class _Scope:
         where = None if event.text == text else parse(event.text).where
         return () if where is None else conditions_of(documents, [format_expression(where)], event.parameters)
 
-    def refuse_if_ended(self) -> None:
-        self._session._refuse_if_ended()
+    def warn_if_ended(self) -> None:
+        self._session._warn_if_ended()
 
     def track(self, documents: Documents[Any], stored: Stored) -> Any:
         return self._session._found(documents, stored, is_match=True)

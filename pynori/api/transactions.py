@@ -169,7 +169,7 @@ class Attempt:
             raise
 
     def end(self) -> None:
-        """Make the session refuse further writes. If nothing is stored, undo its changes to the caller's objects."""
+        """Make the session warn of further writes. If nothing is stored, undo its changes to the caller's objects."""
         self.session._has_ended = True
         if not self._may_be_stored:
             self.session._undo_log.undo()

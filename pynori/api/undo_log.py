@@ -1,6 +1,8 @@
 """Takes back what the session of an abandoned attempt has changed in the objects that were put into it.
 
-Such an object may outlive the attempt, and the next one must find it without the generated id and the increments.
+Such an object may outlive the attempt, and the next one must find it without the increments. Its generated id stays,
+since other objects may refer to it.
+
 Top-level fields are enough, because an update replaces a nested object with a changed copy.
 """
 

@@ -8,6 +8,7 @@ since another writer may change it meanwhile. After such a conflict, the upsert 
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -91,7 +92,7 @@ class Upsert:
     def put_under(self, key: Key, put: Callable[[str | None], str]) -> str:
         """Write the value under its own key, and return the id. `put` does so with an expected change vector.
 
-        Raises AlreadyExists if that would replace a document with another value.
+        Replacing a document that has another value may be a rename or a collision of ids, so that gives a warning.
         """
         documents = self._documents
         ids = documents.ids_for(key)
@@ -112,10 +113,15 @@ class Upsert:
         self._database.check_defaults(
             Transaction([command]), QueryGuards(self._database.backend, self._database.options)
         )
-        raise AlreadyExists(
-            f"document '{stored.id}' already exists with another value of {', '.join(self._fields)}. "
-            "Upsert an object without that id to create a document, or use put() to replace this one."
-        )
+        if (owner := self._find_owner()) is not None:
+            return self._replace(owner.id, {owner.id: owner.change_vector}, members_of(owner.json))
+        if value_of(self._rule, members_of(stored.json)) is not None:
+            message = (
+                f"upsert() replaces document '{stored.id}', which has the object's id and another value of "
+                f"{', '.join(self._fields)}. Clear the id to create a document, or use put() to replace this one."
+            )
+            warnings.warn(message, RuntimeWarning, stacklevel=1)
+        return self._replace(id, {id: stored.change_vector}, {})
 
     def _has_value(self, stored: Stored) -> bool:
         """Return whether a document has the object's value, or the same None, as it is stored or as it is read."""
@@ -169,7 +175,9 @@ class Upsert:
         owners = (stored for stored in candidates if are_alike(self._rule, members_of(stored.json), self._members))
         live = [stored for stored in owners if self._documents.holds(stored, is_for_write=True)]
         if len(live) > 1:
-            raise DuplicateValue.of(self._rule.name, self._fields, texts_of(self._rule, self._members), live[0].id)
+            error = DuplicateValue.of(self._rule.name, self._fields, texts_of(self._rule, self._members), live[0].id)
+            error.has_more_owners = True
+            raise error
         return live[0] if live else None
 
     def _replace(self, id: str, version: dict[str, str], theirs: Members) -> str:

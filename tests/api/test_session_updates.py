@@ -169,21 +169,22 @@ def test_a_generator_function_is_not_silently_skipped(memory):
     assert list(memory.transaction(lambda session: (id for id in [session.put(Part(), id=1)]))) == ["parts/1"]
 
 
-def test_a_finished_transaction_reports_no_write_that_is_never_stored(memory):
+def test_a_finished_transaction_warns_of_a_write_that_it_will_not_store(memory):
     id = memory.collection(Part).put(Part())
     session, selection = memory.transaction(lambda session: (session, session.where(Part)))
     for write in (
         lambda: selection.claim(stock=1),
         lambda: selection.update(stock=1),
-        selection.delete,
-        lambda: session.put(Part()),
+        lambda: session.put(Part(7)),
         lambda: session.increment(Part, id, stock=1),
+        selection.delete,
         lambda: session.delete(id),
-        session.save,
     ):
-        with pytest.raises(InvalidArgument, match="has ended"):
+        with pytest.warns(RuntimeWarning, match="has ended"):
             write()
-    assert list(selection) == [Part()]
+    assert list(memory.collection(Part)) == [Part()]
+    session.save()
+    assert list(memory.collection(Part)) == [Part(7)]
 
 
 @dataclass
@@ -192,21 +193,21 @@ class Sale:
     id: str | None = None
 
 
-def test_a_retry_does_not_increment_an_outer_object_twice_or_keep_its_id(db):
+def test_a_retry_does_not_increment_an_outer_object_twice_or_change_its_id(db):
     sale = Sale()
     ids = []
 
     def function(session):
-        assert sale == Sale()
+        assert sale.count == 0
         session.get(Part, 1)
         ids.append(session.put(sale))
         session.increment(Sale, sale.id, count=5)
         if len(ids) == 1:
-            db.transaction(lambda rival: (rival.put(Part(), id=1), rival.put(Sale(99, sale.id))))
+            db.transaction(lambda rival: rival.put(Part(), id=1))
 
     db.transaction(function)
-    assert db.collection(Sale).get_many(ids) == [Sale(99, ids[0]), Sale(5, ids[1])]
-    assert sale == Sale(5, ids[1])
+    assert ids == [sale.id, sale.id]
+    assert list(db.collection(Sale)) == [sale] == [Sale(5, ids[0])]
 
 
 def test_a_failed_transaction_leaves_no_update_in_an_outer_dict(memory):

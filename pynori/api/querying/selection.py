@@ -76,8 +76,8 @@ class Scope(Protocol):
     def begin(self, documents: Documents[Any]) -> Sequence[Condition]:
         """Count a request, and return the conditions that hooks add to it."""
 
-    def refuse_if_ended(self) -> None:
-        """Raise InvalidArgument if the session will never be saved again."""
+    def warn_if_ended(self) -> None:
+        """Warn that a write is not stored if the session's transaction has ended."""
 
     def track(self, documents: Documents[Any], stored: Stored) -> Any:
         """Return the session's object for a document that was read."""
@@ -614,7 +614,7 @@ class Selection(Generic[T]):
         """
         scope, query = self._scope, self._query
         assert scope is not None
-        scope.refuse_if_ended()
+        scope.warn_if_ended()
         expression = without_rql(matching.condition)
         end = None if limit is None else query.offset + limit
         # The session may have deleted or changed some stored matches. Read twice as many until enough remain.
