@@ -69,7 +69,7 @@ from pynori.server.services.supervision import Supervision
 from pynori.server.sharding import network as shard_network
 from pynori.server.sharding.service import ShardingService
 from pynori.server.strong import copies as strong_copies
-from pynori.server.strong import hosting as strong_hosting
+from pynori.server.strong import surroundings as strong_surroundings
 from pynori.server.strong.conversions import Conversions
 from pynori.server.strong.departures import Departures
 from pynori.server.strong.downgrades import guard_against_downgrade
@@ -229,7 +229,7 @@ class Server:
             identity.OPERATION: self.addresses.accept,
             copy_reports.OPERATION: self.databases.removal.reports.accept,
             shard_network.OPERATION: self.sharding.network.accept,
-            strong_hosting.OPERATION: self.strong.accept,
+            strong_surroundings.OPERATION: self.strong.accept,
             strong_copies.OPERATION: self.strong_copies.accept,
             keys.OPERATION: self.databases.keys.accept,
             relay.OPERATION: self.relay.accept,

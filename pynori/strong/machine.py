@@ -108,7 +108,9 @@ class SequenceMachine:
         *_, kind = ENTRY.unpack_from(entry)
         if kind != COMMAND:
             return None
-        command = _decode_command(memoryview(entry)[ENTRY.size :])
+        return self.apply_command(group, index, _decode_command(memoryview(entry)[ENTRY.size :]))
+
+    def apply_command(self, group: Group, index: int, command: Command) -> bytes | None:
         state = self._state_of(group)
         if command.epoch < state.head.epoch:
             return REJECTED

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Final
+from enum import IntEnum, auto
+from functools import cache, cached_property
+from typing import TYPE_CHECKING, Final
 
 import msgspec
-from pynori_core.keyvalue import GROW, READ, SHRINK, STALE, Engine
 
 from pynori.errors import NoLeader, OutcomeNotKnown, PynoriError, RequestTimeout, Unavailable
 from pynori.limits import MIB
 from pynori.runtime.system.rand import Rand
-from pynori.strong.machine import Listener, SequenceMachine
 from pynori.strong.messages import (
     REJECTED,
     AddPart,
@@ -26,22 +26,48 @@ from pynori.strong.messages import (
     encode,
 )
 
+if TYPE_CHECKING:
+    from pynori_core.keyvalue import Engine
+
+    from pynori.strong.machine import Listener, SequenceMachine
+
 PART_SIZE_BYTES: Final = MIB
 _PARTS_IN_FLIGHT: Final = 4
 _UPLOAD_ID_SIZE_BYTES: Final = 16
 _decode_page = msgspec.msgpack.Decoder(Page).decode
 
 
+class CallKind(IntEnum):
+    """The kinds of calls of the Raft engine, which a node imports only when it has a strong database."""
+
+    GROW = auto()
+    SHRINK = auto()
+    READ = auto()
+    STALE = auto()
+
+
+@cache
+def _engine_kind(kind: CallKind) -> int:
+    from pynori_core import keyvalue
+
+    return int(getattr(keyvalue, kind.name))
+
+
 class Sequences:
     """The sequences of one node. Calls wait while it has no host, as during its start."""
 
     def __init__(self, rand: Rand, timeout_s: float) -> None:
-        self.machine = SequenceMachine()
         self.rand = rand
         self.timeout_s = timeout_s
         self.obstacle = "this node is starting"  # why there is no host
         self._engine: Engine | None = None
         self._has_engine = asyncio.Event()
+
+    @cached_property
+    def machine(self) -> SequenceMachine:
+        from pynori.strong.machine import SequenceMachine
+
+        return SequenceMachine()
 
     def use_engine(self, engine: Engine | None) -> None:
         self._engine = engine
@@ -50,7 +76,7 @@ class Sequences:
         else:
             self._has_engine.set()
 
-    async def call(self, group_number: int, kind: int, message: Command | Query) -> bytes:
+    async def call(self, group_number: int, kind: CallKind, message: Command | Query) -> bytes:
         """Have a group's leader apply a command or serve a query, and return the outcome."""
         engine = self._engine or await self._wait_for_engine()
         future: asyncio.Future[bytes | PynoriError] = asyncio.get_running_loop().create_future()
@@ -59,7 +85,7 @@ class Sequences:
             if not future.cancelled():
                 future.set_result(outcome)
 
-        engine.submit(group_number, kind, encode(message), finish, bytes, self.timeout_s)
+        engine.submit(group_number, _engine_kind(kind), encode(message), finish, bytes, self.timeout_s)
         outcome = await future
         if isinstance(outcome, PynoriError):
             raise outcome
@@ -99,8 +125,9 @@ class CommitSequence:
 
         After OutcomeNotKnown it may be appended, even later. After any other error it is not.
         """
-        kind = GROW if len(entry.body) > PART_SIZE_BYTES else SHRINK  # A small one may be a deletion.
-        stored = await self._upload(position, entry) if kind == GROW else entry
+        # A small one may be a deletion.
+        kind = CallKind.GROW if len(entry.body) > PART_SIZE_BYTES else CallKind.SHRINK
+        stored = await self._upload(position, entry) if kind == CallKind.GROW else entry
         if stored is None:
             return 0
         outcome = await self._call(kind, Append(self.epoch, stored, condition))
@@ -114,7 +141,7 @@ class CommitSequence:
         async def upload_part(number: int) -> bytes:
             data = entry.body[starts[number] : starts[number] + PART_SIZE_BYTES]
             try:
-                return await self._call(GROW, AddPart(self.epoch, position, upload_id, number, data))
+                return await self._call(CallKind.GROW, AddPart(self.epoch, position, upload_id, number, data))
             except OutcomeNotKnown as error:  # Parts alone are not a commit.
                 raise Unavailable(error.message) from error
 
@@ -128,24 +155,25 @@ class CommitSequence:
 
     async def apply(self, command: Command) -> bool:
         """Have a command applied that adds no commit. Return False if it is rejected."""
-        return await self._call(SHRINK, command) != REJECTED
+        return await self._call(CallKind.SHRINK, command) != REJECTED
 
     async def read_after(self, position: int) -> Page:
         """Read the sequence linearizably."""
-        return _decode_page(await self._call(READ, ReadAfter(self.epoch, position)))
+        return _decode_page(await self._call(CallKind.READ, ReadAfter(self.epoch, position)))
 
     async def read_body(self, number: int, entry: Entry) -> bytes | None:
         """Return the whole body of a commit, or None if it has been trimmed."""
         parts = [entry.body]
         for part_number in range(entry.part_count):
             query = ReadPart(self.epoch, number, entry.upload_id, part_number)
-            part = await self._call(STALE, query) or await self._call(READ, query)  # A part never changes.
+            # A part never changes.
+            part = await self._call(CallKind.STALE, query) or await self._call(CallKind.READ, query)
             if not part:
                 return None
             parts.append(part)
         return b"".join(parts)
 
-    async def _call(self, kind: int, message: Command | Query) -> bytes:
+    async def _call(self, kind: CallKind, message: Command | Query) -> bytes:
         try:
             return await self._sequences.call(self._group_number, kind, message)
         except OutcomeNotKnown as error:

@@ -9,7 +9,6 @@ loss if there is a note, and has never held a vote if there is none and the clus
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -20,38 +19,17 @@ from pynori import limits
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import strong, topology
 from pynori.cluster.recovery.file_age import FileAge
-from pynori.cluster.state import ClusterState
-from pynori.config import Settings
 from pynori.keyvalue.disk import LsmDisk
 from pynori.keyvalue.host import Host
 from pynori.keyvalue.links import Links
 from pynori.keyvalue.types import HostOptions
 from pynori.runtime.files.folders import sync_directory
-from pynori.runtime.time.clock import Clock
-from pynori.security.keys import Key
 from pynori.server.keyvalue.files import folder_of, open_disk
 from pynori.server.keyvalue.recovery import ShardRecovery, open_and_assess
 from pynori.server.process.data_directory import SYSTEM
-from pynori.server.strong.groups import GroupTable
-from pynori.strong.sequence import Sequences
+from pynori.server.strong.surroundings import OPERATION, Surroundings
 
-OPERATION: Final = "strong"
 _LOGS_SIZE_BYTES: Final = 64 * limits.MIB  # The state machine keeps what an instance lacks, so logs can be short.
-
-
-@dataclass(frozen=True, slots=True)
-class Surroundings:
-    """What a host gets from its server."""
-
-    state: ClusterState
-    table: GroupTable
-    sequences: Sequences
-    settings: Settings
-    clock: Clock
-    directory: Path | None  # None: the logs are in memory
-    key: Key | None
-    started_ms: float  # when the node started
-    earlier_groups: set[int]  # in which an earlier process of this node may have voted
 
 
 class Hosting:

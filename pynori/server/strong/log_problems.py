@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from pynori.cluster.model import topology
 from pynori.cluster.state import ClusterState
-from pynori.keyvalue.host import Host
 from pynori.keyvalue.types import ShardStatus
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.server.strong.groups import GroupTable
+
+if TYPE_CHECKING:
+    from pynori.keyvalue.host import Host
 
 
 def problems_of_logs(host: Host, table: GroupTable, state: ClusterState) -> list[Problem]:

@@ -12,17 +12,15 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from pynori_core.base import EngineError
-from pynori_core.keyvalue import COMMAND, Engine
 
 from pynori import limits
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import strong
 from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError, RequestTimeout, Unavailable
-from pynori.keyvalue.node import ENTRY
 from pynori.runtime.reporting import log
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
@@ -33,7 +31,10 @@ from pynori.server.strong.service import StrongService
 from pynori.strong.follower import Follower
 from pynori.strong.host import NeedsCopy
 from pynori.strong.messages import Command, Query, encode
-from pynori.strong.sequence import CommitSequence, Sequences
+from pynori.strong.sequence import CallKind, CommitSequence, Sequences
+
+if TYPE_CHECKING:
+    from pynori_core.keyvalue import Engine
 
 _LOOK_S: Final = 0.2
 
@@ -46,11 +47,11 @@ class _FrozenSequences(Sequences):
         self.machine = sequences.machine
         self._frozen_engine = engine
 
-    async def call(self, group_number: int, kind: int, message: Command | Query) -> bytes:
+    async def call(self, group_number: int, kind: CallKind, message: Command | Query) -> bytes:
         group = self._frozen_engine.group(group_number)
         if isinstance(message, Query):
             return self.machine.query(group, encode(message), 0, True)
-        outcome = self.machine.apply(group, group.applied, ENTRY.pack(0, 0, 0, COMMAND) + encode(message))
+        outcome = self.machine.apply_command(group, group.applied, message)
         self._frozen_engine.touch(group)
         return outcome or b""
 

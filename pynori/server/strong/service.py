@@ -6,10 +6,9 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from pynori_core.base import EngineError
-from pynori_core.keyvalue import SHRINK
 
 from pynori import limits
 from pynori.cluster.consensus.store import Changed
@@ -18,7 +17,6 @@ from pynori.cluster.model import topology
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.errors import Forbidden, PynoriError, Unavailable
-from pynori.keyvalue.host import Host
 from pynori.keyvalue.types import Members
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.reporting import log
@@ -28,13 +26,16 @@ from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
 from pynori.security.keys import Key
 from pynori.server.base.service import Service
-from pynori.server.keyvalue.recovery import note_old_copy
 from pynori.server.services.disk_watch import DiskSpace
 from pynori.server.strong.groups import GroupTable
-from pynori.server.strong.hosting import Hosting, Surroundings
 from pynori.server.strong.log_problems import problems_of_logs
+from pynori.server.strong.surroundings import Surroundings
 from pynori.strong.messages import End
-from pynori.strong.sequence import Sequences
+from pynori.strong.sequence import CallKind, Sequences
+
+if TYPE_CHECKING:
+    from pynori.keyvalue.host import Host
+    from pynori.server.strong.hosting import Hosting
 
 _LOOK_S: Final = 0.25
 _RETRY_S: Final = 2.0  # after the logs could not be opened, or a group could not be freed
@@ -177,6 +178,8 @@ class StrongService(Service):
         self.sequences.obstacle = "this node's files may be an old copy, and it has not caught up with its cluster yet"
         try:
             if self._forgotten_groups() and self._around.directory is not None:
+                from pynori.server.keyvalue.recovery import note_old_copy
+
                 await asyncio.to_thread(note_old_copy, self._around.directory)
             await driver.read_barrier()
         except (PynoriError, OSError):
@@ -204,6 +207,8 @@ class StrongService(Service):
         return "their files are an old copy" if self._forgotten_groups() else ""
 
     async def _open_hosting(self) -> None:
+        from pynori.server.strong.hosting import Hosting  # A node without strong databases starts sooner.
+
         try:
             self.hosting = await Hosting.open(self._around, self._may_be_snapshot())
         except (PynoriError, EngineError, OSError) as error:
@@ -257,7 +262,7 @@ class StrongService(Service):
 
     async def _free_group(self, number: int, epoch: int) -> None:
         try:
-            await self.sequences.call(number, SHRINK, End(epoch, drops=True))
+            await self.sequences.call(number, CallKind.SHRINK, End(epoch, drops=True))
             await self._state.driver.propose("strong.free", {"group": number, "epoch": epoch})
         except PynoriError:
             await asyncio.sleep(_RETRY_S)

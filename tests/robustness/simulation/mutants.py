@@ -234,9 +234,7 @@ STRONG = {
     "a strong read passes no barrier": one(
         "pynori.http.strong.rules", "request.is_inner or accepts_stale(request)", "True"
     ),
-    "a barrier asks only the local replica": one(
-        "pynori.strong.sequence", "_call(READ, ReadAfter", "_call(STALE, ReadAfter"
-    ),
+    "a barrier asks only the local replica": one("pynori.strong.sequence", "READ, ReadAfter", "STALE, ReadAfter"),
     "a barrier does not wait for the writer": one(
         "pynori.strong.follower", "while self.position < page.last_number:", "while False:"
     ),

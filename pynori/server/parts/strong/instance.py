@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from pynori_core.base import EngineError
 
@@ -14,7 +14,6 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.state import ClusterState, pending_commits
 from pynori.documents.database import Database
 from pynori.errors import PynoriError, Unavailable
-from pynori.keyvalue.host import Host
 from pynori.parts.part import Part, Record
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem
@@ -25,6 +24,9 @@ from pynori.strong.host import Decision, MemberHost
 from pynori.strong.member import Member
 from pynori.strong.messages import Head, Pending, Report
 from pynori.strong.sequence import CommitSequence, Sequences
+
+if TYPE_CHECKING:
+    from pynori.keyvalue.host import Host
 
 
 class StrongNode(Protocol):
