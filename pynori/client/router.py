@@ -82,7 +82,7 @@ class Router:
         self._written: Counts = {}  # the merged change vectors of this client's writes
         self._existing: Counts = {}  # the change vector that a node had when it was last asked
         self._turns = itertools.count()
-        self._lock = threading.Lock()  # guards nodes, _written, what nodes have, the configuration, and _prober
+        self._lock = threading.Lock()  # guards nodes, is_strong, _written, what nodes have, the configuration, _prober
         self._prober: threading.Thread | None = None
         self._used_ms = self._next_return_ms = self._existing_due_ms = _now_ms()
         self.closed = threading.Event()
@@ -214,7 +214,8 @@ class Router:
             raise NoAnswer(f"{node.url} did not respond: a proxy returned {reply.status}", True, reply.status == 504)
         if reply.status < 300 and (call.tells_ticket or is_strong_ticket(reply.fields.get(_TICKET_KEY, ""))):
             (self.shard_of(call.document_id) or node).ticket = reply.fields.get(_TICKET_KEY, "")
-            self.is_strong = self._shards is None and is_strong_ticket(node.ticket or "")
+            with self._lock:
+                self.is_strong = self._shards is None and is_strong_ticket(node.ticket or "")
         with contextlib.suppress(NoAnswer, DatabaseDoesNotExist, Forbidden):  # the next answer says it again
             if "refresh-topology" in reply.fields or reply.status == 410:
                 self._refresh(node)
