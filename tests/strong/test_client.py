@@ -89,6 +89,8 @@ def test_a_cluster_wide_client_follows_conversions(cluster, db):
         for mode in ("Strong", "Eventual", "Strong"):
             convert(db, mode)
             id = client.collection(Job).put(Job(mode))
+            if mode == "Eventual":  # The client has written to the first member, and another one may lag.
+                wait_until(lambda id=id: db.through(cluster.nodes[1]).load(id))
             stored = db.through(cluster.nodes[1]).load(id)
             assert ("RAFT:" in stored["@metadata"]["@change-vector"]) == (mode == "Eventual")
             assert client.backend.is_cluster_wide == (mode == "Eventual")
