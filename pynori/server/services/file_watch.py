@@ -42,7 +42,7 @@ LOOK_MS = 1_000
 PROBE_AFTER_MS = 3_000  # without progress
 HANG_MS = 10_000  # of a probe
 THREADS = 8  # of its own, because those of the server may all be waiting for the disk
-QUIET_CHECKS_MAX = 32  # strong databases without a recent write whose files are confirmed in one look
+QUIET_CHECKS_MAX = 32  # replicated strong databases without a recent write whose files are confirmed in one look
 RESTORED_SHOWN_MS = 3_600_000  # how long a restored journal stays a problem
 
 
@@ -170,8 +170,7 @@ class FileWatch(Service):
             if stuck is None:
                 opened.disk_failure = ""
                 continue
-            has_siblings = self._state.records.has(opened.name) and len(self._state.records.instances(opened.name)) > 1
-            opened.disk_failure = _hang_text(stuck) if has_siblings else ""
+            opened.disk_failure = _hang_text(stuck) if self._has_siblings(opened) else ""
         self._state.disk_hangs = self._system.hangs
         if self._hanging() and driver.is_leader:
             driver.step_down()
@@ -199,7 +198,7 @@ class FileWatch(Service):
             due = [
                 opened
                 for opened, writer in self._writers.items()
-                if opened.strong is None or writer.moved_ms > recent_ms
+                if opened.strong is None or writer.moved_ms > recent_ms or not self._has_siblings(opened)
             ]
             due += rotation.take(list(self._writers))
             # Skip a database whose turn is held, because the holder may be replacing or removing its files on purpose.
@@ -238,6 +237,10 @@ class FileWatch(Service):
                 self._restored = problem, self._clock.monotonic_ms() + RESTORED_SHOWN_MS
                 log.error("disk", f"{text}. {advice}")
         return gone
+
+    def _has_siblings(self, opened: OpenDatabase) -> bool:
+        records = self._state.records
+        return records.has(opened.name) and len(records.instances(opened.name)) > 1
 
     def _is_in_use(self, opened: OpenDatabase) -> bool:
         return self._databases.look_up(opened.name.lower())[0] is opened and not self._databases.has_turn(opened.name)
