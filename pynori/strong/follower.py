@@ -28,6 +28,8 @@ from pynori.strong.sequence import CommitSequence
 _UNWRITTEN_MAX: Final = 64  # commits that wait for the writer, beyond which new ones are fetched later
 _GATHER_S: Final = 0.02  # for which a member without readers collects commits, so that they share a sync
 _DEMAND_S: Final = 1.0  # for which a read or a lost offer makes it write each commit at once
+_SHARING_CALLERS_MIN: Final = 3  # Fewer concurrent readers never wait for each other.
+_SHARING_WAIT_S: Final = 0.001
 _OWN_COMMIT_WAIT_S: Final = 0.1  # after which a reader no longer counts on the writer to finish its own commit
 
 
@@ -48,6 +50,8 @@ class Follower:
         self._tasks = Tasks()
         self._unwritten: deque[tuple[int, asyncio.Future[Applied]]] = deque()  # by number
         self._readers: list[asyncio.Future[None]] = []  # that wait for the next round to begin
+        self._caller_count = 0  # readers that were waiting when the last round ended
+        self._planned_round: asyncio.TimerHandle | None = None
         self._gathered: list[tuple[int, Entry]] = []
         self._gathering: asyncio.TimerHandle | None = None
         self._in_demand_until_s = 0.0
@@ -81,26 +85,39 @@ class Follower:
             raise self._closed_error()
         reader = self._loop.create_future()
         self._readers.append(reader)
-        self.catch_up_soon()
+        if not self._is_reading:
+            self._plan_round()
         return reader
+
+    def _plan_round(self) -> None:
+        """Begin a round, or wait briefly for the callers of the last one. A round costs more than several reads."""
+        if self._caller_count < _SHARING_CALLERS_MIN or len(self._readers) >= self._caller_count:
+            self.catch_up_soon()
+        elif self._planned_round is None:
+            self._planned_round = self._loop.call_later(_SHARING_WAIT_S, self.catch_up_soon)
 
     def catch_up_if_behind(self, last_number: int) -> None:
         if not self._gathered and not self._unwritten and last_number > self.position:
             self.catch_up_soon()
 
     def catch_up_soon(self) -> None:
+        if self._planned_round is not None:
+            self._planned_round.cancel()
+            self._planned_round = None
         if not self._is_reading and not self._is_closed:
             self._is_reading = True
             self._tasks.start("read barrier", self._serve_readers())
 
     async def _serve_readers(self) -> None:
-        """Run one round at a time, for all readers that came before it began."""
+        """Run a round for all readers that came before it began, and plan the next one."""
+        served_count = len(self._readers)
         try:
             await self._run_round()
-            while self._readers:
-                await self._run_round()
         finally:
             self._is_reading = False
+            self._caller_count = served_count + len(self._readers)
+            if self._readers:
+                self._plan_round()
 
     async def _run_round(self) -> None:
         readers = self._readers
