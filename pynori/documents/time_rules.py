@@ -25,7 +25,7 @@ from pynori.documents.database import Database
 from pynori.documents.kinds import Flag, Kind, note_command
 from pynori.documents.stream import readers
 from pynori.documents.stream.follower import StoredFollower
-from pynori.errors import Conflict, with_our_errors
+from pynori.errors import Conflict, LimitExceeded, with_our_errors
 from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import wire_ticks
 
@@ -108,12 +108,21 @@ class Sweeper:
                 if step == 1:
                     await self._database.submit(self._due_batch(wire_ticks(now), 1, notes_only=True)[0])
                 step = max(1, step // 2)
+            except LimitExceeded as error:  # With their revisions and extensions, they exceed a strong commit.
+                if step == 1:
+                    await self._leave_unchanged(documents[0].id, error, now)
+                step = max(1, step // 2)
             else:
                 done += len(documents)
                 if self._applied is not None:
                     await self._applied(documents)
                 step = min(2 * step, limits.TIME_RULE_DOCUMENTS_STEP)
         return done
+
+    async def _leave_unchanged(self, id: str, error: LimitExceeded, now: datetime) -> None:
+        """Drop the first due note, so that its document does not hold up the others."""
+        log.warn(self._rule.name, f"document '{id}' is left unchanged: {error}", db=self._database.name)
+        await self._database.submit(self._due_batch(wire_ticks(now), 1, notes_only=True)[0])
 
     async def apply_to(self, ids: Sequence[str], now: datetime) -> list[StoredDocument]:
         """Apply the rule ahead of the next sweep to those of some documents that are due, and return them."""

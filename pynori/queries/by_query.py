@@ -166,7 +166,13 @@ def deletion(database: Database) -> Work:
         batch = database.batch()
         for id in ids:
             batch.delete(id)
-        results = await database.submit(batch)
+        try:
+            results = await database.submit(batch)
+        except LimitExceeded:  # With their revisions and extensions, they exceed a commit of a strong database.
+            if len(ids) == 1:
+                raise
+            middle = len(ids) // 2
+            return await work(ids[:middle]) + await work(ids[middle:])
         return [
             {
                 "$type": kind,
@@ -267,7 +273,7 @@ class _Patching:
             finally:
                 # Wait even if cancelled, so that nothing is written after the operation has ended.
                 await asyncio.gather(writing, return_exceptions=True)
-            with suppress(Conflict):  # another write came between
+            with suppress(Conflict, LimitExceeded):  # another write came between, or the commit is too large
                 written = writing.result()
                 self.processed += len(part.ids)
                 return part.results(written) if self._details else ()
