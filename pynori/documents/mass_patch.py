@@ -17,7 +17,7 @@ from pynori_core.bulk import put_changed
 from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, StoredDocument, guid
 
 from pynori.documents.patch import DOCUMENT_DOES_NOT_EXIST, NOT_MODIFIED, PATCHED, PatchResult, PatchScript, patch_realm
-from pynori.documents.script_reads import ScriptReads
+from pynori.documents.script_reads import ScriptReads, read_checks
 from pynori.documents.view import PreparedView, key
 from pynori.errors import JavaScriptError, WrongShard
 from pynori.js.bridge import NewIds, call_all, document_input
@@ -119,6 +119,8 @@ class MassPatch:
             return None  # The script has loaded one of the patched documents.
         batch = Batch()
         try:
+            for read_check in read_checks(self._database, view):
+                read_check.add(batch)
             for check in view.take_checks():
                 batch.check(check.id, check.change_vector)
         except EngineError:

@@ -40,6 +40,7 @@ from pynori.documents.requests import (
     write,
     write_prefix_deletion,
 )
+from pynori.documents.script_reads import read_checks
 from pynori.documents.view import PreparedDatabase, PreparedView, key
 from pynori.errors import (
     BadRequest,
@@ -168,8 +169,8 @@ class Preparer:
             raise
         position = 0
         for request in group:
-            await self._settle(request, results[position : position + len(request.simple)])
-            position += len(request.simple)
+            await self._settle(request, results[position : position + request.batch_length])
+            position += request.batch_length
 
     def _submit_group(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
         """A group that waits for a transaction holds up all later ones, which clients of a cluster would not bear."""
@@ -178,6 +179,7 @@ class Preparer:
         return self._database.submit(batch)
 
     async def _settle(self, request: PatchRequest, results: Sequence[CommandResult]) -> None:
+        results = results[len(request.read_checks) :]
         if len(results) <= GIL_STEP_ITEMS:
             request.settle(results, self._database)
         else:
@@ -219,7 +221,7 @@ class Preparer:
                     self._waiting.appendleft(request)
                 else:
                     request.fail(error)
-                if len(batch) != sum(len(member.simple) for member in group):
+                if len(batch) != sum(member.batch_length for member in group):
                     batch = batch_of(group)
                 if not isinstance(error, Exception):
                     raise
@@ -341,6 +343,7 @@ class Preparer:
                 raise WrongShard("the batch needs a document of another shard that could not be read")
             if request.simple:
                 request.simple += view.take_checks()
+                request.read_checks = read_checks(self._database, view)
         except EngineError as error:
             raise from_engine(error) from error
         finally:

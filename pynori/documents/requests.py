@@ -38,7 +38,7 @@ from pynori.documents.patch import (
 )
 from pynori.documents.receipts import Receipt
 from pynori.documents.script_extensions import ordered
-from pynori.documents.script_reads import ScriptReads, counter_guards
+from pynori.documents.script_reads import ReadCheck, ScriptReads, counter_guards
 from pynori.documents.view import PreparedDatabase, PreparedView, ViewedDocument, can_be_stored, is_large_document, key
 from pynori.errors import ConcurrencyError, JavaScriptError, LimitExceeded, from_engine
 from pynori.js.bridge import Input, Load, NewIds, ScriptOutcome, document_input
@@ -69,6 +69,7 @@ class PatchRequest:
     commands: Sequence[Command]
     future: asyncio.Future[Results]
     simple: list[SimpleCommand] = field(default_factory=list)
+    read_checks: Sequence[ReadCheck] = ()  # They precede the simple commands in the batch.
     # The result of each command, as far as it is known. An int is the position of the simple command that gives it.
     results: list[PatchResult | int] = field(default_factory=list)
     # Each patch that writes, with the position of the simple command that completes its result.
@@ -81,6 +82,12 @@ class PatchRequest:
 
     def clear(self) -> None:
         self.simple, self.results, self.written, self.rested_on = [], [], [], {}
+        self.read_checks = ()
+
+    @property
+    def batch_length(self) -> int:
+        """How many commands it adds to a batch."""
+        return len(self.read_checks) + len(self.simple)
 
     def size_bytes(self) -> int:
         bodies = sum(len(command.body) for command in self.simple if isinstance(command, PutCommand))
@@ -359,6 +366,8 @@ def written(request: PatchRequest, view: PreparedView, command: PatchCommand, re
 def append(batch: Batch, request: PatchRequest) -> None:
     """Put the simple commands of a request into a batch. Raises PynoriError, perhaps with some of them in it."""
     try:
+        for check in request.read_checks:
+            check.add(batch)
         for command in request.simple:
             if isinstance(command, PutCommand):
                 batch.separator = command.separator

@@ -3,6 +3,7 @@
 A counter changes without its document, so checking the document's change vector does not detect that. A request that
 reads a counter and also changes or deletes it therefore gets a *guard*: a command that expects the value that was read.
 A request that only reads the counter gets none, since a stream of increments could then make the patch fail forever.
+A strong database promises serializability, so there every other read of a counter or time series gets a *read check*.
 
 A document that an earlier request of the group has changed gets its change vector and time only when it is written. Its
 JSON is given a mark, which makes the script's runtime (`prelude.js`) report any read of those fields. The request is
@@ -12,19 +13,32 @@ then prepared again after that write.
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
+from typing import Any, Final, NamedTuple
 
-from pynori_core.documents import DocumentSnapshot
+from pynori_core.documents import Batch, DocumentSnapshot
+from pynori_core.writer import add_extension_check
 
 from pynori.documents.counters import CounterAction, counter_command, operations_of
 from pynori.documents.kinds import ExtensionCommand, Kind
 from pynori.documents.patch import DeleteCommand
 from pynori.documents.script_extensions import ANSWERS, answer
-from pynori.documents.view import PreparedView, key
+from pynori.documents.view import PreparedDatabase, PreparedView, key
 from pynori.js.bridge import QUESTION
 from pynori.text.filters import lower
 
 UNWRITTEN_MARK = b'"\\u0001unwritten":true'  # UNWRITTEN of prelude.js
+_KINDS_BY_TOPIC: Final = {"counterRaw": Kind.COUNTER, "seriesEntries": Kind.SEGMENT, "seriesExtent": Kind.SEGMENT}
+
+
+class ReadCheck(NamedTuple):
+    """Expects that a document's rows of one kind are unchanged since an etag. It precedes its request's writes."""
+
+    id: str
+    kind: Kind
+    etag: int
+
+    def add(self, batch: Batch) -> None:
+        add_extension_check(batch, self.id, self.kind, self.etag)
 
 
 class ScriptReads:
@@ -58,6 +72,8 @@ class ScriptReads:
     def _stored(self, topic: str, snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
         """Answer a question about extensions from what is stored, which lacks the changes that are being prepared."""
         self._view.note_stored_read(id)
+        if topic in _KINDS_BY_TOPIC and self._view.find_for_script(id) is not None:
+            self._view.extension_reads.setdefault((id, _KINDS_BY_TOPIC[topic]), _last_etag(snapshot))
         return self._read(topic, snapshot, id, *values)
 
     def _read(self, topic: str, snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
@@ -79,7 +95,24 @@ class ScriptReads:
             elif command.kind is Kind.COUNTER:
                 value = _value_after(command, lower(name), value)
         self._view.seen_counters.setdefault(key(id), {}).setdefault(lower(name), value)
+        self._view.counter_reads.setdefault(id, _last_etag(snapshot))
         return value
+
+
+def _last_etag(snapshot: DocumentSnapshot) -> int:
+    _, _, last_etag = snapshot.counts()
+    return last_etag
+
+
+def read_checks(database: PreparedDatabase, view: PreparedView) -> list[ReadCheck]:
+    """Return the checks for the extensions that a prepared request has read, except the counters that have guards."""
+    if database.read_barrier is None:
+        return []
+    checks = [ReadCheck(id, kind, etag) for (id, kind), etag in view.extension_reads.items()]
+    checks += [
+        ReadCheck(id, Kind.COUNTER, etag) for id, etag in view.counter_reads.items() if view.seen_counters[key(id)]
+    ]
+    return checks
 
 
 def counter_guards(

@@ -11,6 +11,7 @@ such a script must still not see half of a transaction.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import closing
 from dataclasses import dataclass, replace
 from typing import Protocol
@@ -21,7 +22,7 @@ from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, Stored
 from pynori.documents.admission import WriteAdmission
 from pynori.documents.deleted_prefixes import DeletedPrefixes
 from pynori.documents.extension_lists import CARRIES, AddedNames, has_final_lists, list_members
-from pynori.documents.kinds import ExtensionCommand
+from pynori.documents.kinds import ExtensionCommand, Kind
 from pynori.documents.locks import Locks
 from pynori.documents.other_shards import DeferredReads, Neighbours
 from pynori.documents.patch import CheckCommand, overlaid
@@ -42,6 +43,7 @@ class PreparedDatabase(Protocol):
     locks: Locks
     precedence: PrecedenceQueue
     admission: WriteAdmission
+    read_barrier: Callable[[], Awaitable[None]] | None  # of a strong database
 
     @property
     def last_etag(self) -> int: ...
@@ -84,6 +86,8 @@ class PreparedView:
         "_prefixes",
         "_snapshot",
         "_unchecked",
+        "counter_reads",
+        "extension_reads",
         "foreign",
         "missed_unwritten",
         "rested_on",
@@ -107,6 +111,8 @@ class PreparedView:
         self._unchecked: dict[bytes, tuple[str, str]] = {}  # those of them that `take_checks` has not dealt with
         # By document key and lower-case name: the counter values that scripts have read, until they have a guard.
         self.seen_counters: dict[bytes, dict[str, int | None]] = {}
+        self.counter_reads: dict[str, int] = {}  # by id: the last etag of the snapshot of the first such read
+        self.extension_reads: dict[tuple[str, Kind], int] = {}  # the same for other reads, by id and kind of row
         self.saw_unwritten = False  # a document was read with the unwritten changes of other requests
         # Extensions, or a document's lists of them or its version, were read without the changes of other requests.
         self.missed_unwritten = False

@@ -31,7 +31,7 @@ from pynori.limits import INDEX_WRITE_BACK_BATCH
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
-    from pynori_core.documents import Batch, StoredDocument
+    from pynori_core.documents import Batch, CommandResult, StoredDocument
 
     from pynori.documents.database import Database
 
@@ -48,11 +48,10 @@ class OutputPermit:
         self.follows_unflagged = False  # the index before it wrote its results without the flag FromIndex
         self._writing = threading.Lock()
 
-    def write(self, database: Database, batch: Batch) -> None:
+    def write(self, database: Database, batch: Batch) -> list[CommandResult]:
         """Commit a batch, or drop it if the permit is revoked. Blocks."""
         with self._writing:
-            if not self.is_revoked:
-                database.execute(batch)
+            return [] if self.is_revoked else database.execute(batch)
 
     async def revoke(self) -> None:
         """When this returns, the index has made its last write."""
@@ -112,7 +111,9 @@ class OutputWriter:
                     obstacle = self._why_invalid_id(id) or self._change_reference(batch, id, changes)
                     if obstacle and any(changes.values()):
                         left_out.append((id, f"the reference document was not written: {obstacle}"))
-            self._permit.write(self._database, batch)
+            for result in self._permit.write(self._database, batch):
+                if result.kind == "PUT" and not result.etag:  # A strong database keeps the documents of users.
+                    left_out.append((result.id, f"the result was not written: {ID_IS_TAKEN}"))
         return left_out
 
     def _why_invalid_id(self, text: str) -> str | None:

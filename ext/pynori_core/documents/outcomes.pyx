@@ -198,7 +198,7 @@ cdef object command_exception(const CommandFailure* failure, const uint8_t* comm
         return exception
     command_blamed(failure, commands, &command)
     id = decode(command.id, command.header.id_size)
-    if command.header.kind == COMMAND_EXTEND:
+    if command.header.kind == COMMAND_EXTEND or (command.header.kind == COMMAND_CHECK and command.header.body_size):
         exception.refusal = failure.detail.offset
     elif failure.code == E_INVALID or failure.code == E_TOO_LARGE or command.header.kind == COMMAND_GUARD:
         return exception

@@ -51,6 +51,8 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             code = put(writer, &command, results, failure)
         elif command.header.kind == COMMAND_DELETE:
             code = delete(writer, &command, results, failure)
+        elif command.header.kind == COMMAND_CHECK and command.header.body_size == sizeof(ExtensionCheck):
+            code = check_extensions(writer, &command, results, failure)
         elif command.header.kind == COMMAND_CHECK:
             code = check(writer, &command, results, failure)
         elif command.header.kind == COMMAND_PATCH:

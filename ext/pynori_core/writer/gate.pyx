@@ -109,6 +109,14 @@ cdef bint sets_revision_rules(const UserTxn* user) noexcept nogil:
     return is_rules_command(&command)
 
 
+cdef bint writes_index_output(const UserTxn* user) noexcept nogil:
+    cdef Command command
+    if user.commands_size == 0:
+        return False
+    command_decode(user.commands, &command)
+    return command.header.flags & ITEM_FROM_INDEX
+
+
 cdef bint is_agreed(const UserTxn* user) noexcept nogil:
     return user.sequence != 0
 

@@ -358,7 +358,8 @@ cdef void run_offers(Merger* merger, UserList* users, bint is_singly) noexcept n
     while user != NULL:
         next = user.next
         list_add(&offered, user)
-        if next == NULL or is_singly or user.ticket or next.ticket:
+        # The output of an index could replace a tombstone that the offer has to carry.
+        if next == NULL or is_singly or user.ticket or next.ticket or writes_index_output(next):
             run_offer(merger, &offered)
             list_clear(&offered)
         user = next
