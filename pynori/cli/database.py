@@ -16,6 +16,7 @@ from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, with_query
 from pynori.cluster.model import strong
 from pynori.errors import RouteNotFound
+from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.sharding.shard_names import describe_group, split_name
 
 VERIFY_WAIT_MS = 24 * 3_600_000  # the server reads all items before it responds
@@ -275,7 +276,7 @@ def verify(url: str, name: str, repair: bool, missing: str | None, as_json: bool
     else:
         show(*(f"repaired {_difference(item)}" for item in report["Repaired"]))
         show(*map(_difference, report["Differences"]))
-    if problems := _remaining_problems(report, repair):
+    if problems := _remaining_problems(name, report, repair):
         end(exit_codes.PROBLEMS_FOUND, with_names("\n".join(problems)))
     counts = ", ".join(f"{count:,} items on {name_of(tag)}" for tag, count in report["Items"].items())
     repaired = f"{len(report['Repaired']):,} items were repaired" if report["Repaired"] else counts
@@ -296,20 +297,34 @@ def _difference(difference: dict[str, Any]) -> str:
     return f"{difference['Type']} {difference['Id']}{name}  {states}"
 
 
-def _remaining_problems(report: dict[str, Any], has_repaired: bool) -> list[str]:
+def _advice_for_strong(name: str, report: dict[str, Any]) -> list[str]:
+    if report["Behind"]:
+        command = format_group_command("consistency", name)
+        return [f"node {names_of(report['Behind'])} has not caught up. To see its lag, run: {command}"]
+    return [f"To replace the files of a member that differs, run: {format_group_command('repair', name, 'NODE')}"]
+
+
+def _advice_for_eventual(report: dict[str, Any], has_repaired: bool) -> list[str]:
+    lines = []
+    if report["Behind"]:
+        lines.append(f"node {names_of(report['Behind'])} has not caught up. Check its replication links first.")
+    elif not has_repaired:
+        lines.append("To repair them, add --repair.")
+    if doubtful := sum(difference["MayBeDeleted"] for difference in report["Differences"]):
+        lines.append(
+            f"{doubtful:,} of them may have been deleted where they are missing. "
+            "Decide with --repair --missing keep, or --repair --missing delete."
+        )
+    return lines
+
+
+def _remaining_problems(name: str, report: dict[str, Any], has_repaired: bool) -> list[str]:
     """What is not in order after a comparison, and what to do about it."""
     lines = []
     if differences := report["Differences"]:
         lines.append(f"{len(differences):,} items differ")
-        if report["Behind"]:
-            lines.append(f"node {names_of(report['Behind'])} has not caught up. Check its replication links first.")
-        elif not has_repaired:
-            lines.append("To repair them, add --repair.")
-        if doubtful := sum(difference["MayBeDeleted"] for difference in differences):
-            lines.append(
-                f"{doubtful:,} of them may have been deleted where they are missing. "
-                "Decide with --repair --missing keep, or --repair --missing delete."
-            )
+        is_strong = report.get("IsStrong")  # Servers before 0.4.0 do not send it.
+        lines += _advice_for_strong(name, report) if is_strong else _advice_for_eventual(report, has_repaired)
     if report["IsPartial"]:
         lines.append("more items may differ than one run examines. Run it again after a repair.")
     return lines + [f"node {tag} was not compared: {reason}" for tag, reason in report["NotCompared"].items()]

@@ -7,7 +7,6 @@ a folder that the storage engine opens: a database, one of its indexes, or the c
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -18,9 +17,9 @@ import click
 from pynori.cli import exit_codes
 from pynori.cli.terminal import end
 from pynori.errors import PynoriError
+from pynori.runtime.files.folders import PUT_ASIDE
 
 DIRECTORY = click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
-PUT_ASIDE = re.compile(r".+\.[0-9a-f]{8}\.old")  # the folder of a deleted instance that a server has kept
 
 
 def environments(directory: Path) -> list[Path]:

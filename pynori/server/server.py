@@ -73,6 +73,7 @@ from pynori.server.strong import surroundings as strong_surroundings
 from pynori.server.strong.conversions import Conversions
 from pynori.server.strong.departures import Departures
 from pynori.server.strong.downgrades import guard_against_downgrade
+from pynori.server.strong.names import ReservedNames
 from pynori.server.strong.recovery import StrongRecovery
 from pynori.server.strong.service import StrongService
 from pynori.server.strong.status import ConsistencyStatus
@@ -254,6 +255,7 @@ class Server:
             self.consistency,
             self.strong_copies,
             self.strong_recovery,
+            ReservedNames(self.databases, self.state),
             self.cdc_slots,
             self.scrubber,
             self.backups,

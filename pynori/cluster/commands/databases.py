@@ -80,10 +80,11 @@ def create_strong(view: View, fields: Fields, index: int) -> None:
 
 
 def new_record(view: View, fields: Fields) -> Record:
-    """Return the record in a command's fields. Raise AlreadyExists or LimitExceeded if it cannot be added."""
+    """Return the record in a command's fields. Raises AlreadyExists, LimitExceeded or OperationFailed."""
     record: Record = fields["record"]
     if view.get("records", record["DatabaseName"].lower()) is not None or view.groups(record["DatabaseName"]):
         raise AlreadyExists(f"Database '{record['DatabaseName']}' already exists!")
+    strong_groups.refuse_reserved_name(view, record["DatabaseName"])
     if len(view.keys("records")) >= limits.DATABASES_MAX:
         raise LimitExceeded(f"a cluster can have at most {limits.DATABASES_MAX} databases (DATABASES_MAX)")
     return record
@@ -221,7 +222,7 @@ def forget_node(view: View, tag: str, index: int, shrinks: bool) -> None:
             put_topology(view, record, database_topology.remove(Topology.of_record(record), tag, shrinks), index)
     instance_files.forget_node(view, tag)
     kept_files.forget_node(view, tag)
-    strong_groups.abandon(view, {}, index)
+    strong_groups.forget_node(view, tag, index)
 
 
 def _forget_database(view: View, record: Record, keeps_permissions: bool = False) -> None:
@@ -230,6 +231,7 @@ def _forget_database(view: View, record: Record, keeps_permissions: bool = False
     view.delete("records", key)
     view.delete("creating", key)
     strong_groups.end_sequence(view, record)
+    strong_groups.reserve_name(view, record)
     view.delete(task_statuses.STATUSES, key)
     subscriptions.forget_database(view, key)
     if sharding.is_shard(record):

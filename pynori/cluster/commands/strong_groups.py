@@ -5,6 +5,10 @@ next sequence that has the same voters, so creating and deleting databases does 
 
 A group that has lost its majority is *abandoned* instead: its entry is deleted, each node drops its replica, and its
 number is never used again. `server/strong/recovery.py` describes how its database gets a new one.
+
+**Invariant:** a name never has two databases that acknowledge writes. A group works without the cluster, so nodes that
+are cut off may go on serving a deleted database. Its name is therefore *reserved* until its sequence takes no more
+commits, or until each node with an instance has closed that or has left the cluster.
 """
 
 from __future__ import annotations
@@ -17,7 +21,7 @@ from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
-from pynori.errors import LimitExceeded, RaftConcurrency
+from pynori.errors import LimitExceeded, OperationFailed, RaftConcurrency
 
 
 def begin_sequence(view: View, record: Record, sources: Sequence[str], index: int) -> None:
@@ -78,7 +82,11 @@ def end_sequence(view: View, record: Record) -> None:
 
 
 def free(view: View, fields: Fields, index: int) -> None:
-    """Note that the commits of an ended sequence are deleted. fields: group, epoch."""
+    """Note that the commits of an ended sequence are deleted, which frees its name too. fields: group, epoch."""
+    for key in view.keys("cluster", strong.RESERVED):
+        reservation = view.get("cluster", key)
+        if (reservation["group"], reservation["epoch"]) == (fields["group"], fields["epoch"]):
+            view.delete("cluster", key)
     key = strong.group_key(fields["group"])
     group = view.get("cluster", key)
     if group is not None and not group["database"] and group["epoch"] == fields["epoch"]:
@@ -90,6 +98,47 @@ def abandon(view: View, fields: Fields, index: int) -> None:
     for key in view.keys("cluster", strong.GROUP):
         if not view.get("cluster", key)["database"]:
             view.delete("cluster", key)
+
+
+def reserve_name(view: View, record: Record) -> None:
+    """Keep the name of a strong database that is being deleted from a new one."""
+    if (sequence := strong.sequence_of(record)) is not None:
+        nodes = list(Topology.of_record(record).instances)
+        reservation = {"group": sequence.group_number, "epoch": sequence.epoch, "nodes": nodes}
+        view.put("cluster", strong.reservation_key(record["DatabaseName"]), reservation)
+
+
+def refuse_reserved_name(view: View, name: str) -> None:
+    """Raise OperationFailed if a deleted database of this name may still acknowledge writes."""
+    if (reservation := view.get("cluster", strong.reservation_key(name))) is not None:
+        raise OperationFailed(
+            f"the name '{name}' is not free yet, because node {', '.join(sorted(reservation['nodes']))} may still take "
+            "writes for the deleted strong database. Start or reconnect that node. If it is lost, switch it off, and "
+            "remove it with `pynori cluster remove`."
+        )
+
+
+def release_name(view: View, fields: Fields, index: int) -> None:
+    """Note that a node has closed its instance of a deleted database. fields: name, epoch, node."""
+    key = strong.reservation_key(fields["name"])
+    reservation = view.get("cluster", key)
+    if reservation is not None and reservation["epoch"] == fields["epoch"]:
+        _release_on(view, key, fields["node"])
+
+
+def forget_node(view: View, tag: str, index: int) -> None:
+    """Have no name and no unused group wait for a node that has left the cluster."""
+    for key in view.keys("cluster", strong.RESERVED):
+        _release_on(view, key, tag)
+    abandon(view, {}, index)
+
+
+def _release_on(view: View, key: str, tag: str) -> None:
+    reservation = view.get("cluster", key)
+    if others := [other for other in reservation["nodes"] if other != tag]:
+        view.put("cluster", key, {**reservation, "nodes": others})
+    else:
+        view.delete("cluster", key)
 
 
 def mark_leaving(view: View, fields: Fields, index: int) -> None:

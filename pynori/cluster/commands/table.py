@@ -165,6 +165,7 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("strong.free", 1, strong_groups.free),
         Command("strong.freeze", 1, strong_groups.freeze),
         Command("strong.leave", 1, strong_groups.mark_leaving),
+        Command("strong.release", 1, strong_groups.release_name),
         Command("strong.restart", 1, strong_groups.restart),
         Command("strong.stage", 1, conversions.set_stage),
         Command("subscription.acknowledge", 1, subscriptions.acknowledge),

@@ -26,6 +26,7 @@ OWN_FIELDS: Final = (FIELD, CONVERSION, END)  # of a record. They describe one g
 PREFIX: Final = "strong/"
 GROUP: Final = "strong/group/"
 GROUP_COUNT: Final = "strong/groups"  # how many numbers have been given out
+RESERVED: Final = "strong/name/"
 GROUPS_MAX: Final = 16_384  # part of the format of a node's logs
 
 
@@ -135,6 +136,10 @@ def refuse_sharding(record: Mapping[str, Any]) -> None:
 
 def group_key(number: int) -> str:
     return f"{GROUP}{number}"
+
+
+def reservation_key(name: str) -> str:
+    return RESERVED + name.lower()
 
 
 def staying_instances(group: Topology) -> list[str]:

@@ -14,6 +14,7 @@ from pynori.cluster.model import database_topology, records, sharding, strong, t
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Delete, Terms
 from pynori.cluster.model.records import Record
+from pynori.cluster.state.creation import propose_creation
 from pynori.cluster.state.replica import Replica
 from pynori.errors import OperationFailed, RaftConcurrency
 from pynori.runtime.system.rand import Rand, base64_id
@@ -149,7 +150,7 @@ class DatabaseRecords:
         if holders:
             fields["holders"] = list(holders)
         version = 3 if is_strong else 2
-        index, _ = await replica.driver.propose("database.create", fields, version)
+        index = await propose_creation(replica, "database.create", fields, version)
         return index, records.complete(replica.record(record["DatabaseName"]))
 
     async def update(self, name: str, change: Callable[[Record], None]) -> int:

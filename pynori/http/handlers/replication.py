@@ -11,6 +11,7 @@ import msgspec
 from pynori_core.documents import merge_vectors
 
 from pynori import limits
+from pynori.cluster.model.strong import is_strong
 from pynori.documents.database import Database, Version
 from pynori.documents.kinds import Kind
 from pynori.errors import ConcurrencyError, DocumentConflict, InvalidArgument, PreconditionFailed
@@ -222,6 +223,7 @@ async def verify(request: Request) -> Response:
             "NotCompared": unreached,
             "Behind": report.behind,
             "IsPartial": report.is_partial,
+            "IsStrong": is_strong(server.state.records.shared(name)),
             "Differences": [difference_shape(difference) for difference in report.differences],
             "Repaired": [difference_shape(difference) for difference in report.repaired],
         }

@@ -10,12 +10,14 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import shutil
 from itertools import count
 from pathlib import Path
 from typing import Final
 
 DELETED: Final = ".deleted-"
+PUT_ASIDE: Final = re.compile(r".+\.[0-9a-f]{8}\.old")  # the name of an instance's folder that a server has kept
 JOURNALS, JOURNALS_OWNER = "journals", "database"  # the links of `journal_folders.py`
 
 

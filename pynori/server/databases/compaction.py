@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from functools import partial
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -18,11 +18,13 @@ from pynori_core.base import EngineError
 from pynori_core.tools import Compaction
 
 from pynori import limits
+from pynori.documents.database import Database
 from pynori.errors import OperationFailed, PynoriError, from_engine
 from pynori.runtime.files.replacement import replace_files
 from pynori.server.base.operations import Operation
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
+from pynori.strong.member import Member
 
 OPERATIONS_POLL_MS = 20
 IN_MEMORY = (
@@ -63,17 +65,26 @@ async def _compact(databases: OpenDatabases, opened: OpenDatabase, operation: Op
 
     def before_switch() -> None:
         nonlocal switched
-        operation.check_killed()
-        switched = True
-        databases.withdraw(opened)
+        if not switched:
+            operation.check_killed()
+            switched = True
+            databases.withdraw(opened)
 
+    started: asyncio.Future[Compaction] = loop.create_future()
     watchers: list[asyncio.Task[None]] = []
 
     def compacting(compaction: Compaction) -> None:
+        started.set_result(compaction)
         watchers.append(loop.create_task(_cancel_when_killed(operation, compaction)))
 
+    async def after_copy() -> None:
+        await _wait_for_operations(opened, operation)
+        if (instance := opened.strong) is not None:
+            await asyncio.to_thread(started.result().catch_up)  # so that new requests do not wait for these rows
+            before_switch()
+            await _finish_requests(opened.database, instance.member)
+
     try:
-        after_copy = partial(_wait_for_operations, opened, operation)
         row_count = await opened.database.close_compacted(target, before_switch, compacting, after_copy)
         await loop.run_in_executor(None, replace_files, directory, target)
     finally:
@@ -96,6 +107,17 @@ async def _wait_for_operations(opened: OpenDatabase, compaction: Operation) -> N
         if not opened.operations.is_busy() or compaction.killed.is_set():
             return
         await asyncio.sleep(OPERATIONS_POLL_MS / 1_000)
+
+
+async def _finish_requests(database: Database, member: Member) -> None:
+    """Let the requests to a strong database end. Closing it would fail those that wait for the other members."""
+    with suppress(PynoriError, TimeoutError):  # Without a majority, they fail anyway.
+        async with asyncio.timeout(limits.STRONG_TIMEOUT_MS / 1_000):
+            await member.read_barrier()
+            database.precedence.end_transactions()
+            await database.patches.close()
+            await database.admission.finish_waiting_batches()
+            await database.finish_writes()
 
 
 async def _cancel_when_killed(operation: Operation, compaction: Compaction) -> None:

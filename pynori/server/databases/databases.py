@@ -107,7 +107,7 @@ class Databases(OpenDatabases):
         return list(dict.fromkeys(map(sharding.plain_name, names))) if self._state.sharded.maps else names
 
     def problems(self) -> list[Problem]:
-        return super().problems() + self.keys.problems() + self._instances.problems()
+        return super().problems() + self.keys.problems() + self._instances.problems() + self.files.copies.problems()
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Open the channel on which an instance elsewhere replicates to a database of this node.

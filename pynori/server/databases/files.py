@@ -22,7 +22,7 @@ from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
 from pynori.indexes.folders import remove_indexes
 from pynori.replication.lineage import Lineage
-from pynori.runtime.files.folders import finish_removal, leftovers, remove_folder, sync_directory
+from pynori.runtime.files.folders import PUT_ASIDE, finish_removal, leftovers, remove_folder, sync_directory
 from pynori.runtime.reporting import log
 from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
@@ -244,9 +244,10 @@ class DatabaseFiles:
             remove_folder(path)
 
     async def sweep(self) -> None:
-        """Remove the folders that creations and deletions of an earlier run have left unfinished."""
+        """Remove the folders that an earlier run has left half created or deleted, and note those that it has kept."""
         if self._directory is not None:
             await asyncio.get_running_loop().run_in_executor(None, _sweep, self._directory)
+            self.copies.kept_folders |= {path for path in self._directory.glob("*") if PUT_ASIDE.fullmatch(path.name)}
 
 
 def no_key(name: str, tag: str) -> WrongKey:

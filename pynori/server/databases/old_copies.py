@@ -18,6 +18,7 @@ those of the other stores.
 from __future__ import annotations
 
 import asyncio
+import os
 from pathlib import Path
 from typing import Any
 
@@ -33,6 +34,7 @@ from pynori.replication.lineage import Lineage, counts_of
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
 from pynori.server.databases.new_ids import reopen_with_new_id
@@ -56,6 +58,7 @@ class OldCopies:
         self.set_back_to: dict[str, int] = {}
         # The groups of which this node has had files since its start.
         self.held = {state.records.group_id(name) for name in state.records.names() if state.records.is_here(name)}
+        self.kept_folders: set[Path] = set()  # that were put aside, also before this start
         self._state = state
         self._clock = clock
         self._rand = rand
@@ -145,8 +148,20 @@ class OldCopies:
         """Give a folder a name that no database uses, and return its new path."""
         aside = path.with_name(f"{path.name}.{self._rand.random_bytes(4).hex()}.old")
         await asyncio.to_thread(path.rename, aside)
+        self.kept_folders.add(aside)
         await asyncio.to_thread(sync_directory, path.parent)
         return aside
+
+    def problems(self) -> list[Problem]:
+        """Remind the operator of the folders that were put aside, until they are gone."""
+        self.kept_folders = set(filter(os.path.exists, self.kept_folders))
+        text = "holds earlier files of a database, perhaps with writes that it lacks"
+        advice = "Read it with `pynori export --folder`, and delete it when you no longer need it."
+        return [
+            Problem(f"old-files/{folder.name}", f"the folder {folder} {text}", advice, severity=Severity.HINT)
+            for folder in sorted(self.kept_folders)
+            if not self._state.records.has(folder.name)  # A database may have such a name.
+        ]
 
     # ------------------------------------------------------------ the check
 

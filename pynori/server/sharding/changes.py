@@ -99,7 +99,7 @@ class ShardChanges:
         check_shardable(full_record, await self._corrections_for(full_record))
         groups = await self._empty_groups(full_record, max(replication_factor, *factors, 1), wanted, ())
         numbered = [{**group, "Number": number} for number, group in zip(numbers, groups, strict=True)]
-        index, _ = await self._state.sharded.propose("create", record=full_record, groups=numbered)
+        index = await self._state.sharded.create(record=full_record, groups=numbered)
         await self._wait_until_served(name)
         return CreatedDatabase(index, name, self._state.sharded.find(name).shown_topology)
 

@@ -134,6 +134,13 @@ class ConsistencyStatus(Service):
             if opened.strong is not None and state.records.has(opened.name):
                 yield opened, strong.voter_tags(state.records.topology(opened.name), state.topology)
 
+    def is_ready(self) -> bool:
+        """Return False if this node is cut off from the cluster, and a strong database refuses requests for that.
+
+        The nodes with the cluster's majority stay ready, so that one database cannot take them all out of service.
+        """
+        return not (self._state.driver.is_cut_off and self.problems())
+
     def problems(self) -> list[Problem]:
         if not (away := self._state.away()):
             return []

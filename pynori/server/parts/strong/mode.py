@@ -9,6 +9,7 @@ The instance is not reopened, so requests, bulk inserts and subscriptions go on,
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, TypeVar
@@ -30,6 +31,7 @@ from pynori.server.parts.strong.instance import StrongInstance
 from pynori.server.parts.strong.marks import SEAL, position_batch, shortfall_of
 
 _RETRY_S: Final = 0.5
+CANCELLED_WRITES_MAX: Final = 1_024  # that stay noted. Voiding one costs a commit, and its client may still repeat it.
 
 Result = TypeVar("Result")
 
@@ -63,6 +65,7 @@ class Mode(Part):
         self._seal = database.position(SEAL)
         self._paused_for = 0  # the id of the conversion to eventual consistency for which writes wait
         self._strong_writes: dict[object, bytes] = {}  # the receipt names of those that are on their way
+        self._cancelled_writes: deque[object] = deque()  # keys of `_strong_writes`, the oldest first
         self._failure = ""
         self._is_working = False
         self._is_closing = False
@@ -168,17 +171,39 @@ class Mode(Part):
     async def run_as_strong(self, receipt_name: bytes, write: Callable[[], Awaitable[Result]]) -> Result:
         """Run a write that only the sequence may commit. If that ends first, the writer finds its receipt void.
 
-        A write that is cancelled stays noted, since its batch may still wait somewhere.
+        A write that is cancelled stays noted, since its batch may still wait somewhere. When there are many, each
+        new write first voids the oldest.
         """
         key = object()
         self._strong_writes[key] = receipt_name
         try:
+            if len(self._cancelled_writes) >= CANCELLED_WRITES_MAX:
+                await self._void_oldest_cancelled()
+        except BaseException:
+            self._strong_writes.pop(key, None)
+            raise
+        try:
             result = await write()
+        except asyncio.CancelledError:
+            self._cancelled_writes.append(key)
+            raise
         except Exception:
             self._strong_writes.pop(key, None)
             raise
         self._strong_writes.pop(key, None)
         return result
+
+    async def _void_oldest_cancelled(self) -> None:
+        key = self._cancelled_writes.popleft()
+        if (name := self._strong_writes.get(key)) is None:  # A conversion has voided it.
+            return
+        try:
+            with suppress(InvalidArgument):  # The sequence has committed it, or it has expired.
+                await self._database.submit(receipts.voiding(name))
+        except BaseException:
+            self._cancelled_writes.appendleft(key)
+            raise
+        self._strong_writes.pop(key, None)
 
     async def _void_strong_writes(self) -> None:
         async def void(name: bytes) -> None:

@@ -99,7 +99,7 @@ class ShardRestore:
             await server.databases.keys.survey(self._name)  # refuses unless every node has a master key
         reserving = reservation(self._name, state.node_tag, key is not None)
         record = records.new_record(reserving, [], (base64_id(server.rand), base64_id(server.rand)))
-        await state.sharded.propose("create", record=record, groups=groups)
+        await state.sharded.create(record=record, groups=groups)
         if key is not None:
             nodes = {members[0] for members in placed}
             if state.node_tag in nodes:

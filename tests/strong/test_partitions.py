@@ -1,0 +1,119 @@
+"""What operators get while a node of a strong database is cut off. The nodes run in virtual time."""
+
+import pytest
+
+from pynori.errors import OperationFailed
+from pynori.server import health
+from tests.robustness.simulation import storage
+from tests.robustness.simulation.gated_writer import GatedWriter
+from tests.robustness.simulation.requests import NAME, advance_until, simulated_cluster
+from tests.strong.clusters import STRONG
+from tests.system.keyvalue import simulated_node
+
+
+@pytest.fixture(autouse=True)
+def simulated_logs(monkeypatch):
+    monkeypatch.setattr("pynori.server.keyvalue.files.LsmDisk", simulated_node._Disks)
+    monkeypatch.setattr("pynori.server.keyvalue.recovery.HighWater", storage._HighWater)
+    monkeypatch.setattr("pynori.cluster.model.strong.GROUPS_MAX", 16)
+    monkeypatch.setattr("tests.robustness.simulation.node.Storage", simulated_node._Storage)
+    monkeypatch.setattr(storage, "Writer", GatedWriter)
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with simulated_cluster(tmp_path, 3, idle_s=5) as simulated:
+        yield simulated
+
+
+def create(cluster, tags, name=NAME, settings=STRONG):
+    record = {"DatabaseName": name, "Settings": settings, "Topology": {"Members": list(tags)}}
+    cluster.run(cluster.leader.databases.create(record, len(tags)))
+
+
+def delete(cluster):
+    cluster.run(cluster.leader.databases.delete([NAME], hard=True))
+
+
+def cut_off(cluster, node):
+    others = [other for other in cluster.nodes if other is not node]
+    for other in others:
+        cluster.network.cuts |= {(node.name, other.name), (other.name, node.name)}
+    advance_until(cluster, lambda: node.server.state.driver.is_cut_off and len(node.server.state.away()) == len(others))
+
+
+def reconnect(cluster):
+    cluster.network.cuts.clear()
+    cluster.network.wake()
+    advance_until(cluster, lambda: not any(node.server.state.away() for node in cluster.nodes))
+
+
+def remove(cluster, tag):
+    cluster.run(cluster.request("DELETE", f"/admin/cluster/node?nodeTag={tag}&force=true"))
+
+
+def readiness(cluster):
+    return [health.ready(node.server)[0] for node in cluster.nodes]
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_name_is_not_reused_while_its_only_instance_may_take_writes(cluster, is_lost):
+    holder = cluster.nodes[2]
+    create(cluster, "C")
+    cut_off(cluster, holder)
+    delete(cluster)
+    with pytest.raises(OperationFailed, match="node C may still take writes"):
+        create(cluster, "A", NAME.upper(), settings={})
+    with pytest.raises(OperationFailed, match="node C may still take writes"):
+        cluster.run(
+            cluster.leader.sharding.changes.create({"DatabaseName": NAME, "Sharding": {"Shards": {"0": {}}}}, 1)
+        )
+    if is_lost:
+        remove(cluster, "C")
+    else:
+        reconnect(cluster)
+    create(cluster, "A")
+    assert cluster.nodes[0].find(NAME).strong
+
+
+def test_a_name_outlasts_its_abandoned_group_until_the_instance_is_closed(cluster):
+    create(cluster, "C")
+    cut_off(cluster, cluster.nodes[2])
+    delete(cluster)
+    cluster.run(cluster.leader.state.driver.propose("strong.abandon", {}))
+    with pytest.raises(OperationFailed, match="not free yet"):
+        create(cluster, "A")
+    reconnect(cluster)
+    create(cluster, "A")
+    assert cluster.nodes[2].server.databases.open_databases() == []
+
+
+def test_a_minority_does_not_keep_a_name(cluster):
+    create(cluster, "ABC")
+    cut_off(cluster, cluster.nodes[2])
+    delete(cluster)
+    create(cluster, "A")
+    assert cluster.nodes[0].find(NAME).strong
+
+
+def test_a_node_that_is_cut_off_is_unready_only_if_it_refuses_requests(cluster):
+    create(cluster, "ABC", "eventual", settings={})
+    create(cluster, "C", "only")
+    create(cluster, "AB", "witnessed")
+    cut_off(cluster, cluster.nodes[2])
+    assert readiness(cluster) == [200, 200, 200]
+    reconnect(cluster)
+    create(cluster, "ABC")
+    cut_off(cluster, cluster.nodes[2])
+    assert readiness(cluster) == [200, 200, 503]
+    reconnect(cluster)
+    assert readiness(cluster) == [200, 200, 200]
+
+
+def test_a_database_without_a_majority_leaves_the_majority_of_the_cluster_ready(tmp_path):
+    with simulated_cluster(tmp_path, 5, idle_s=5) as cluster:
+        create(cluster, "ADE")
+        for node in cluster.nodes[3:]:
+            cut_off(cluster, node)
+        advance_until(cluster, cluster.leader.consistency.problems)
+        assert readiness(cluster) == [200, 200, 200, 503, 503]
