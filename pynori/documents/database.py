@@ -53,6 +53,7 @@ from pynori.documents.contents import Contents
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind, note_command
 from pynori.documents.locks import Locks
 from pynori.documents.other_shards import BlockingReads, ForeignDocument, Neighbours, as_read
+from pynori.documents.output_routes import OutputRoutes
 from pynori.documents.precedence import PrecedenceQueue
 from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
@@ -133,6 +134,9 @@ class Database:
         self.neighbours: Neighbours | None = None  # The other shards, if this database is a shard.
         # Of a strong database: waits until this instance has every commit that was agreed before the call.
         self.read_barrier: Callable[[], Awaitable[None]] | None = None
+        self.claim_turn: Callable[[int], Awaitable[None]] | None = None  # `Member.claim_turn`, likewise
+        self.output_routes = OutputRoutes(self.execute)
+        self.may_become_strong = False  # A conversion is under way.
         self.locks = Locks(self.next_timestamp)
         self.precedence = PrecedenceQueue(clock, self.head)
         self._reader = DocumentReader(store)

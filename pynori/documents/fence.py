@@ -24,7 +24,7 @@ _REASON: Final = "nothing was written, because the consistency of the database i
 
 
 class Holding(IntEnum):
-    """Which batches wait. The output of indexes never does, since it stays on its instance."""
+    """Which batches wait. The output of indexes never does, since it has its own route."""
 
     NOTHING = 0
     OWN_WRITES = 1  # but not what the cluster or another instance has accepted

@@ -270,6 +270,7 @@ class Preparer:
                     if not self._is_lost_race(request, refusal):
                         raise refusal
                     self.repeated += 1
+                    request.loss_count += 1
                     if self._clock.monotonic_ms() - began_ms > RETRY_TURN_MS:
                         request.clear()
                         self._waiting.append(request)
@@ -303,6 +304,8 @@ class Preparer:
         await database.locks.acquire(lock)
         try:
             await database.finish_writes()  # Let the writes finish that were submitted before the lock.
+            if database.claim_turn is not None and request.loss_count > 1:  # The lock holds only on this member.
+                await database.claim_turn(request.loss_count)
             request.clear()
             await self._prepare(request, PreparedView())
             batch = await gil.run(request.is_large, partial(batch_of, [request]))

@@ -79,6 +79,7 @@ class PatchRequest:
     job: Job | None = None  # ends the scripts when it is cancelled
     tries_left: int = 1  # How often it may still be prepared again after losing a race.
     separator: str = "/"  # like a slash, it asks for a number at the end of the id of a put command
+    loss_count: int = 0  # how often something that it had read has changed
 
     def clear(self) -> None:
         self.simple, self.results, self.written, self.rested_on = [], [], [], {}

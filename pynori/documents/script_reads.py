@@ -106,7 +106,7 @@ def _last_etag(snapshot: DocumentSnapshot) -> int:
 
 def read_checks(database: PreparedDatabase, view: PreparedView) -> list[ReadCheck]:
     """Return the checks for the extensions that a prepared request has read, except the counters that have guards."""
-    if database.read_barrier is None:
+    if database.read_barrier is None and not database.may_become_strong:
         return []
     checks = [ReadCheck(id, kind, etag) for (id, kind), etag in view.extension_reads.items()]
     checks += [

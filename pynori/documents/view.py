@@ -44,6 +44,8 @@ class PreparedDatabase(Protocol):
     precedence: PrecedenceQueue
     admission: WriteAdmission
     read_barrier: Callable[[], Awaitable[None]] | None  # of a strong database
+    claim_turn: Callable[[int], Awaitable[None]] | None
+    may_become_strong: bool
 
     @property
     def last_etag(self) -> int: ...

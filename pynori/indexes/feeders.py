@@ -50,15 +50,22 @@ def make_feeder(
     maps = maps_for(definition, database)
     if not definition.is_map_reduce:
         return for_source(maps, StaticMapFeeder(definition, maps, embedder))
-    output = None
-    if definition.output_collection is not None:
-        pattern = None if definition.output_pattern is None else ReferencePattern(definition.output_pattern)
-        output = OutputWriter(
-            database, definition.output_collection, pattern, definition.output_pattern_collection, output_permit
-        )
+    output = make_output(definition, database, output_permit)
     reducer = make_reducer(definition, maps, runner, database.id)
     keeps_parts = database.options.buckets is not None
     return for_source(maps, StaticReduceFeeder(definition, maps, reducer, output, embedder, keeps_parts))
+
+
+def make_output(
+    definition: IndexDefinition | AutoIndexDefinition, database: Database, permit: OutputPermit | None
+) -> OutputWriter | None:
+    """Return the writer of an index's output collection, if it has one."""
+    if isinstance(definition, AutoIndexDefinition) or not definition.is_map_reduce:
+        return None
+    if definition.output_collection is None:
+        return None
+    pattern = None if definition.output_pattern is None else ReferencePattern(definition.output_pattern)
+    return OutputWriter(database, definition.output_collection, pattern, definition.output_pattern_collection, permit)
 
 
 def maps_for(definition: IndexDefinition, database: Database) -> Maps:

@@ -26,8 +26,10 @@ from pynori import limits
 from pynori.errors import PynoriError
 from pynori.indexes.batch import BatchOutcome, run_batch, settled
 from pynori.indexes.brief import brief_batches_of
-from pynori.indexes.feeders import has_output
+from pynori.indexes.feeders import has_output, make_output
 from pynori.indexes.moment import Moment
+from pynori.indexes.output_repair import OutputRepair
+from pynori.indexes.progress import IndexingError, IndexProgress, with_errors
 from pynori.indexes.targets import Round, Targets, hand_over
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling import jobs
@@ -41,7 +43,6 @@ if TYPE_CHECKING:
     from pynori.documents.database import Database
     from pynori.indexes.backlog import Backlog
     from pynori.indexes.index import Index
-    from pynori.indexes.progress import IndexingError, IndexProgress
     from pynori.indexes.settings import WorkSettings
     from pynori.runtime.time.clock import Clock
 
@@ -72,6 +73,8 @@ class Indexer:
         self._backlog: Backlog | None = None  # as the last batch has left it
         self._failure: str | None = None  # why the index has stopped for its errors
         self._brief = brief_batches_of(index)
+        output = None if index.feeder is None else make_output(index.definition, database, index.output_permit)
+        self._output_repair = None if output is None else OutputRepair(database, output, index.output_permit)
         self._now = ""  # the time that brief batches state
         self._now_valid_until_ms = -math.inf
         self._notified_at: int | None = None  # the value of `announced_count` at the last notification
@@ -159,6 +162,10 @@ class Indexer:
     @property
     def has_targets(self) -> bool:
         return bool(self._targets)
+
+    @property
+    def must_repair_output(self) -> bool:
+        return self._output_repair is not None and self._output_repair.is_due and self._index.may_run
 
     def run_next(self) -> BatchOutcome | None:
         """Run a batch towards the targets, or else over the present documents. This blocks.
@@ -302,6 +309,7 @@ class Indexer:
                 documents,
                 publishes,
             )
+            self._repair_output(outcome)
         except BaseException as error:
             if index.references is not None:
                 index.references.drop()
@@ -318,6 +326,17 @@ class Indexer:
         if outcome.sealed is None or self._fails_too_often(outcome):
             self._settle()
         return outcome
+
+    def _repair_output(self, outcome: BatchOutcome) -> None:
+        """Run a repair that is due, once the index has caught up and before it says so."""
+        store = self._index.store
+        if self._output_repair is None or store is None or outcome.more:
+            return
+        if left_out := self._output_repair.run_if_due(store, self._read_etag):
+            now = wire_time(self._clock.now())
+            errors = [IndexingError(now, id[: limits.ID_SIZE_BYTES_MAX], "Output", reason) for id, reason in left_out]
+            outcome.errors = with_errors(outcome.errors, errors)
+            outcome.has_new_errors = True
 
     def _settle(self) -> None:
         outcome = self._sealed

@@ -86,6 +86,7 @@ class Indexes:
         self.is_paused = False  # Applies to all indexes, including those that are created later.
         self.watcher: Callable[[], None] | None = None  # called when an index comes, goes or changes
         self.changes = 0  # Counts those events, and changes of compare-exchange values.
+        database.output_routes.on_open = self._wake_all
 
     # ------------------------------------------------------------ reading
 
@@ -623,6 +624,10 @@ class Indexes:
                 worker.wake()
         if all(worker.is_idle for worker in self._workers.values()):
             self._rests_until_s = asyncio.get_running_loop().time() + limits.INDEX_REST_MS / 1_000
+
+    def _wake_all(self) -> None:
+        for worker in self._workers.values():
+            worker.wake()
 
     def values_changed(self) -> None:
         """Compare-exchange values of the database have changed: wake the indexes that read such."""

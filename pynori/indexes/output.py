@@ -2,8 +2,8 @@
 
 Each result is one document, `<collection>/<id of the group>`, which is deleted with its group. The documents are
 written before the index commits, so a crash between the two repeats a write but loses none. A rebuilt index first
-removes the documents of its predecessor, and never those of users. Each instance of a database writes its own output
-documents. They are not replicated.
+removes the documents of its predecessor, and never those of users. Each instance of an eventually consistent database
+writes its own output documents, which are not replicated. In a strong database, one member writes them for all.
 
 Indexes with the same name write the same ids, so only the newest may write. An older one permanently loses its
 `OutputPermit` before the next one starts, even if it still serves queries.
@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 from pynori_core.base import EngineError
+from pynori_core.writer import without_metadata
 
 from pynori.errors import DocumentConflict
 from pynori.indexes.reference_pattern import ReferencePattern
@@ -31,9 +32,10 @@ from pynori.limits import INDEX_WRITE_BACK_BATCH
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
-    from pynori_core.documents import Batch, CommandResult, StoredDocument
+    from pynori_core.documents import Batch, StoredDocument
 
     from pynori.documents.database import Database
+    from pynori.documents.output_routes import OutputRoute
 
 T = TypeVar("T")
 REFUSALS = (EngineError, ValueError)  # What a batch raises when it rejects a single id or document.
@@ -46,12 +48,17 @@ class OutputPermit:
     def __init__(self) -> None:
         self.is_revoked = False
         self.follows_unflagged = False  # the index before it wrote its results without the flag FromIndex
+        self.route: OutputRoute | None = None  # that has carried all its results; None for the database's first
         self._writing = threading.Lock()
 
-    def write(self, database: Database, batch: Batch) -> list[CommandResult]:
+    def route_of(self, database: Database) -> OutputRoute:
+        return self.route or database.output_routes.first
+
+    def write(self, database: Database, batch: Batch) -> None:
         """Commit a batch, or drop it if the permit is revoked. Blocks."""
         with self._writing:
-            return [] if self.is_revoked else database.execute(batch)
+            if not self.is_revoked:
+                self.route_of(database).write(batch)
 
     async def revoke(self) -> None:
         """When this returns, the index has made its last write."""
@@ -93,6 +100,8 @@ class OutputWriter:
         Return (id, reason) for each document that could not be written. Such a document does not hold up the others.
         """
         queued, self._waiting = self._waiting, []
+        if self._permit.route_of(self._database).is_closed:
+            return []
         left_out: list[tuple[str, str]] = []
         for part in _in_parts(queued):
             batch = self._batch()
@@ -107,13 +116,61 @@ class OutputWriter:
                 if written[id] is None:
                     batch.delete(id)
             if self._pattern is not None:
-                for id, changes in self._reference_changes(written.items(), self._pattern).items():
-                    obstacle = self._why_invalid_id(id) or self._change_reference(batch, id, changes)
-                    if obstacle and any(changes.values()):
-                        left_out.append((id, f"the reference document was not written: {obstacle}"))
-            for result in self._permit.write(self._database, batch):
-                if result.kind == "PUT" and not result.etag:  # A strong database keeps the documents of users.
-                    left_out.append((result.id, f"the result was not written: {ID_IS_TAKEN}"))
+                left_out += self._change_references(batch, self._reference_changes(written.items(), self._pattern))
+            self._permit.write(self._database, batch)
+        return left_out
+
+    def _change_references(self, batch: Batch, changes: Mapping[str, Mapping[str, bool]]) -> list[tuple[str, str]]:
+        left_out = []
+        for id, listing in changes.items():
+            obstacle = self._why_invalid_id(id) or self._change_reference(batch, id, listing)
+            if obstacle and any(listing.values()):
+                left_out.append((id, f"the reference document was not written: {obstacle}"))
+        return left_out
+
+    def last_etag(self) -> int:
+        """Return the etag of the last change of the output collection."""
+        return self._database.collection_etags().get(lower(self._collection), 0)
+
+    def replace_all(self, results: Iterable[tuple[str, bytes]]) -> list[tuple[str, str]]:
+        """Write only what it takes for these results, by group id, to be all that are stored. Return as `write`."""
+        self._waiting = []
+        left_out = []
+        surplus_ids = {lower(id) for id, _ in self._stored_results()}
+        for group_id, json in results:
+            id = f"{self._collection}/{group_id}"
+            is_stored = lower(id) in surplus_ids and self._has_content(id, json)
+            surplus_ids.discard(lower(id))
+            if not is_stored:
+                self.put(group_id, json)
+            if len(self._waiting) == INDEX_WRITE_BACK_BATCH:
+                left_out += self.write()
+        for id in surplus_ids:
+            self.put(id.rpartition("/")[2], None)
+        left_out += self.write()
+        left_out += self._repair_references()
+        return list(dict.fromkeys(left_out))
+
+    def _has_content(self, id: str, json: bytes) -> bool:
+        stored = self._read(id)
+        try:
+            return stored is not None and without_metadata(stored.json) == without_metadata(json)
+        except REFUSALS:
+            return False
+
+    def _repair_references(self) -> list[tuple[str, str]]:
+        """Make the reference documents list the stored results. An earlier index may have had another pattern."""
+        changes = {lower(id): (id, dict.fromkeys(result_ids, False)) for id, result_ids in self._stored_references()}
+        if self._pattern is not None:
+            for document in filter(self._is_result, self._documents_of(self._collection)):
+                if (id := self._pattern.id_of(document)) is not None:
+                    _, listing = changes.setdefault(lower(id), (id, {}))
+                    listing[document["@metadata"]["@id"]] = True
+        left_out = []
+        for part in _in_parts(list(changes.values())):
+            batch = self._batch()
+            left_out += self._change_references(batch, dict(part))
+            self._permit.write(self._database, batch)
         return left_out
 
     def _why_invalid_id(self, text: str) -> str | None:
@@ -181,31 +238,45 @@ class OutputWriter:
 
     def remove_left(self) -> None:
         """Delete the results that an earlier index has written into the collection, and the references to them."""
-        takes_unflagged = self._permit.follows_unflagged
-        results = [
-            (metadata["@id"], metadata["@change-vector"])
-            for metadata in (document["@metadata"] for document in self._documents_of(self._collection))
-            if (takes_unflagged or _is_from_index(metadata)) and is_result_id(metadata["@id"], self._collection)
-        ]
-        for results_part in _in_parts(results):
+        if self._permit.route_of(self._database).is_closed:
+            return
+        for results_part in _in_parts(self._stored_results()):
             batch = self._batch()
             for id, change_vector in results_part:
                 batch.delete(id, change_vector)
             self._permit.write(self._database, batch)
-        references = [
-            (document["@metadata"]["@id"], result_ids)
-            for document in self._documents_of(self._reference_collection)
-            if (result_ids := [id for id in _listed_in(document) or () if is_result_id(id, self._collection)])
-        ]
-        for references_part in _in_parts(references):
+        for references_part in _in_parts(self._stored_references()):
             batch = self._batch()
             for id, result_ids in references_part:
                 self._change_reference(batch, id, dict.fromkeys(result_ids, False))
             self._permit.write(self._database, batch)
 
+    def _is_result(self, document: Mapping[str, Any]) -> bool:
+        metadata = document["@metadata"]
+        may_be_own = self._permit.follows_unflagged or _is_from_index(metadata)
+        return may_be_own and is_result_id(metadata["@id"], self._collection)
+
+    def _stored_results(self) -> list[tuple[str, str]]:
+        """Return the id and the change vector of each result in the collection."""
+        results = filter(self._is_result, self._documents_of(self._collection))
+        return [(result["@metadata"]["@id"], result["@metadata"]["@change-vector"]) for result in results]
+
+    def _stored_references(self) -> list[tuple[str, list[str]]]:
+        """Return the id of each reference document, with the results of this collection that it lists."""
+        return [
+            (document["@metadata"]["@id"], result_ids)
+            for document in self._documents_of(self._reference_collection)
+            if (result_ids := [id for id in _listed_in(document) or () if is_result_id(id, self._collection)])
+        ]
+
     def _documents_of(self, collection: str) -> Iterator[dict[str, Any]]:
         with closing(self._database.stream(collection=collection)) as documents:
             yield from map(msgspec.json.decode, documents)
+
+
+def result_id(group_id: str, number: int) -> str:
+    """Return the id of one of a group's results: the group's id, padded to 32 hexadecimal digits, plus `number`."""
+    return f"{(int(group_id.ljust(32, '0'), 16) + number) % (1 << 128):032x}" if number else group_id
 
 
 def is_result_id(id: str, collection: str) -> bool:

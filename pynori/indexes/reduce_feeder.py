@@ -25,7 +25,7 @@ from pynori.indexes.entries import STORED_PREFIX, EntryWriter
 from pynori.indexes.feeding import FeedResult, documents_of, each_document
 from pynori.indexes.group_parts import PartWriter
 from pynori.indexes.maps import MapInput, Maps
-from pynori.indexes.output import OutputWriter
+from pynori.indexes.output import OutputWriter, result_id
 from pynori.indexes.part_rows import PartRows
 from pynori.indexes.progress import PROGRESS_KEY
 from pynori.indexes.reducers import Reducer
@@ -44,11 +44,6 @@ if TYPE_CHECKING:
 
 def key_of(group: ReducedGroup) -> bytes:
     return group.key
-
-
-def result_id(group_id: str, number: int) -> str:
-    """Return the id of one of a group's results: the group's id, padded to 32 hexadecimal digits, plus `number`."""
-    return f"{(int(group_id.ljust(32, '0'), 16) + number) % (1 << 128):032x}" if number else group_id
 
 
 class StaticReduceFeeder(GroupFeeder):

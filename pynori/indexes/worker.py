@@ -204,7 +204,7 @@ class IndexWorker:
 
     def _has_work(self) -> bool:
         try:
-            return self._indexer.has_targets or self._index.has_work()
+            return self._indexer.has_targets or self._indexer.must_repair_output or self._index.has_work()
         except DatabaseClosed:
             return False  # The database is closing, and this worker is stopped next.
         except Corrupt:

@@ -79,8 +79,14 @@ class LocalSide:
     """The instance on this node."""
 
     def __init__(
-        self, database: Database, standing: Callable[[], Standing], on_conflicts: Callable[[Sequence[str]], None]
+        self,
+        database: Database,
+        standing: Callable[[], Standing],
+        on_conflicts: Callable[[Sequence[str]], None],
+        has_output: bool = False,
     ) -> None:
+        """With `has_output`, the output documents of indexes are compared too."""
+        self._has_output = has_output
         self._database = database
         self._standing = standing
         self._on_conflicts = on_conflicts
@@ -127,7 +133,7 @@ class LocalSide:
         after = 0
         all_entries = bytearray()
         while True:
-            after, entries = await self.read(digest_rows, after, sums, wanted)
+            after, entries = await self.read(digest_rows, after, sums, wanted, self._has_output)
             all_entries += entries
             if len(all_entries) > limits.CHANNEL_FRAME_SIZE_BYTES_MAX // 2:
                 raise OperationFailed("the database has grown too much during the comparison. Try again.")

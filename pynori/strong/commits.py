@@ -62,7 +62,7 @@ def decode_commit(entry: Entry, body: bytes, key: Key | None, instance_id: str) 
     batch = Batch()
     batch.set_position(STRONG_COMMIT_ID, entry.id)  # Only the frame and the receipts may exceed the limits of a batch.
     _add_effects(batch, commit.effects)
-    add_frame(batch, commit.frame, commit.vector)
+    add_frame(batch, commit.frame, commit.vector, is_agreed=True)
     add_arrived(batch, commit.receipts)
     has_rows = len(commit.frame) > _FRAME_HEADER_SIZE_BYTES
     return batch, commit.last_etag if has_rows or entry.author == instance_id else 0

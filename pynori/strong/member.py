@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -36,6 +37,7 @@ class _Terms:
     condition: bytes = b""
     record_index: int = 0
     decision: Decision | None = None
+    is_withdrawn: Callable[[], bool] = lambda: False
 
 
 def adoption_batch(epoch: int) -> Batch:
@@ -71,10 +73,12 @@ class Member:
         self._loop.add_reader(self._gate.fileno(), self._take_offer)
         sequence.listen(self)
         database.read_barrier = self.read_barrier
+        database.claim_turn = self.claim_turn
 
     async def close(self) -> None:
         """Fail the writes that wait, and all later ones."""
         self._database.read_barrier = None
+        self._database.claim_turn = None
         self.sequence.unlisten()
         self._loop.remove_reader(self._gate.fileno())
         self._gate.close()
@@ -96,6 +100,13 @@ class Member:
         with suppress(OutcomeNotKnown):
             await self.sequence.apply(ClaimTurn(self.sequence.epoch, claimant, _PAUSE_LOSS_COUNT, duration_ms))
 
+    async def claim_turn(self, loss_count: int) -> None:
+        """Ask the others to wait for this member's next commit, and catch up. The commit itself reports failures."""
+        duration_ms = min(patience_ms(loss_count), _PAUSE_MS_MAX)
+        with suppress(PynoriError):
+            await self.sequence.apply(ClaimTurn(self.sequence.epoch, self._database.id, loss_count, duration_ms))
+            await self.read_barrier()
+
     async def adopt_files(self) -> None:
         """Make the present files the start of the sequence. All instances that do so must have the same content."""
         await self._database.admission.submit_past_fence(adoption_batch(self.sequence.epoch))
@@ -104,6 +115,10 @@ class Member:
     async def publish_record(self, record_index: int) -> None:
         """Make all later reads and writes, on any member, follow the database's record of this raft index."""
         await self._write_alone(barrier_batch(), _Terms(record_index=record_index))
+
+    async def write_unless(self, batch: Batch, is_withdrawn: Callable[[], bool]) -> None:
+        """Write a batch. Raise Overloaded if it is withdrawn by the time that it has run on its parent commit."""
+        await self._write_alone(batch, _Terms(is_withdrawn=is_withdrawn))
 
     async def write_if(self, batch: Batch, condition: bytes) -> tuple[Decision, list[CommandResult]]:
         """Write a validated batch if `MemberHost.decide` finds that a condition holds. No commit comes between them.
@@ -233,7 +248,7 @@ class Member:
 
     async def _propose(self, offer: Offer, commit_id: int) -> bool:
         terms = self._terms.get(offer.ticket) if offer.ticket else _Terms()
-        if terms is None:
+        if terms is None or terms.is_withdrawn():
             raise Unavailable("its caller has gone")
         is_large = len(offer.frame) + len(offer.effects) > PART_SIZE_BYTES
         body = await gil.run(is_large, partial(encode_offer, offer, self._database.options.key))

@@ -47,31 +47,6 @@ def test_writes_survive_the_leader_and_a_minority_says_why_it_refuses(own_cluste
     third.start()
 
 
-def test_an_id_belongs_to_an_index_or_to_the_users_on_all_members(cluster, db):
-    index = {
-        "Name": "Sizes",
-        "Maps": ["from t in docs.Things select new { t.size, n = 1 }"],
-        "Reduce": "from r in results group r by r.size into g select new { size = g.Key, n = g.Sum(x => x.n) }",
-        "OutputReduceToCollection": "Sizes",
-    }
-    members = [db.through(node) for node in cluster.nodes]
-    db.ask("PUT", "/admin/indexes", {"Indexes": [index]})
-    db.store({f"things/{size}": {"size": size} for size in range(2)})
-    wait_until(lambda: all(len(member.query("from Sizes")["Results"]) == 2 for member in members))
-    replaced, deleted = (output["@metadata"]["@id"] for output in db.query("from Sizes")["Results"])
-    with pytest.raises(Refused, match="is the output of an index"):
-        db.store({replaced: {"n": 99}}, "Sizes")
-    db.save({"Type": "DELETE", "Id": deleted}, {"Type": "DELETE", "Id": replaced})
-    db.store({replaced: {"n": 99}}, "Sizes")
-    assert [(member.load(replaced)["n"], member.load(deleted)) for member in members] == [(99, None)] * 3
-
-    db.store({f"things/more-{size}": {"size": size} for size in range(2)})
-    for member in members:
-        member.query("from index Sizes")
-        assert (member.load(replaced)["n"], member.load(deleted)["n"]) == (99, 2)
-    wait_until(lambda: "another document has this id" in str(db.ask("GET", "/indexes/errors")))
-
-
 def test_members_give_out_different_operation_ids(cluster, db):
     members = [db.through(node) for node in cluster.nodes]
     assert len({member.ask("GET", "/operations/next-operation-id")["Id"] for member in members}) == 3

@@ -60,3 +60,14 @@ def test_scripts_on_all_members_append_to_the_end_of_one_series(run):
         assert json.loads(group[0].database.get("rooms/1").json)["length"] == 13
 
     run(steps)
+
+
+def test_a_slow_script_gets_its_turn_beside_a_busy_member(run):
+    async def steps(group):
+        await start_with(group, COUNT)
+        slow = patch(group[2], "reports/1", "this.seen = counter('rooms/1', 'visits'); for (let i = 0; i < 1e6; i++);")
+        while not slow.done():
+            await patch(group[0], "rooms/1", COUNT)
+        assert slow.result()[0].status == "Patched"
+
+    run(steps)

@@ -264,7 +264,9 @@ def outgoing(
     store: DocumentStore, since: int, skip: str, items_max: int, bytes_max: int, own: str = "", plain: bool = False,
     until_ticks: int = 0, until_etag: int = 0, frame_version: int = 3, buckets: bytes | None = None,
 ) -> Outgoing: ...  # fmt: skip
-def add_frame(batch: Batch, frame: bytes | bytearray | memoryview, vector: str = "") -> None: ...
+def add_frame(
+    batch: Batch, frame: bytes | bytearray | memoryview, vector: str = "", is_agreed: bool = False
+) -> None: ...
 
 # ---- buckets, batch_parts
 

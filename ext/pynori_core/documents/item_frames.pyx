@@ -54,6 +54,7 @@ cdef struct Sender:                    # one call of `outgoing`
     uint64_t rows                      # looked at
     uint64_t last_etag                 # up to which everything is in the frame or skipped
     bint ended
+    bint is_agreed                     # the frame is for a strong database's members, which share index output
     bint plain                         # the receiver knows no extensions
     uint8_t version_max                # of the frames that the receiver reads
     uint8_t version                    # that this frame needs
@@ -118,6 +119,7 @@ cdef int send_version(Sender* sender, Item item, uint32_t flags, const VectorEnt
     cdef Builder* builder = NULL
     cdef int code = OK
     flags |= item.header.flags & (ITEM_FLAGS_VERSION if sender.plain else ITEM_FLAGS_VERSION | ITEM_HAS_REVISIONS)
+    flags |= item.header.flags & ITEM_FROM_INDEX
     if sender.plain and item.body_size == 0:
         flags &= ~<uint32_t>ITEM_ARCHIVED  # of a deletion: that it is an expiry. A plain receiver would refuse it
     if sender.version_max < FRAME_VERSION_CONTENT:
@@ -194,7 +196,9 @@ cdef bint stays_here(const Sender* sender, const Item* item, const VectorEntry* 
     the other version.
     """
     cdef uint8_t travels = kind_traits(item.header.kind).travels
-    if item.header.flags & ITEM_FROM_INDEX or (sender.buckets != NULL and is_for_another_shard(sender, item)):
+    if item.header.flags & ITEM_FROM_INDEX and not sender.is_agreed:
+        return True
+    if sender.buckets != NULL and is_for_another_shard(sender, item):
         return True
     if sender.plain and item.header.kind == ITEM_REVISION and item.header.flags & (
             ITEM_CONFLICTED | ITEM_RESOLVED | ITEM_DELETE_REVISION):
@@ -365,6 +369,7 @@ cdef int frame_of_changes(const DocumentTables* tables, uint64_t since, Output* 
     memset(&sender, 0, sizeof(Sender))
     sender.snapshot = &view
     sender.output = frame[0]
+    sender.is_agreed = True
     sender.since = since
     sender.version = FRAME_VERSION
     sender.version_max = FRAME_VERSION_CONTENT
@@ -520,7 +525,7 @@ cdef int frame_read(const uint8_t* frame, size_t size, size_t* position, Version
         if header.kind == ITEM_REVISION:
             known = (ITEM_INTERIM - 1 - ITEM_FROM_INDEX) | ITEM_CREATION
         elif not extends:
-            known = ITEM_FLAGS_VERSION | ITEM_HAS_REVISIONS | ITEM_INTERIM
+            known = ITEM_FLAGS_VERSION | ITEM_HAS_REVISIONS | ITEM_INTERIM | ITEM_FROM_INDEX
         elif version == FRAME_VERSION_CONTENT and header.kind == ITEM_SEGMENT and header.body_size == 0:
             known |= ITEM_INTERIM
     told = sizeof(FrameItem) + header.vector_count * sizeof(VectorEntry)
@@ -619,10 +624,11 @@ LATEST_FRAME_VERSION = <int>FRAME_VERSION_CONTENT
 EMPTY_FRAME = empty_frame()            # of no items: for a vector or a position alone
 
 
-def add_frame(Batch batch not None, const uint8_t[::1] frame not None, str vector not None=""):
+def add_frame(Batch batch not None, const uint8_t[::1] frame not None, str vector not None="", bint is_agreed=False):
     """Add the items of a frame to a batch, as versions that another instance made; all are checked first.
 
     vector: everything that it counts has been brought here with these items, and every write from then on states it.
+    is_agreed: the frame is of a strong database's commit, so it may have the output of indexes.
     Raises: InvalidArgument, VersionError: the frame is wrong, the message says where; nothing is added then.
     """
     cdef Output records
@@ -653,6 +659,8 @@ def add_frame(Batch batch not None, const uint8_t[::1] frame not None, str vecto
             for _index in range(items):
                 if code == OK:
                     code = frame_read(bytes_, size, &position, &parts, &error)
+                if code == OK and parts.order.flags & ITEM_FROM_INDEX and not is_agreed:
+                    code = refuse(&error, E_VERSION, position, b"an item has flags that this build does not know")
                 if code == OK:
                     body_bytes += parts.body_size
                     code = command_version(&records, &parts, &error)

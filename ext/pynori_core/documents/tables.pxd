@@ -31,7 +31,7 @@ cdef enum:
 cdef enum ItemFlag:                    # part of the format, of rows and of frames
     ITEM_FROM_CLUSTER = 1              # "FromClusterTransaction": wins over versions that are not
     ITEM_RESOLVED = 2                  # "Resolved": made of others by a rule, without an entry of its own in its vector
-    ITEM_FROM_INDEX = 4                # "Artificial, FromIndex": each instance makes its own, so it never travels
+    ITEM_FROM_INDEX = 4                # "Artificial, FromIndex": each instance makes its own, unless it is strong
     ITEM_HAS_REVISIONS = 8             # from here on not before format 5
     ITEM_HAS_ATTACHMENTS = 16
     ITEM_HAS_COUNTERS = 32

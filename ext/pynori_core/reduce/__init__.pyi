@@ -66,6 +66,9 @@ class ReduceStore:
         and the count. Then a group with plain values, or without rows, is not yielded: its entry is put natively.
         """
 
+    def group_ids(self) -> Iterator[tuple[str, str]]:
+        """Yield the `entry_id` and the `id` of every group. The store must not change meanwhile."""
+
     def rows(self, key: bytes) -> list[bytes]:
         """All rows of a group, in the order in which they came."""
 

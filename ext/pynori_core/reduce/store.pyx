@@ -12,7 +12,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize, PyUnicode_DecodeUTF8
 from libc.stdint cimport UINT64_MAX
 from libc.stdlib cimport free
-from libc.string cimport memset, strlen
+from libc.string cimport memcpy, memset, strlen
 
 from pynori_core.base cimport (
     E_EXPRESSION, E_NOT_FOUND, E_NO_MEMORY, OK, ErrorDetail, output_append, output_init, output_release,
@@ -23,7 +23,9 @@ from pynori_core.documents cimport (
 )
 from pynori_core.index cimport INDEX_FORMAT, chosen_of, fed_of, feed_next, feed_set, raise_txn
 from pynori_core.storage cimport TreeHeader
-from pynori_core.trees cimport RowScan, Tree, scan_start, tree_header
+from pynori_core.trees cimport (
+    Cursor, RowScan, Tree, Value, cursor_first, cursor_init, cursor_next, scan_start, tree_header,
+)
 
 cdef enum:
     ERRORS_MAX = 500               # kept of one feed
@@ -138,6 +140,28 @@ cdef class ReduceStore:
             self.writer.checked(group_of(&self.state, key, len(key), False, group))
             self.writer.checked(rows_collect(&results.reduction, group, 0, 0, UINT64_MAX))
         return rows_list(&results.reduction)
+
+    def group_ids(self):
+        """Yield the `entry_id` and the `id` of every group. The store must not change meanwhile."""
+        cdef uint8_t text[2 * GROUP_SIZE]
+        cdef ChangedGroup group
+        cdef Cursor cursor
+        cdef Value key
+        self.writer.live()
+        cursor_init(&cursor, &self.state.trees.groups)
+        cdef int code = cursor_first(&cursor)
+        while code == OK:
+            if cursor.key_size != GROUP_SIZE:
+                self.writer.checked(reduce_corrupt(&self.state, b"X12 violated: a group has no number"))
+            memcpy(group.id, cursor.key, GROUP_SIZE)
+            self.writer.checked(group_read(&self.state, group.id, &group.record, &key))
+            entry_id = (<char*>text)[:entry_id_write(&self.state, &group, text)].decode("ascii")
+            key_hash(key.data, key.size, text)
+            yield entry_id, (<char*>text)[:GROUP_SIZE].hex()
+            self.writer.live()
+            code = cursor_next(&cursor)
+        if code != E_NOT_FOUND:
+            self.writer.checked(code)
 
     @property
     def group_count(self):

@@ -37,8 +37,10 @@ cdef packed struct DigestEntry:
 DIGEST_RANGES = 1 << RANGE_BITS
 
 
-cdef inline bint digest_counts(const Item* item) noexcept nogil:
-    return kind_traits(item.header.kind).travels != TRAVELS_NEVER and not item.header.flags & ITEM_FROM_INDEX \
+cdef inline bint digest_counts(const Item* item, bint has_output) noexcept nogil:
+    if item.header.flags & ITEM_FROM_INDEX and not has_output:
+        return False
+    return kind_traits(item.header.kind).travels != TRAVELS_NEVER \
         and (item.body_size != 0 or item.header.kind == ITEM_CONFLICT)
 
 
@@ -69,7 +71,7 @@ cdef uint64_t digest_content(const DocumentTables* tables, const Item* item, uin
 
 
 cdef int digest_step(Snapshot* view, uint64_t* after, uint8_t* sums, const uint8_t* wanted, Builder* builder,
-                     Output* entries) noexcept nogil:
+                     Output* entries, bint has_output) noexcept nogil:
     """Hash a bounded number of rows, and advance `after`. Return E_NOT_FOUND when there are no more rows."""
     cdef uint64_t rows = 0, size = 0, place
     cdef DigestEntry entry
@@ -83,7 +85,7 @@ cdef int digest_step(Snapshot* view, uint64_t* after, uint8_t* sums, const uint8
         after[0] = entry.etag = item.etag
         rows += 1
         size += scan.row.size
-        if not digest_counts(&item):
+        if not digest_counts(&item, has_output):
             continue
         entry.key = digest_key(&item)
         place = entry.key >> (64 - RANGE_BITS)
@@ -104,11 +106,13 @@ cdef int digest_step(Snapshot* view, uint64_t* after, uint8_t* sums, const uint8
     return code
 
 
-def digest_rows(DocumentSnapshot snapshot not None, uint64_t after, bytearray sums, bytes wanted):
+def digest_rows(DocumentSnapshot snapshot not None, uint64_t after, bytearray sums, bytes wanted,
+                bint has_output=False):
     """Read some rows behind an etag. Returns where to go on (0: at the end), and entries.
 
     Either each row is added to `sums`, two u64 for each range. Or `wanted` has a byte for each range, and each row of a
     range whose byte is not 0 gives an entry: hash of the key, hash of the content, etag (u64 each).
+    The output documents of indexes count only with `has_output`.
     """
     cdef uint8_t* sums_data = NULL
     cdef const uint8_t* wanted_data = NULL
@@ -128,7 +132,7 @@ def digest_rows(DocumentSnapshot snapshot not None, uint64_t after, bytearray su
         with nogil:
             builder = builder_borrow()
             if builder != NULL:
-                code = digest_step(&view, &after, sums_data, wanted_data, builder, &entries)
+                code = digest_step(&view, &after, sums_data, wanted_data, builder, &entries, has_output)
                 builder_return(builder)
         view_leave(snapshot, &view, code)
         return after if code == OK else 0, entries.data[:entries.size] if entries.size else b""

@@ -22,7 +22,7 @@ from pynori_core.base cimport (
     mutex_destroy, mutex_init, mutex_lock, mutex_unlock, output_init, output_release,
 )
 from pynori_core.documents cimport (
-    COMMAND_EXTEND, COMMAND_POSITION, COMMAND_PURGE, COMMAND_PUT, FRAME_BYTES_MAX, ITEM_FROM_INDEX, ITEM_NOTE,
+    COMMAND_EXTEND, COMMAND_POSITION, COMMAND_PURGE, COMMAND_PUT, FRAME_BYTES_MAX, ITEM_NOTE,
     ITEM_REVISION, VECTOR_ENTRIES_MAX, VECTOR_TEXT_MAX, Command, ExtensionOrder, FrameHeader, VectorEntry,
     command_decode, frame_of_changes, position_read, position_write, tables_vector, vector_format,
 )
@@ -109,14 +109,6 @@ cdef bint sets_revision_rules(const UserTxn* user) noexcept nogil:
     return is_rules_command(&command)
 
 
-cdef bint writes_index_output(const UserTxn* user) noexcept nogil:
-    cdef Command command
-    if user.commands_size == 0:
-        return False
-    command_decode(user.commands, &command)
-    return command.header.flags & ITEM_FROM_INDEX
-
-
 cdef bint is_agreed(const UserTxn* user) noexcept nogil:
     return user.sequence != 0
 
@@ -126,7 +118,7 @@ cdef bint is_local_command(const Command* command) noexcept nogil:
     if command.header.kind == COMMAND_POSITION:
         return not is_shared_position(command)
     if command.header.kind != COMMAND_EXTEND:
-        return command.header.kind == COMMAND_PURGE or command.header.flags & ITEM_FROM_INDEX
+        return command.header.kind == COMMAND_PURGE
     return order.kind == ITEM_NOTE or is_rules_command(command)
 
 

@@ -358,8 +358,7 @@ cdef void run_offers(Merger* merger, UserList* users, bint is_singly) noexcept n
     while user != NULL:
         next = user.next
         list_add(&offered, user)
-        # The output of an index could replace a tombstone that the offer has to carry.
-        if next == NULL or is_singly or user.ticket or next.ticket or writes_index_output(next):
+        if next == NULL or is_singly or user.ticket or next.ticket:
             run_offer(merger, &offered)
             list_clear(&offered)
         user = next

@@ -557,7 +557,7 @@ cdef void version_arriving(const Command* command, Version* version) noexcept no
     version.vector = command.source
     version.vector_count = command.header.source_count
     version.last_modified = order.last_modified
-    version.flags = order.flags & ITEM_FLAGS_VERSION
+    version.flags = order.flags & (ITEM_FLAGS_VERSION | ITEM_FROM_INDEX)
     version.revised = order.flags & ITEM_HAS_REVISIONS
     version.id = command.id
     version.id_size = command.header.id_size
@@ -600,13 +600,13 @@ cdef bint repeats_content(Writer* writer, Version interim, Version here) noexcep
 
 
 cdef inline bint may_differ_at_author(const Writer* writer, const Version* here) noexcept nogil:
-    """Whether an agreed commit must disregard a stored version, which each member purges or makes by itself.
+    """Whether an agreed commit must disregard a stored version, which each member purges by itself.
 
-    That is a tombstone, or the output of an index. If the author has one in conflict, the commit brings it.
+    That is a tombstone. If the author has one in conflict, the commit brings it.
     """
     if not writer.is_following or here.etag > writer.etag_before_agreed:
         return False
-    return here.body_size == 0 or here.flags & ITEM_FROM_INDEX
+    return here.body_size == 0
 
 
 cdef int version_apply(Writer* writer, const Command* command, Output* results,

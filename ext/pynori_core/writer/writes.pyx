@@ -166,12 +166,7 @@ cdef int put(Writer* writer, const Command* command, Output* results, CommandFai
     cdef Subject subject
     cdef uint32_t collection
     cdef int vector_count
-    cdef bint is_skipped = False
     cdef int code = subject_start(writer, command, &subject)
-    if code == OK and writer.is_strong:
-        code = output_check(writer, command, &subject, &is_skipped, failure)
-    if unlikely(is_skipped):
-        return result_nothing(command, results)
     if code == OK and unlikely(is_checked(command)) and subject.found and not has_seen_all(writer, command, &subject):
         return apply_checked(writer, command, &subject, results, failure)
     if code == OK:
@@ -204,12 +199,7 @@ cdef int put(Writer* writer, const Command* command, Output* results, CommandFai
 cdef int delete(Writer* writer, const Command* command, Output* results, CommandFailure* failure) noexcept nogil:
     cdef Subject subject
     cdef int vector_count
-    cdef bint is_skipped = False
     cdef int code = subject_start(writer, command, &subject)
-    if code == OK and writer.is_strong:
-        code = output_check(writer, command, &subject, &is_skipped, failure)
-    if unlikely(is_skipped):
-        return result_nothing(command, results)
     if code == OK and unlikely(is_checked(command)):
         # Where the document has not arrived yet, the tombstone keeps it out.
         if not (subject.exists or subject.conflicted) or not has_seen_all(writer, command, &subject):

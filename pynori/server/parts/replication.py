@@ -356,9 +356,9 @@ class DatabaseReplication(Replication, Part):
 
     # ------------------------------------------------------------ comparisons
 
-    def side(self) -> LocalSide:
+    def side(self, has_output: bool = False) -> LocalSide:
         """Return this instance as one side of a comparison between instances."""
-        return LocalSide(self._database, self._standing, self.resolver.found)
+        return LocalSide(self._database, self._standing, self.resolver.found, has_output or self._is_strong)
 
     def accept_comparison(self, hello: dict[str, Any]) -> Channel:
         """Open the channel on which another node compares this instance. Raises Forbidden for another group."""

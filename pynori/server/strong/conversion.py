@@ -183,15 +183,16 @@ class Conversion:
         """Return the largest set of instances with the same items. The others will take a copy."""
         if len(self._group.instances) == 1:
             return self._group.instances
-        digests = await self._ask_all(Steps.digest)
-        ((commonest, count),) = Counter(digests.values()).most_common(1)
-        if count < len(digests):
+        digests = msgspec.convert(await self._ask_all(Steps.digest), dict[str, tuple[int, bytes]])
+        counts = Counter(digests.values())
+        commonest = max(counts, key=lambda digest: (counts[digest], digest[0]))  # Of equal sets, more items win.
+        if len(counts) > 1:
             self._has_differed = True
             await self._refuse_differences()
         return [tag for tag, digest in digests.items() if digest == commonest]
 
     async def _refuse_differences(self) -> None:
-        """Raise Unavailable if a copy would lose more than revisions, which each instance has purged by itself."""
+        """Raise Unavailable if a copy would lose more than revisions and index output, which are each one's own."""
         name = self._name
         report, unreached = await verify_members(
             self._state, name, lambda: self._databases.find(name).replication.side(), repairs=False, missing=None

@@ -101,9 +101,9 @@ class Steps:
         batch.extend(Kind.CONTENT, content_id, bytes.fromhex(content_id) + CHUNK_NUMBER.pack(number) + chunk)
         await self._write(batch)
 
-    async def digest(self) -> bytes:
-        _, digest = await self._opened.replication.side().total()
-        return digest
+    async def digest(self) -> tuple[int, bytes]:
+        """Return the number of items and their hash."""
+        return await self._opened.replication.side(has_output=True).total()
 
     # ---- to eventual consistency
 

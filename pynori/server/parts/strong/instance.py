@@ -23,10 +23,13 @@ from pynori.server.parts.strong.standing import is_of_sequence, is_source
 from pynori.strong.host import Decision, MemberHost
 from pynori.strong.member import Member
 from pynori.strong.messages import Head, Pending, Report
+from pynori.strong.output_route import AgreedRoute
 from pynori.strong.sequence import CommitSequence, Sequences
 
 if TYPE_CHECKING:
     from pynori.keyvalue.host import Host
+
+_OUTPUT_RETRY_S = 1.0
 
 
 class StrongNode(Protocol):
@@ -62,6 +65,7 @@ class StrongInstance(Part, MemberHost):
         commits = CommitSequence(node.sequences, sequence.group_number, sequence.epoch, self._explain_silence)
         self.member = Member(database, commits, self)
         database.contents.share(is_swept_here=False)
+        database.output_routes.latest.close()
 
     async def open(self) -> None:
         if self._is_source and not is_of_sequence(self._database, self.sequence):
@@ -70,6 +74,7 @@ class StrongInstance(Part, MemberHost):
     def follow(self, record: Record) -> None:
         if not self._record_index:
             self.member.follower.catch_up_soon()
+        has_new_topology = not self._record_index or Topology.of_record(record).stored != self._topology.stored
         self._topology = Topology.of_record(record)
         if not self._topology.is_retired(self._state.node_tag):
             self.position_at_retirement = None
@@ -78,8 +83,31 @@ class StrongInstance(Part, MemberHost):
         self._record_index = record["Etag"]
         self._has_new_record.set()
         self._database.contents.share(is_swept_here=self._topology.members[:1] == [self._state.node_tag])
+        if has_new_topology:  # Even if this member is still the first, another one may have been in between.
+            self._renew_output_route()
+
+    def _renew_output_route(self) -> None:
+        routes = self._database.output_routes
+        routes.latest.close()
+        if self._topology.members[:1] == [self._state.node_tag]:
+            routes.open(AgreedRoute(self.member, self._record_index, self._note_output_failure))
+
+    def _note_output_failure(self) -> None:
+        self._tasks.start(f"index output of {self._database.name}", self._resume_output())
+
+    async def _resume_output(self) -> None:
+        """Open a new route when the majority is back. Until then, it would only hold up the threads of indexes."""
+        routes = self._database.output_routes
+        failed_route = routes.latest
+        while routes.latest is failed_route:
+            await asyncio.sleep(_OUTPUT_RETRY_S)
+            with suppress(PynoriError):
+                await self.member.read_barrier()
+                self._renew_output_route()
+                return
 
     async def close(self) -> None:
+        self._database.output_routes.latest.close()
         await self._tasks.cancel()
         await self.member.close()
 

@@ -22,6 +22,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents import receipts
 from pynori.documents.database import Database, barrier_batch
 from pynori.documents.fence import Holding
+from pynori.documents.output_routes import OutputRoute
 from pynori.errors import DatabaseClosed, InvalidArgument, PynoriError, Unavailable
 from pynori.parts.part import Part, Record
 from pynori.runtime.reporting.commands import format_group_command
@@ -29,6 +30,7 @@ from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.parts.strong.instance import StrongInstance
 from pynori.server.parts.strong.marks import SEAL, position_batch, shortfall_of
+from pynori.strong.member import EPOCH_POSITION
 
 _RETRY_S: Final = 0.5
 CANCELLED_WRITES_MAX: Final = 1_024  # that stay noted. Voiding one costs a commit, and its client may still repeat it.
@@ -72,6 +74,8 @@ class Mode(Part):
         self._changed = asyncio.Event()
         self._tasks = Tasks()
         self.needs_reopening = shortfall_of(database, record) is not None
+        if self._seal or database.position(EPOCH_POSITION):  # Its indexes may have results that were never written.
+            database.output_routes.first.close()
         self._set_fence()
 
     def take_record(self, record: Record) -> Record:
@@ -153,13 +157,22 @@ class Mode(Part):
         return self.instance is None and self._seal > self._record["Etag"]
 
     def _set_fence(self) -> None:
-        self._admission.hold(self._holding())
+        self._database.may_become_strong = self._is_working or bool(self._record.get(strong.CONVERSION))
+        holding = self._holding()
+        self._admission.hold(holding)
+        routes = self._database.output_routes
+        if routes.latest.is_closed and self.instance is None and holding is Holding.NOTHING:
+            routes.open(OutputRoute(self._database.execute))
 
     async def seal(self, conversion_id: int) -> None:
         """Stop all writes for a conversion to strong consistency, and return when the earlier ones are done."""
         self._seal = conversion_id
         self._set_fence()
         await self._admission.submit_past_fence(position_batch(SEAL, conversion_id))
+        route = self._database.output_routes.latest
+        route.close()  # only now, since the stored seal tells the next start that output may be missing
+        self._set_fence()  # The conversion may have been cancelled meanwhile.
+        await asyncio.to_thread(route.wait_for_writes)
 
     async def pause(self, conversion_id: int) -> None:
         """Have later writes wait, so that the end of the sequence fails none. Earlier ones still pass the gate."""
