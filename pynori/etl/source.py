@@ -22,7 +22,7 @@ from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.kinds import Flag, Kind
 from pynori.documents.stream.readers import Departure, with_departures
-from pynori.documents.wire import counts_of
+from pynori.documents.wire import counts_of, covers
 
 _ITEMS, _COUNTS = 1, 2  # Values of ScanForm in `bulk/subscriptions.pyx`: return the items, or only count.
 _WITH_ARCHIVED: Final = 1  # The ArchivedRule that includes archived documents.
@@ -159,14 +159,19 @@ class Source:
 
         This is called on an instance that does not run the task. Documents that indexes output need a rule of their
         own: each instance creates them for itself, so no change vector covers them. They count as sent once they are
-        older than ETL_OUTPUT_KEPT_MS.
+        older than ETL_OUTPUT_KEPT_MS, unless the members of a strong database share them.
         """
         changes, end = self.read(snapshot, position, limits.ETL_STANDBY_ITEMS, limits.ETL_BATCH_SIZE_BYTES)
         for change in changes:
             item = snapshot.newest(change.id)
-            is_output = item is not None and "FromIndex" in item.flags
-            age_ms = (now_ticks - wire_ticks_of(item.last_modified.encode())) / 10_000 if item else 0
-            if not is_output or age_ms < limits.ETL_OUTPUT_KEPT_MS:
+            if item is None or "FromIndex" not in item.flags:
+                return change.etag - 1
+            if self._database.read_barrier is not None:
+                is_sent = covers(counts_of(position.seen), counts_of(item.change_vector))
+            else:
+                age_ms = (now_ticks - wire_ticks_of(item.last_modified.encode())) / 10_000
+                is_sent = age_ms >= limits.ETL_OUTPUT_KEPT_MS
+            if not is_sent:
                 return change.etag - 1
         return end
 

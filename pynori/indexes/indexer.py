@@ -93,6 +93,11 @@ class Indexer:
         return definition.type.startswith("JavaScript") or definition.may_embed
 
     @property
+    def waits_for_members(self) -> bool:
+        """Whether a batch may wait for the other members of a strong database."""
+        return self._output_repair is not None and self._database.read_barrier is not None
+
+    @property
     def takes_targets(self) -> bool:
         """Whether it may run the batches that a target needs."""
         return not self._is_stopped and self._index.may_run

@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 REFUSALS = (EngineError, ValueError)  # What a batch raises when it rejects a single id or document.
 ID_IS_TAKEN = "another document has this id"
+_BATCH_SIZE_BYTES = 8 << 20  # of JSON, which leaves room for its binary form and the reference documents
 
 
 class OutputPermit:
@@ -103,7 +104,7 @@ class OutputWriter:
         if self._permit.route_of(self._database).is_closed:
             return []
         left_out: list[tuple[str, str]] = []
-        for part in _in_parts(queued):
+        for part in _in_batches(queued):
             batch = self._batch()
             written: dict[str, bytes | None] = dict(part)
             for id, json in part:
@@ -301,6 +302,21 @@ def _listed_in(document: Mapping[str, Any]) -> list[str] | None:
 def _in_parts(items: list[T]) -> Iterator[list[T]]:
     for start in range(0, len(items), INDEX_WRITE_BACK_BATCH):
         yield items[start : start + INDEX_WRITE_BACK_BATCH]
+
+
+def _in_batches(results: list[tuple[str, bytes | None]]) -> Iterator[list[tuple[str, bytes | None]]]:
+    part: list[tuple[str, bytes | None]] = []
+    size_bytes = 0
+    for id, json in results:
+        result_size_bytes = len(json or b"")
+        if part and (len(part) == INDEX_WRITE_BACK_BATCH or size_bytes + result_size_bytes > _BATCH_SIZE_BYTES):
+            yield part
+            part = []
+            size_bytes = 0
+        part.append((id, json))
+        size_bytes += result_size_bytes
+    if part:
+        yield part
 
 
 def in_collection(json: bytes, collection: str) -> bytes:

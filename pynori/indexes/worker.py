@@ -299,7 +299,7 @@ class IndexWorker:
             return False
         self._was_awaited = index.hurry > 0  # `wake` notes a query that comes during the batch
         try:
-            if indexer.may_take_long:
+            if indexer.may_take_long or indexer.waits_for_members:
                 threads = self._threads.for_scripts(indexer.job.owner)
                 outcome = await threads.run(indexer.run_next, index.definition.priority, indexer.job)
             else:

@@ -39,8 +39,12 @@ class Commit(msgspec.Struct, array_like=True, gc=False):
 _decode = msgspec.msgpack.Decoder(Commit).decode
 
 
+@with_our_errors
 def encode_offer(offer: Offer, key: Key | None) -> bytes:
-    body = msgspec.msgpack.encode(Commit(offer.last_etag, offer.vector, offer.frame, offer.receipts, offer.effects))
+    """Return the body of an offer. Raise the error that its followers would meet, since that would stop them all."""
+    commit = Commit(offer.last_etag, offer.vector, offer.frame, offer.receipts, offer.effects)
+    _batch_of(commit, 1)
+    body = msgspec.msgpack.encode(commit)
     if key is None:
         return body
     sealed = io.BytesIO()
@@ -59,13 +63,18 @@ def decode_commit(entry: Entry, body: bytes, key: Key | None, instance_id: str) 
     if key is not None:
         body = read_sealed(io.BytesIO(body), key, "a commit").read()
     commit = _decode(body)
+    batch = _batch_of(commit, entry.id)
+    has_rows = len(commit.frame) > _FRAME_HEADER_SIZE_BYTES
+    return batch, commit.last_etag if has_rows or entry.author == instance_id else 0
+
+
+def _batch_of(commit: Commit, id: int) -> Batch:
     batch = Batch()
-    batch.set_position(STRONG_COMMIT_ID, entry.id)  # Only the frame and the receipts may exceed the limits of a batch.
+    batch.set_position(STRONG_COMMIT_ID, id)  # Only the frame and the receipts may exceed the limits of a batch.
     _add_effects(batch, commit.effects)
     add_frame(batch, commit.frame, commit.vector, is_agreed=True)
     add_arrived(batch, commit.receipts)
-    has_rows = len(commit.frame) > _FRAME_HEADER_SIZE_BYTES
-    return batch, commit.last_etag if has_rows or entry.author == instance_id else 0
+    return batch
 
 
 def _add_effects(batch: Batch, effects: bytes) -> None:

@@ -252,7 +252,11 @@ class Follower:
             await self._host.wait_for_record(entry.record_index)
         if (body := await self._sequence.read_body(number, entry)) is None:
             return
-        batch, etag_floor = await gil.run(entry.part_count > 0, partial(self._decode, entry, body))
+        try:
+            batch, etag_floor = await gil.run(entry.part_count > 0, partial(self._decode, entry, body))
+        except PynoriError as error:
+            self.write_failure = error
+            raise
         if number == self.last_queued + 1:
             self._queue(number, entry, batch, etag_floor)
 

@@ -13,12 +13,12 @@ from functools import partial
 from pynori_core.documents import Batch
 
 from pynori.documents.output_routes import OutputRoute
-from pynori.errors import DatabaseClosed, OutcomeNotKnown, Overloaded, Unavailable
+from pynori.errors import DatabaseClosed, Overloaded, Unavailable, UnknownOutcome
 from pynori.strong.member import Member
 
 
 class AgreedRoute(OutputRoute):
-    """If the members do not agree, it closes and calls `on_failure` on the event loop. The indexes go on without it."""
+    """After any failed write, it closes and calls `on_failure` on the event loop. The indexes go on without it."""
 
     def __init__(self, member: Member, record_index: int, on_failure: Callable[[], None]) -> None:
         super().__init__(self._commit)
@@ -42,8 +42,11 @@ class AgreedRoute(OutputRoute):
             return
         try:
             await write()
-        except (DatabaseClosed, OutcomeNotKnown, Overloaded, Unavailable):
+        except (DatabaseClosed, Overloaded, Unavailable, UnknownOutcome):
             self._fail()
+        except BaseException:  # The index reports it. Earlier parts of its batch may be stored.
+            self._fail()
+            raise
 
     def _fail(self) -> None:
         if not self.is_closed:

@@ -68,6 +68,18 @@ def test_a_rebuilt_index_keeps_equal_results_and_their_attachments(db):
     assert_members_equal(db)
 
 
+def test_a_user_replaces_and_deletes_output_that_gets_revisions(cluster, db):
+    db.ask("POST", "/admin/revisions/config", {"Default": {"Disabled": False}})
+    index_things(db)
+    output = wait_for_output(db, FIRST_COUNTS)
+    db.store({output[0]["@id"]: {"n": 99}}, "Sizes")
+    db.save({"Type": "DELETE", "Id": output[1]["@id"]})
+    for node in cluster.nodes:
+        revisions = db.through(node).ask("GET", "/revisions", id=output[0]["@id"])["Results"]
+        assert [revision["n"] for revision in revisions] == [99, 1]
+    assert_members_equal(db)
+
+
 def test_the_next_member_writes_what_the_first_one_has_left(own_cluster):
     db = own_cluster.create(0, 3, Settings=STRONG)
     first, second, _ = own_cluster.nodes
@@ -116,5 +128,18 @@ def test_a_batch_that_was_under_way_is_not_committed_after_its_route_has_closed(
         await writing
         await deposed.member.read_barrier()
         assert deposed.database.get("sizes/1") is None
+
+    run(steps)
+
+
+def test_an_unknown_outcome_closes_the_route(run):
+    async def steps(group):
+        node = group[2]
+        has_failed = asyncio.Event()
+        route = AgreedRoute(node.member, 0, has_failed.set)
+        node.is_cut_off = True
+        await asyncio.to_thread(route.take_over)
+        assert route.is_closed and has_failed.is_set()
+        node.connect()
 
     run(steps)

@@ -523,7 +523,7 @@ cdef int frame_read(const uint8_t* frame, size_t size, size_t* position, Version
     if version >= FRAME_VERSION_EXTENDED:
         extends = kind_extends(header.kind) and KINDS[header.kind].travels != TRAVELS_NEVER
         if header.kind == ITEM_REVISION:
-            known = (ITEM_INTERIM - 1 - ITEM_FROM_INDEX) | ITEM_CREATION
+            known = (ITEM_INTERIM - 1) | ITEM_CREATION
         elif not extends:
             known = ITEM_FLAGS_VERSION | ITEM_HAS_REVISIONS | ITEM_INTERIM | ITEM_FROM_INDEX
         elif version == FRAME_VERSION_CONTENT and header.kind == ITEM_SEGMENT and header.body_size == 0:
