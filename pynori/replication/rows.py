@@ -33,8 +33,8 @@ from pynori.documents.kinds import Flag, Kind
 from pynori.documents.revisions import publish_revision
 from pynori.errors import with_our_errors
 
-DOCUMENT, _TOMBSTONE = 1, 2  # kinds of items
-_FROM_CLUSTER, _FROM_INDEX = 1, 4  # flags of a version
+DOCUMENT, TOMBSTONE = 1, 2  # kinds of items
+_FROM_CLUSTER, FROM_INDEX = 1, 4  # flags of a version
 _ROW_SIZE_BYTES = 1_024  # of a row without its body, roughly
 _KEPT_FLAGS = _FROM_CLUSTER | Flag.HAS_REVISIONS | Flag.ARCHIVED | Flag.REVERTED
 
@@ -84,7 +84,7 @@ def can_be_published(head: StreamItem) -> bool:
     A revision cannot, because its change vector is its name. Contents, notes and what indexes write are never
     replicated.
     """
-    return item_key(head).kind not in (Kind.REVISION, Kind.CONTENT, Kind.NOTE) and not head.item_flags & _FROM_INDEX
+    return item_key(head).kind not in (Kind.REVISION, Kind.CONTENT, Kind.NOTE) and not head.item_flags & FROM_INDEX
 
 
 def keys_of(snapshot: DocumentSnapshot, etags: Sequence[int]) -> list[ItemKey]:
@@ -174,5 +174,5 @@ def _item(head: StreamItem, body: bytes, vector: str, ticks: int, flags: int) ->
     kind = item_key(head).kind
     if kind != DOCUMENT:
         return frame_item(kind, head.id, head.name, body, vector, head.collection, ticks)
-    kind = DOCUMENT if body else _TOMBSTONE
+    kind = DOCUMENT if body else TOMBSTONE
     return frame_item(kind, head.id, b"", body, vector, head.collection, ticks, flags & _KEPT_FLAGS)

@@ -5,7 +5,7 @@ import asyncio
 from pynori.strong.output_route import AgreedRoute
 from tests.sharding.databases import Refused
 from tests.strong.clusters import STRONG
-from tests.strong.conversions import assert_members_equal, convert, wait_for_members
+from tests.strong.conversions import assert_members_equal, convert
 from tests.waiting import wait_until
 
 INDEX = {
@@ -15,6 +15,10 @@ INDEX = {
     "OutputReduceToCollection": "Sizes",
     "PatternForOutputReduceToCollectionReferences": "size/{size}",
 }
+
+
+def record_of(db):
+    return db.server.ask("GET", "/admin/databases", name=db.name)
 
 
 def index_things(db, **changes):
@@ -46,7 +50,7 @@ CHANGED_COUNTS = {1: 2, 2: 1, 3: 1}
 
 
 def test_a_member_whose_index_never_ran_keeps_the_output_of_a_deleted_index(cluster, db):
-    last = db.server.ask("GET", "/admin/databases", name=db.name)["Topology"]["Members"][-1]
+    last = record_of(db)["Topology"]["Members"][-1]
     lagging = db.through(cluster.nodes["ABC".index(last)])
     lagging.ask("POST", "/admin/indexes/stop")
     index_things(db)
@@ -101,7 +105,7 @@ def test_conversions_keep_the_output_current(cluster):
         convert(db, "Strong")
         outputs = [wait_for_output(member, FIRST_COUNTS) for member in members]
         assert outputs == outputs[:1] * 3
-        wait_for_members(db, 3)
+        assert len(record_of(db)["StrongSequence"]["Sources"]) == 3
         db.ask("POST", "/admin/indexes/stop")
         change_things(db)
         members[1].query("from index Sizes")
@@ -109,6 +113,25 @@ def test_conversions_keep_the_output_current(cluster):
         db.ask("POST", "/admin/indexes/start")
         for member in members:
             wait_for_output(member, CHANGED_COUNTS)
+
+
+def test_a_conversion_shares_the_output_and_tombstones_that_only_one_instance_has(cluster):
+    with cluster.database(0, 3) as db:
+        members = [db.through(node) for node in cluster.nodes]
+        for member in members[:2]:
+            member.ask("POST", "/admin/indexes/stop")
+        index_things(db)
+        wait_for_output(members[2], FIRST_COUNTS)
+        change_things(db)
+        id = wait_for_output(members[2], CHANGED_COUNTS)[1]["@id"]
+        members[2].ask("PUT", "/attachments", b"abc", id=id, name="chart")
+        db.ask("DELETE", "/indexes", name="Sizes")
+        convert(db, "Strong")
+        assert len(record_of(db)["StrongSequence"]["Sources"]) == 3
+        for member in members:
+            assert len(wait_for_output(member, CHANGED_COUNTS)[1]["@attachments"]) == 1
+            assert member.ask("GET", "/stats")["CountOfTombstones"] == 2
+        assert_members_equal(db)
 
 
 def test_a_batch_that_was_under_way_is_not_committed_after_its_route_has_closed(run):

@@ -43,7 +43,7 @@ def id_of_item(item: bytes) -> str:
     return item[start : start + id_size].decode()
 
 
-def add_items(batch: Batch, items: Sequence[bytes]) -> None:
+def add_items(batch: Batch, items: Sequence[bytes], is_agreed: bool = False) -> None:
     """Add items to a batch as one frame, either all of them or none. Raises the engine's errors."""
     joined = b"".join(items)
-    add_frame(batch, _FRAME.pack(b"PIF", 2, len(items), _FRAME.size + len(joined)) + joined)
+    add_frame(batch, _FRAME.pack(b"PIF", 2, len(items), _FRAME.size + len(joined)) + joined, is_agreed=is_agreed)

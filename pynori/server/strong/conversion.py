@@ -10,9 +10,11 @@ import asyncio
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import reduce
 from typing import Any, Final
 
 import msgspec
+from pynori_core.documents import merge_vectors
 
 from pynori.cluster.model import strong, topology
 from pynori.cluster.model.database_topology import Topology
@@ -26,6 +28,7 @@ from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.server.databases.databases import Databases
 from pynori.server.parts.replication import verify_members
+from pynori.server.strong.output_rows import ROWS_STEP, OutputRows
 from pynori.server.strong.steps import CALL, Leftovers, Progress, Step, Steps
 from pynori.sharding.shards import Instance, Network, together
 
@@ -48,6 +51,7 @@ class Conversion:
         self._id = 0  # of the stage in which the present attempt acts
         self._retry_s = _RETRY_S
         self._has_differed = False
+        self._has_lacked_majority = False
 
     @property
     def _record(self) -> Record:
@@ -141,14 +145,21 @@ class Conversion:
     async def _make_strong(self) -> None:
         await self._drain(is_fenced=False)
         if self._has_differed:
-            await self._refuse_differences()
+            await self._refuse_differences(spares_revisions=not self._has_lacked_majority)
+        output: dict[str, OutputRows] = {}
+        await self._find_output(output)  # Most of this scan need not hold up writes.
+        await self._drain(is_fenced=False)
         self._id = await self._set_stage(Stage.FENCED)
         self._retry_s = min(self._retry_s * 2, _RETRY_S_MAX)
         await self._drain(is_fenced=True)
         sealed = await self._progress_after(Steps.seal)
         if _behind(sealed, sealed):
             raise Unavailable("a background task has written during the comparison")
-        sources = await self._find_equal_instances()
+        sources = await self._find_equal_instances(has_output=False)
+        await self._find_output(output)
+        if any(rows.documents or rows.tombstones for rows in output.values()):
+            await self._merge_output(output)
+            sources = await self._find_equal_instances(has_output=True)
         await self._share_leftovers()
         if not sealed.keys() >= set(sources):
             raise RaftConcurrency("the nodes of the database have changed")
@@ -179,29 +190,76 @@ class Conversion:
         except TimeoutError:
             raise Unavailable(f"node {', '.join(sorted(behind))} has not caught up with the others") from None
 
-    async def _find_equal_instances(self) -> list[str]:
-        """Return the largest set of instances with the same items. The others will take a copy."""
+    async def _find_equal_instances(self, has_output: bool) -> list[str]:
+        """Return the instances that have the same items. The others will take a copy.
+
+        They must be a majority, since each commit is of use only on top of their files. Raises Unavailable otherwise.
+        """
         if len(self._group.instances) == 1:
             return self._group.instances
-        digests = msgspec.convert(await self._ask_all(Steps.digest), dict[str, tuple[int, bytes]])
-        counts = Counter(digests.values())
-        commonest = max(counts, key=lambda digest: (counts[digest], digest[0]))  # Of equal sets, more items win.
-        if len(counts) > 1:
+        digests = await self._ask_all(Steps.digest, has_output)
+        ((commonest, count),) = Counter(digests.values()).most_common(1)
+        if count < len(digests):
             self._has_differed = True
-            await self._refuse_differences()
+            self._has_lacked_majority = count < topology.quorum(len(digests))
+            if self._has_lacked_majority:
+                raise self._difference_error()
+            await self._refuse_differences(spares_revisions=True)
         return [tag for tag, digest in digests.items() if digest == commonest]
 
-    async def _refuse_differences(self) -> None:
-        """Raise Unavailable if a copy would lose more than revisions and index output, which are each one's own."""
+    def _difference_error(self) -> Unavailable:
+        return Unavailable(f"the members differ. Run: {format_group_command('verify', self._name)} --repair")
+
+    async def _refuse_differences(self, spares_revisions: bool) -> None:
+        """Raise Unavailable if the members differ. A copy may lose revisions, which each has purged by itself."""
         name = self._name
         report, unreached = await verify_members(
             self._state, name, lambda: self._databases.find(name).replication.side(), repairs=False, missing=None
         )
         if unreached:
             raise Unavailable(f"node {', '.join(sorted(unreached))} cannot be compared")
-        if report.is_partial or any(difference.key.kind != Kind.REVISION for difference in report.differences):
+        kinds = {difference.key.kind for difference in report.differences}
+        if spares_revisions:
+            kinds.discard(Kind.REVISION)
+        if report.is_partial or kinds:
             self._retry_s = min(self._retry_s * 2, _RETRY_S_MAX)
-            raise Unavailable(f"the members differ. Run: {format_group_command('verify', name)} --repair")
+            raise self._difference_error()
+
+    async def _find_output(self, output: dict[str, OutputRows]) -> None:
+        """Add, by tag, what the indexes of each instance have written since the last call."""
+
+        async def scan(tag: str) -> None:
+            rows = output.setdefault(tag, OutputRows())
+            has_more = True
+            while has_more:
+                page = msgspec.convert(await self._ask(tag, Steps.find_output, rows.reached), OutputRows)
+                rows.documents += page.documents
+                rows.tombstones += page.tombstones
+                rows.reached = page.reached
+                has_more = page.has_more
+
+        if len(self._group.instances) > 1:
+            await together(map(scan, self._group.instances))
+
+    async def _merge_output(self, output: Mapping[str, OutputRows]) -> None:
+        """Give all instances one new version of each output document and tombstone that any of them has.
+
+        The first version of an id replaces the others, so documents go before tombstones, and the first member before
+        the rest. An index that still exists corrects them afterwards.
+        """
+        vector = reduce(merge_vectors, (await self._ask_all(Steps.next_vector)).values())
+        for tag, rows in output.items():
+            await self._share_output(tag, rows.documents, vector)
+        for tag, rows in output.items():
+            await self._share_output(tag, rows.tombstones, vector)
+
+    async def _share_output(self, tag: str, etags: list[int], vector: str) -> None:
+        start = 0
+        while start < len(etags):
+            items, count = await self._ask(tag, Steps.read_output, etags[start : start + ROWS_STEP], vector)
+            if items:
+                await self._ask_all(Steps.store_output, items)
+            start += count
 
     async def _share_leftovers(self) -> None:
         """Give all instances the highest HiLo positions, and the chunks of the uploads that are under way."""

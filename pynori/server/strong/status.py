@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final
 
@@ -54,13 +54,6 @@ def _report_of(opened: OpenDatabase) -> _Report:
         return _Report("NeedsCopy", strong.STRONG, instance.leader_tag, None, last_number)
     position = follower.position
     return _Report(state, strong.STRONG, instance.leader_tag, position, max(position, last_number))
-
-
-def _is_converting(record: Mapping[str, Any], states: list[Any]) -> bool:
-    """A conversion to strong consistency also lasts while half of the instances still take their copies."""
-    sequence = strong.sequence_of(record)
-    lacks_copies = sequence is not None and sequence.seal != 0 and 2 * states.count("NeedsCopy") >= len(states)
-    return strong.is_converting(record) or "Converting" in states or lacks_copies
 
 
 def describe_local_members(databases: Databases) -> dict[str, dict[str, Any]]:
@@ -118,7 +111,7 @@ class ConsistencyStatus(Service):
             "Name": record["DatabaseName"],
             "Consistency": mode,
             "Wanted": strong.STRONG if strong.is_wanted(record) else strong.EVENTUAL,
-            "IsConverting": _is_converting(record, [member["State"] for member in members]),
+            "IsConverting": strong.is_converting(record) or any(member["State"] == "Converting" for member in members),
             "Stage": conversion.stage,
             "WaitsFor": obstacle_of(record, self._state) or None,
             "Leader": max(leaders, key=leaders.count, default=None) if is_strong and has_majority else None,

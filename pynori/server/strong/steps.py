@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import msgspec
 from pynori_core.bulk import read_content_chunk
+from pynori_core.documents import merge_vectors
 from pynori_core.tools import backup_records
 
 from pynori import limits
@@ -16,12 +17,14 @@ from pynori.cluster.model import strong
 from pynori.cluster.state import ClusterState
 from pynori.documents.contents import CHUNK_NUMBER, UNUSED
 from pynori.documents.database import Batch, Database, barrier_batch
+from pynori.documents.export.frames import add_items
 from pynori.documents.kinds import Kind
 from pynori.documents.numbers import POSITION_PREFIX
 from pynori.errors import DatabaseNotRelevant, Unavailable, with_our_errors
 from pynori.runtime.net.calls import Items
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.strong.output_rows import OutputRows, find_rows, read_versions
 from pynori.strong.member import Member
 
 CALL: Final = "conversion step"
@@ -101,9 +104,25 @@ class Steps:
         batch.extend(Kind.CONTENT, content_id, bytes.fromhex(content_id) + CHUNK_NUMBER.pack(number) + chunk)
         await self._write(batch)
 
-    async def digest(self) -> tuple[int, bytes]:
-        """Return the number of items and their hash."""
-        return await self._opened.replication.side(has_output=True).total()
+    async def digest(self, has_output: bool) -> bytes:
+        _, digest = await self._opened.replication.side(has_output).total()
+        return digest
+
+    async def find_output(self, after: int) -> OutputRows:
+        return await self._opened.replication.side().read(find_rows, after)
+
+    async def next_vector(self) -> str:
+        """Return a vector that is newer than every version here. The next write takes its etag."""
+        database = self._database
+        return merge_vectors(database.change_vector, f"{database.node_tag}:{database.last_etag + 1}-{database.id}")
+
+    async def read_output(self, etags: list[int], vector: str) -> tuple[list[bytes], int]:
+        return await self._opened.replication.side().read(read_versions, etags, vector)
+
+    async def store_output(self, items: list[bytes]) -> None:
+        batch = Batch()
+        with_our_errors(add_items)(batch, items, is_agreed=True)
+        await self._write(batch)
 
     # ---- to eventual consistency
 
@@ -134,6 +153,10 @@ _TO_STRONG: Final[tuple[Step, ...]] = (
     Steps.read_chunk,
     Steps.store_chunk,
     Steps.digest,
+    Steps.find_output,
+    Steps.next_vector,
+    Steps.read_output,
+    Steps.store_output,
 )
 _STEPS: Final[dict[str, Step]] = {step.__name__: step for step in (*_TO_STRONG, Steps.catch_up, Steps.pause, Steps.end)}
 
