@@ -161,3 +161,11 @@ def test_an_instance_that_differs_without_a_loss_takes_a_copy(tuned):
         wait_until(lambda: database.through(tuned.nodes[2]).send("GET", "/docs", id="things/1").status == 200)
         wait_for_members(database, 3)
         assert_members_equal(database)
+
+
+def test_a_sequence_does_not_begin_on_the_files_of_a_minority(tuned):
+    with tuned.database(0, 2) as database:
+        with other_digest(tuned.nodes[1]):
+            ask_for(database, "Strong")
+            wait_for_reason(database, "the members differ")
+        wait_for_mode(database, "Strong")
