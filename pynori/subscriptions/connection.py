@@ -47,6 +47,10 @@ ACCEPTED = b'{"Type":"ConnectionStatus","Status":"Accepted"}'
 END_OF_BATCH = b'{"Type":"EndOfBatch"}'
 CONFIRM = b'{"Type":"Confirm"}'
 HEARTBEAT = b"\r\n"
+# When RavenDB's Python client closes a worker, a thread of it may still wait on the socket. Unless it is woken
+# within a second, a new connection can get the socket's number, and closing the store then takes 30 s. Workers tend to
+# be closed right after a batch, so the first heartbeat comes this soon after one.
+_FIRST_HEARTBEAT_S = 0.6
 _OUTAGES = (Unavailable, StorageFailed, ShardUnavailable)
 
 
@@ -165,6 +169,10 @@ class WorkerConnection(asyncio.Protocol):
         self._set_timer(self._loop.call_later(interval_s, self._keep_alive))
         if self._loop.time() - self._written_at > interval_s / 2:
             self._probe()
+
+    def _send_first_heartbeat(self) -> None:
+        self._probe()
+        self._keep_alive()
 
     def _probe(self) -> None:
         """Send a heartbeat if the connection has been quiet and nothing waits to be sent."""
@@ -304,6 +312,8 @@ class WorkerConnection(asyncio.Protocol):
         await feed.acknowledge(worker)
         self._has_batch = False
         self._write(CONFIRM)
+        if self._is_open:
+            self._set_timer(self._loop.call_later(_FIRST_HEARTBEAT_S, self._send_first_heartbeat))
 
 
 def _last_message(reason: PynoriError, node_tag: str) -> dict[str, Any]:

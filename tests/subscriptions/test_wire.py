@@ -10,6 +10,7 @@ from contextlib import closing, suppress
 
 import pytest
 
+from pynori import limits
 from pynori.errors import Corrupt, DiskFull, StorageFailed
 from pynori.subscriptions.connection import _last_message
 from tests.access.conftest import started
@@ -67,6 +68,24 @@ async def acknowledge_one_batch(api: Api) -> None:
     writer.write(text_of({"Type": "Acknowledge"}))
     await reader.readuntil(b"Confirm")
     writer.close()
+
+
+def test_a_heartbeat_follows_a_batch_before_the_regular_one(run: Callable, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
+    monkeypatch.setattr(limits, "SUBSCRIPTION_HEARTBEAT_MS", 3_600_000)
+
+    async def main() -> None:
+        async with opened_api() as api:
+            await api.json("PUT", f"{DB}/docs?id=a", USER, 201)
+            await api.json("PUT", f"{DB}/subscriptions", {"Name": "s", "Query": "from Users"}, 201)
+            reader, writer = await api.door.connect()
+            writer.write(text_of(HEADER, {"SubscriptionName": "s"}))
+            await reader.readuntil(b"EndOfBatch")
+            writer.write(text_of({"Type": "Acknowledge"}))
+            await reader.readuntil(b'Confirm"}')
+            assert await asyncio.wait_for(reader.readexactly(2), 60) == b"\r\n"
+            writer.close()
+
+    run(main())
 
 
 def test_tombstones_stay_until_they_are_acknowledged(run: Callable) -> None:  # noqa: F811
