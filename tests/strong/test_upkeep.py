@@ -9,8 +9,8 @@ from pynori import limits
 from pynori.cli.database import _remaining_problems
 from pynori.errors import InvalidArgument
 from pynori.server import health
+from pynori.server.databases import polls
 from pynori.server.parts.strong import mode
-from pynori.server.services import file_watch, supervision
 from tests.cluster.cluster_of_nodes import run
 from tests.sharding.databases import put
 from tests.strong.clusters import STRONG
@@ -103,30 +103,9 @@ def test_a_member_that_has_missed_a_conversion_takes_a_new_id_and_catches_up(tmp
     run(tmp_path, steps)
 
 
-def test_the_reports_of_settled_databases_are_renewed_in_turn(tmp_path, monkeypatch):
-    monkeypatch.setattr(supervision, "SETTLED_REPORTS_MAX", 1)
-
-    async def steps(cluster):
-        (node,) = await cluster.of(1)  # It sends no reports by itself.
-        for name in ("one", "two", "three"):
-            await create(node, "A", name, Settings=STRONG)
-        await create(node, "A", "eventual")
-
-        def reported_as_written():
-            return {name for name, report in node.server.supervision._instance_reports().items() if report.last_etag}
-
-        assert not reported_as_written()
-        for opened in node.server.databases.open_databases():
-            await opened.database.put("things/1", b"{}")
-        rounds = [reported_as_written() for _ in range(3)]
-        assert "eventual" in rounds[0] and list(map(len, rounds)) == [2, 3, 4]
-
-    run(tmp_path, steps)
-
-
 def test_the_files_of_a_quiet_only_instance_are_confirmed_out_of_turn(tmp_path, monkeypatch):
-    monkeypatch.setattr(file_watch, "QUIET_CHECKS_MAX", 0)
-    monkeypatch.setattr(file_watch, "PROBE_AFTER_MS", -1)  # No write counts as recent.
+    monkeypatch.setattr(polls, "RESTING_VISITS_MAX", 0)
+    monkeypatch.setattr(polls, "REST_AFTER_MS", -1)  # No write counts as recent.
 
     async def steps(cluster):
         (node,) = await cluster.of(1)

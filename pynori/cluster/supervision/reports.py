@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
+from pynori import limits
 from pynori.cluster.membership.swim_types import Sight
 
 _VECTORS_KEPT = 3  # change vectors per instance: enough to look two frames back
@@ -76,6 +77,10 @@ class NodeHealth:
         instance = self.instances.get(name)
         return instance if instance is not None and instance.report.group == group else None
 
+    def is_fresh(self, now_ms: float) -> bool:
+        """Return whether the node has been heard lately."""
+        return now_ms - self.seen_ms <= limits.REPORT_FRESH_MS
+
     def earlier_vector(self, instance: Instance, frames: int) -> str | None:
         """The change vector that the instance had so many frames before the node's last one; None: not known."""
         until = self.number - frames
@@ -116,6 +121,8 @@ class Sender:
     ) -> NodeReport:
         """Return the next frame, with at most `count_max` changed instances. `disk` is the free and the total bytes."""
         last_sent = self._last_sent
+        if not self._is_first and instances == last_sent:
+            return NodeReport(tag, False, *disk, {}, [])
         gone = [name for name in last_sent if name not in instances]
         for name in gone:
             del last_sent[name]

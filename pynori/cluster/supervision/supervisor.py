@@ -42,7 +42,7 @@ to lead before any period has passed, and what it has proposed holds only in its
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
 from pynori import limits
@@ -108,20 +108,46 @@ def decide(
     now_ms: float,
     periods: Periods,
     can_retire_promotables: bool = True,
+    settled: Container[str] = (),
 ) -> list[Change]:
     """Return the changes that are due now.
 
     `topologies` holds the databases that are not disabled, by lower-case name, and `nodes` all nodes, by tag.
     Nodes of version 0.2.0 ignore the retirement of a Promotable. Beside them `can_retire_promotables` must be false,
     and a surplus Promotable is retired only after it has become a Member.
+    `settled` names groups for which `is_settled` is known to hold.
     """
     changes = []
     for name, topology in topologies.items():
+        if name in settled:
+            continue
         group = _Group(name, topology, nodes, now_ms, periods, topologies, can_retire_promotables)
         group.run()
         if group.change.decisions:
             changes.append(group.change)
     return changes
+
+
+def is_settled(name: str, topology: Topology, nodes: Mapping[str, NodeHealth], now_ms: float) -> bool:
+    """Return whether there is nothing to do for a group. This quick test spares most groups the rules."""
+    order = topology.priority_order
+    return (
+        not topology.promotables
+        and not topology.rehabs
+        and (not order or groups.ordered(topology.members, order) == topology.members)
+        and not topology.moves
+        and not topology.silent
+        and len(topology.members) <= topology.replication_factor
+        and (not topology.is_dynamic or len(topology.members) == topology.replication_factor)
+        and all(_is_fresh(name, topology, nodes.get(tag), now_ms) for tag in topology.members)
+    )
+
+
+def _is_fresh(name: str, topology: Topology, node: NodeHealth | None, now_ms: float) -> bool:
+    if node is None or not node.is_fresh(now_ms):
+        return False
+    instance = node.instance(name, topology.group_id)
+    return instance is not None and instance.report.state == OPEN
 
 
 def lives_unheard(node: NodeHealth, now_ms: float, periods: Periods) -> bool:
@@ -179,7 +205,7 @@ class _Group:
 
     def run(self) -> None:
         """Apply all rules in their order, and collect the outcome in `change`."""
-        if self.is_settled():
+        if is_settled(self.name, self.topology, self.nodes, self.now_ms):
             return
         self.call_back_a_rehab()
         self.demote_the_lost()
@@ -196,19 +222,6 @@ class _Group:
         self.delete_the_retired()
         self.finish_removals()
         self.change.topology = self.topology
-
-    def is_settled(self) -> bool:
-        """Return whether there is nothing to do. This quick test spares most groups the rules."""
-        topology = self.topology
-        order = topology.priority_order
-        return (
-            not topology.promotables and not topology.rehabs
-            and (not order or groups.ordered(topology.members, order) == topology.members)
-            and not topology.moves and not topology.silent
-            and len(topology.members) <= topology.replication_factor
-            and (not topology.is_dynamic or len(topology.members) == topology.replication_factor)
-            and all(self.is_fresh(tag) for tag in topology.members)
-        )  # fmt: skip
 
     def done(self, topology: Topology, kind: str, tag: str, reason: str) -> None:
         """Record a decision, and continue with the topology that results from it."""
@@ -228,8 +241,7 @@ class _Group:
 
     def is_fresh(self, tag: str) -> bool:
         """Whether the node is heard of, and its instance is open and takes documents."""
-        instance = self.instance(tag)
-        return self.silent_ms(tag) <= limits.REPORT_FRESH_MS and instance is not None and instance.report.state == OPEN
+        return _is_fresh(self.name, self.topology, self.nodes.get(tag), self.now_ms)
 
     def can_send(self, tag: str) -> bool:
         """Whether the node is heard of, and its instance is open. A full disk does not keep it from sending."""

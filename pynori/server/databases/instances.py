@@ -42,6 +42,7 @@ class Instances:
 
     def __init__(self, databases: OpenDatabases, state: ClusterState) -> None:
         self._databases = databases
+        self._set_back_poll = databases.create_poll()
         self._files = databases.files
         self._state = state
         self._tasks = Tasks()
@@ -165,7 +166,7 @@ class Instances:
 
         That shows when a receiver has more of the instance's writes than the instance itself.
         """
-        for opened in self._databases.open_databases():
+        for opened in self._set_back_poll.take_due():
             lineage = opened.replication.lineage
             if (
                 lineage.is_set_back

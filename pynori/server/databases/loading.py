@@ -138,7 +138,11 @@ class Loading:
         if rules is None:
             return
         in_use = self._note_users()
-        candidates = [opened for opened in databases.open_databases() if not self._instances.stays_loaded(opened.name)]
+        candidates = [
+            opened
+            for opened in databases.open_databases()
+            if not (opened.may_rest or self._instances.stays_loaded(opened.name))
+        ]
         staying_count = len(databases.open_databases()) - len(candidates)
         for opened in sorted(candidates, key=lambda opened: opened.used_ms):
             unused_ms = self._clock.monotonic_ms() - opened.used_ms

@@ -82,6 +82,8 @@ class OpenDatabase:
         self.name: str = record["DatabaseName"]
         self.group_id = group_id(record)  # a later database of the same name has another one
         self.used_ms = clock.monotonic_ms()  # when somebody used it last
+        self.woken_ms = self.used_ms  # of the last event other than a request that calls for checks
+        self.may_rest = False  # See `polls.py`.
         # A retired instance refuses requests. It is sealed if it has done so since it was opened, for only then no
         # write of an earlier request can follow.
         self.is_retired = self.is_sealed = Topology.of_record(record).is_retired(state.node_tag)
@@ -90,6 +92,7 @@ class OpenDatabase:
         # An empty write that a retired in-memory instance submits last. When it is done, all earlier writes are too.
         self._last_write: asyncio.Future[Any] | None = None
         self._state = state
+        self._clock = clock
         self.running_queries = RunningQueries()  # A query ends when the snapshots that it reads are closed.
         self.deleted_ranges = DeletedRanges(database, clock)
         self._record_problems: list[Problem] = []  # why parts could not follow the record as it is now
@@ -128,7 +131,11 @@ class OpenDatabase:
 
     def _make_strong_instance(self, record: Record) -> StrongInstance:
         assert self._strong_node is not None
-        return StrongInstance(self.database, record, self._state, self._strong_node)
+        return StrongInstance(self.database, record, self._state, self._strong_node, self.wake)
+
+    def wake(self) -> None:
+        """Have the node's periodic checks visit this database in every round for a while."""
+        self.woken_ms = self._clock.monotonic_ms()
 
     def _follow_switch(self) -> None:
         self.strong = self.mode.instance
@@ -176,6 +183,8 @@ class OpenDatabase:
         topology = Topology.of_record(record)
         self.is_retired = topology.is_retired(self._state.node_tag)
         self.database.precedence.is_replicated = len(topology.instances) > 1 and self.strong is None
+        self.may_rest = self.strong is not None and len(topology.members) == len(topology.instances) > 1
+        self.wake()
         cannot_reopen = self.database.directory is None or bool(self.files_lost)  # closing would lose unsent writes
         self.is_sealed = self.is_retired and (self.is_sealed or cannot_reopen)
         self._seal_in_memory()

@@ -37,6 +37,7 @@ from pynori.runtime.time.clock import Clock
 from pynori.server.databases.files import DatabaseFiles
 from pynori.server.databases.left_behind import open_instance
 from pynori.server.databases.open_database import OpenDatabase, UnloadedDatabase
+from pynori.server.databases.polls import Poll
 from pynori.server.databases.record_checks import why_failed
 from pynori.server.parts.sharding.instance import ShardHost
 from pynori.server.parts.strong.instance import StrongNode
@@ -62,6 +63,7 @@ class OpenDatabases:
         self._failures: dict[str, PynoriError] = {}  # why a database that should be open is not
         self._restarts: dict[str, int] = {}  # how often a database was opened again after a failed sync
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._failure_poll = self.create_poll()
         self._index_threads = IndexThreads()
         self._measure_spare_bytes: Callable[[], int] | None = None  # None: the data is in memory
         self._open_listeners: list[Callable[[Database], None]] = []
@@ -136,6 +138,9 @@ class OpenDatabases:
 
     def open_databases(self) -> list[OpenDatabase]:
         return list(self._open.values())
+
+    def create_poll(self) -> Poll:
+        return Poll(self.open_databases, self._clock)
 
     def look_up(self, key: str) -> tuple[OpenDatabase | None, PynoriError | None]:
         """Return the open database with this lower-case name, and the error with which it failed to open.
@@ -275,7 +280,7 @@ class OpenDatabases:
 
     async def restart_failed(self) -> None:
         """Take down the databases that have stopped writing, and open them again."""
-        for opened in self.open_databases():
+        for opened in self._failure_poll.take_due():
             failure = opened.database.failure
             if failure is not None:
                 async with self.turn(opened.name):

@@ -90,6 +90,10 @@ class History:
         from_ms = self._clock.monotonic_ms() - seconds * 1_000
         return [sample for at_ms, sample in self._samples if at_ms > from_ms]
 
+    def latest_of_node(self) -> Sample:
+        """Return the node's figures between the last two readings, with the present time."""
+        return self._sample_between(*self._recent)
+
     def latest(self) -> tuple[Sample, list[dict[str, Any]]]:
         """Return the current figures of the node and of each database.
 
@@ -144,7 +148,7 @@ class History:
             return round(count * 1_000 / max(now.at_ms - before.at_ms, 1), 1)
 
         counts = now.operations - before.operations
-        lags = self._lag.measure()
+        lags = self._lag.measure_lagging()
         latencies = now.latencies.since(before.latencies)
         syncs = now.syncs.since(before.syncs)
         indexed = sum(max(0, count - before.indexed.get(key, count)) for key, count in now.indexed.items())

@@ -41,6 +41,7 @@ class DatabaseLag:
     indexes: list[tuple[Index, bool, float]] = field(default_factory=list)  # whether it is stale; its lag in seconds
     links: list[tuple[OutgoingLink, int, float]] = field(default_factory=list)  # its lag in etags and in seconds
     pipelines: list[tuple[Pipeline, float]] = field(default_factory=list)  # of ETL tasks that are behind
+    is_behind: bool = False  # One of its indexes, links or tasks lacks a change.
 
     @property
     def stale_count(self) -> int:
@@ -72,6 +73,7 @@ _INDEX_GAUGES: tuple[tuple[str, str, Callable[[Index, bool, float], float]], ...
 class LagWatch(Service):
     def __init__(self, databases: Databases, clock: Clock, alert_seconds: int) -> None:
         self._databases = databases
+        self._poll = databases.create_poll()
         self._clock = clock
         self._alert_seconds = alert_seconds
         self._marks: dict[tuple[str, ...], _Marks] = {}  # of those who are behind
@@ -87,11 +89,20 @@ class LagWatch(Service):
             earlier_marks = self._marks
             self._marks = {}
             self._measured_ms = now_ms
-            self._lags = [DatabaseLag(database) for database in opened]
+            due = set(self._poll.take_due())
+            # Nothing falls behind while a database rests.
+            unchanged = {lag.opened: lag for lag in self._lags if not lag.is_behind and lag.opened not in due}
+            self._lags = [unchanged.get(database) or DatabaseLag(database) for database in opened]
             for lag in self._lags:
+                if lag.opened in unchanged:
+                    continue
                 with contextlib.suppress(PynoriError):  # a broken database reports itself
                     self._measure_database(lag, earlier_marks)
         return self._lags
+
+    def measure_lagging(self) -> list[DatabaseLag]:
+        """Return the lags of the databases in which something is behind."""
+        return [lag for lag in self.measure() if lag.is_behind]
 
     def _measure_database(self, database_lag: DatabaseLag, earlier_marks: dict[tuple[str, ...], _Marks]) -> None:
         """Fill in the lags of one database. Only readers that are still behind carry their marks over."""
@@ -100,6 +111,7 @@ class LagWatch(Service):
 
         def seconds(key: tuple[str, ...], lacks: Callable[[int], bool]) -> float:
             """Update the marks of one reader, and return its lag. `lacks` tells whether it has yet to reach an etag."""
+            database_lag.is_behind = True
             marks = self._marks[key] = earlier_marks.get(key) or deque()
             while marks and not lacks(marks[0][1]):
                 marks.popleft()
@@ -127,7 +139,7 @@ class LagWatch(Service):
 
     def problems(self) -> list[Problem]:
         problems: list[Problem] = []
-        for lag in self.measure():
+        for lag in self.measure_lagging():
             with contextlib.suppress(PynoriError):
                 database_problems = [*self._index_problems(lag), *self._link_problems(lag), *self._task_problems(lag)]
                 problems += [problem.of(lag.opened.name) for problem in database_problems]

@@ -65,13 +65,13 @@ def _dismiss(monitor: Monitor, question: Question) -> Report:
 
 
 def _history(monitor: Monitor, question: Question) -> Report:
-    latest, databases = monitor.history.latest()
+    latest, databases = (monitor.history.latest_of_node(), []) if question.is_brief else monitor.history.latest()
     return {
         "Role": monitor.state.driver.role, "Version": pynori.__version__,
         "UptimeSeconds": round(monitor.metrics.uptime_ms() / 1_000), "Processors": resources.processors(),
         "MemoryMaxBytes": resources.memory_bytes_max(), "DiskSizeBytes": monitor.space()[1],
         "Samples": msgspec.to_builtins(monitor.history.samples(question.count)),
-        "Latest": msgspec.to_builtins(latest), "Databases": [] if question.is_brief else databases,
+        "Latest": msgspec.to_builtins(latest), "Databases": databases,
     }  # fmt: skip
 
 

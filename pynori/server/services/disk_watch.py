@@ -79,6 +79,7 @@ class DiskWatch(Service):
         self._directory = directory
         self._settings = settings
         self._databases = databases
+        self._poll = databases.create_poll()
         self._reserve = directory / RESERVE_NAME
         self._refusing = self._is_stopping = False
         self._recovering = asyncio.Lock()
@@ -196,13 +197,17 @@ class DiskWatch(Service):
 
     async def look(self) -> None:
         """Look once: measure the free space, and tell the databases whether they take documents."""
-        opened = [instance.database for instance in self._databases.open_databases() if not instance.files_lost]
+        if self._refusing:
+            for instance in self._databases.open_databases():
+                instance.wake()
+        due = self._poll.take_due()
+        opened = [instance.database for instance in due if not instance.files_lost]
         directories = [database.directory for database in opened if database.directory is not None]
         look = functools.partial(self._measure_and_reserve, directories)
         space, other_disks = await asyncio.get_running_loop().run_in_executor(None, look)
         self.last = space
         reason = _refusal(self._directory, space)
-        lost = {instance.database for instance in self._databases.open_databases() if instance.files_lost}
+        lost = {instance.database for instance in due if instance.files_lost}
         for database in opened:
             if database in lost:
                 continue

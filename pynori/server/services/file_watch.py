@@ -32,7 +32,6 @@ from pynori.runtime.files.journal_folders import journal_folder
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem, Severity
-from pynori.runtime.scheduling.rotation import Rotation
 from pynori.runtime.time.clock import Clock
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
@@ -42,7 +41,6 @@ LOOK_MS = 1_000
 PROBE_AFTER_MS = 3_000  # without progress
 HANG_MS = 10_000  # of a probe
 THREADS = 8  # of its own, because those of the server may all be waiting for the disk
-QUIET_CHECKS_MAX = 32  # replicated strong databases without a recent write whose files are confirmed in one look
 RESTORED_SHOWN_MS = 3_600_000  # how long a restored journal stays a problem
 
 
@@ -84,6 +82,7 @@ class FileWatch(Service):
         self, system: Path, databases: Databases, state: ClusterState, clock: Clock, shards: ShardFiles | None
     ) -> None:
         self._databases = databases
+        self._writer_poll = databases.create_poll()
         self._state = state
         self._clock = clock
         self._system = _Writer(system, 0, 0, clock.monotonic_ms())
@@ -148,8 +147,11 @@ class FileWatch(Service):
         """Update the progress of all writers, start the probes that are due, and act on disks that hang."""
         now_ms, driver = self._clock.monotonic_ms(), self._state.driver
         known, self._writers = self._writers, {}
+        polled = set(self._writer_poll.take_due())
         for opened in self._databases.open_databases():
-            if (folder := opened.database.directory) is not None:
+            if opened not in polled and opened in known and known[opened].probe is None:
+                self._writers[opened] = known[opened]
+            elif (folder := opened.database.directory) is not None:
                 with contextlib.suppress(PynoriError):  # it is being closed
                     handed_over, progress = opened.database.write_counts()
                     writer = self._writers[opened] = known.get(opened) or _Writer(folder, 0, progress, now_ms)
@@ -170,6 +172,7 @@ class FileWatch(Service):
             if stuck is None:
                 opened.disk_failure = ""
                 continue
+            opened.wake()
             opened.disk_failure = _hang_text(stuck) if self._has_siblings(opened) else ""
         self._state.disk_hangs = self._system.hangs
         if self._hanging() and driver.is_leader:
@@ -191,16 +194,10 @@ class FileWatch(Service):
     # ------------------------------------------------------------ files that vanish
 
     async def _watch_files(self) -> None:
-        rotation = Rotation(QUIET_CHECKS_MAX)
+        poll = self._databases.create_poll()
         while True:
             await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
-            recent_ms = self._clock.monotonic_ms() - PROBE_AFTER_MS
-            due = [
-                opened
-                for opened, writer in self._writers.items()
-                if opened.strong is None or writer.moved_ms > recent_ms or not self._has_siblings(opened)
-            ]
-            due += rotation.take(list(self._writers))
+            due = [opened for opened in poll.take_due() if opened in self._writers]
             # Skip a database whose turn is held, because the holder may be replacing or removing its files on purpose.
             watched = {opened: self._writers[opened] for opened in due if self._is_in_use(opened)}
             gone = await self._find_vanished([self._system, *watched.values()])
@@ -210,6 +207,7 @@ class FileWatch(Service):
             for opened, writer in watched.items():
                 if writer in gone and self._is_in_use(opened) and not writer.has_vanished:
                     writer.has_vanished = True
+                    opened.wake()
                     opened.files_lost = _vanish_text(writer)
                     opened.database.admission.refuse_writes(opened.files_lost)
                     log.error("disk", f"database {opened.name} refuses writes: {opened.files_lost}", db=opened.name)

@@ -15,17 +15,17 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.commands.levels import Feature
+from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.state import ClusterState
 from pynori.cluster.supervision import reports
 from pynori.cluster.supervision.reports import FAILED, FULL, IDLE, OPEN, OPENING, InstanceReport, NodeHealth, Sender
-from pynori.cluster.supervision.supervisor import Change, Periods, decide, lives_unheard, others_say
+from pynori.cluster.supervision.supervisor import Change, Periods, decide, is_settled, lives_unheard, others_say
 from pynori.config import Settings
 from pynori.errors import InvalidArgument, PynoriError
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
-from pynori.runtime.scheduling.rotation import Rotation
 from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
@@ -33,7 +33,6 @@ from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.strong.standing import comparable_vector
 
 Disk = Callable[[], tuple[int, int]]  # free and total bytes
-SETTLED_REPORTS_MAX = 64  # that are renewed in one round
 SUSPENSION_EXPECTED_MS = 3_600_000  # a longer one is a problem, and not only a hint
 
 
@@ -53,17 +52,33 @@ class Supervision(Service):
         )
         self._connection: object = None  # What `_sender` was created for: the leader, its term, and the channel to it.
         self._sender = Sender()
-        self._etags: dict[str, int] = {}  # the last etag of each database at the last report
-        # The reports of strong groups that have only Members are renewed in turn, since their failover needs none.
-        self._settled: dict[str, tuple[Topology, InstanceReport]] = {}
-        self._rotation = Rotation(SETTLED_REPORTS_MAX)
+        self._poll = databases.create_poll()
+        self._topologies: dict[str, Topology] | None = None  # None: a record has changed since they were read
+        self._reports: dict[str, InstanceReport] = {}  # of the last round
+        # The open databases whose last report says that they work, with their keys. It holds while they rest.
+        self._working: dict[OpenDatabase, str] = {}
+        # The groups that need no decision until their record, a report about them or `_fresh_tags` changes.
+        self._settled_keys: set[str] = set()
+        self._fresh_tags: set[str] = set()  # of the nodes that have reported lately
         self._term = 0  # The term in which this node is the leader, or 0 if it is not.
         self._leads_since_ms = 0.0
         self._nodes: dict[str, NodeHealth] = {}  # by tag, while this node leads
         self._unheard: set[str] = set()  # tags of silent nodes that others reach: their databases stay as they are
         self._suspended_since_ms: float | None = None  # as far as this node has seen
+        state.listen(self._state_changed)
         state.register_report_receiver(self._take)
         databases.removal.reports.register_last_vectors(self._last_vectors)
+
+    def _state_changed(self, changed: Changed) -> None:
+        if keys := {key for table, key in changed if table == "records"}:
+            self._topologies = None
+            self._settled_keys -= keys
+            self._working.clear()
+
+    def _read_topologies(self) -> dict[str, Topology]:
+        if self._topologies is None:
+            self._topologies = self._state.records.topologies()
+        return self._topologies
 
     async def run(self) -> None:
         """Report and decide every REPORT_MS, until cancelled."""
@@ -121,21 +136,22 @@ class Supervision(Service):
 
     def _instance_reports(self) -> dict[str, InstanceReport]:
         tag = self._state.node_tag
+        for due in self._poll.take_due():
+            self._working.pop(due, None)
+        for closed in self._working.keys() - self._databases.open_databases():
+            del self._working[closed]
+        unchanged_keys = set(self._working.values())
         by_key = {}
-        for key in self._rotation.take(list(self._settled)):
-            del self._settled[key]
-        earlier = self._settled
-        self._settled = {}
-        for key, group in self._state.records.topologies().items():
-            if (settled := earlier.get(key)) is not None and settled[0] is group:
-                self._settled[key] = settled
-                by_key[key] = settled[1]
+        for key, group in self._read_topologies().items():
+            if key in unchanged_keys:
+                by_key[key] = self._reports[key]
             elif tag in group.instances:
-                report = by_key[key] = self._instance_report(key, group, is_member=tag in group.members)
-                is_steady = report.state == OPEN and len(group.members) == len(group.instances)
-                if is_steady and strong.is_strong(self._state.records.shared(key)):
-                    self._settled[key] = group, report
-        self._etags = {key: report.last_etag for key, report in by_key.items()}
+                report = self._instance_report(key, group, is_member=tag in group.members)
+                by_key[key] = self._reports[key] = report
+                opened, _ = self._databases.look_up(key)
+                if opened is not None and report.state == OPEN:
+                    self._working[opened] = key
+        self._reports = by_key
         return by_key
 
     def _instance_report(self, key: str, group: Topology, is_member: bool) -> InstanceReport:
@@ -165,7 +181,8 @@ class Supervision(Service):
         elif database.admission.growth_refused is not None and not opened.is_retired:
             state, reason = FULL, "its disk is full"
         last_etag = database.last_etag
-        stale_count = 0 if is_member else self._stale_indexes(opened, self._etags.get(key, last_etag))
+        reported_etag = self._reports[key].last_etag if key in self._reports else last_etag
+        stale_count = 0 if is_member else self._stale_indexes(opened, reported_etag)
         position = None if opened.strong is None else opened.strong.position_at_retirement
         vector = comparable_vector(database, strong.sequence_of(self._state.records.shared(key)), position)
         return InstanceReport(id, state, reason, vector, last_etag, stamp, stale_count)
@@ -186,6 +203,7 @@ class Supervision(Service):
             self._term = term
             self._leads_since_ms = self._clock.monotonic_ms()
             self._nodes = {}
+            self._settled_keys.clear()
             self._unheard = set()
             self._state.gossip.watch(())
         if not term:
@@ -202,6 +220,9 @@ class Supervision(Service):
         node = self._nodes.get(report.tag)
         if node is not None:
             node.take(report, self._clock.monotonic_ms())
+        if report.is_first:
+            self._settled_keys.clear()
+        self._settled_keys.difference_update(report.instances, report.gone)
 
     def _last_vectors(self, key: str, group: str) -> dict[str, str]:
         """Return what the instances of a database had at their last reports, by tag, while this node leads."""
@@ -233,12 +254,25 @@ class Supervision(Service):
         is_upgraded = self._state.is_known_to_support(Feature.TASK_TAKEOVER)
         if is_upgraded:
             periods = replace(periods, takeover_ms=periods.rotate_ms)
-        topologies = self._state.records.topologies()
+        topologies = self._read_topologies()
         now_ms = self._clock.monotonic_ms()
-        changes = decide(topologies, self._nodes, now_ms, periods, can_retire_promotables=is_upgraded)
+        self._note_settled_groups(now_ms)
+        changes = decide(
+            topologies, self._nodes, now_ms, periods, can_retire_promotables=is_upgraded, settled=self._settled_keys
+        )
         for start in range(0, len(changes), limits.DECISIONS_STEP):
             step = changes[start : start + limits.DECISIONS_STEP]
             await asyncio.gather(*(self._propose(change, self._term) for change in step))
+
+    def _note_settled_groups(self, now_ms: float) -> None:
+        fresh_tags = {tag for tag, node in self._nodes.items() if node.is_fresh(now_ms)}
+        if fresh_tags != self._fresh_tags:
+            self._fresh_tags = fresh_tags
+            self._settled_keys.clear()
+        topologies = self._read_topologies()
+        for key in topologies.keys() - self._settled_keys:
+            if is_settled(key, topologies[key], self._nodes, now_ms):
+                self._settled_keys.add(key)
 
     async def _propose(self, change: Change, term: int) -> None:
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Protocol
 
@@ -47,7 +48,9 @@ class StrongNode(Protocol):
 class StrongInstance(Part, MemberHost):
     """One instance of a strong database. Create it before anything writes to the database."""
 
-    def __init__(self, database: Database, record: Record, state: ClusterState, node: StrongNode) -> None:
+    def __init__(
+        self, database: Database, record: Record, state: ClusterState, node: StrongNode, on_activity: Callable[[], None]
+    ) -> None:
         sequence = strong.sequence_of(record)
         assert sequence is not None
         self.sequence = sequence
@@ -56,6 +59,8 @@ class StrongInstance(Part, MemberHost):
         self._database = database
         self._state = state
         self._node = node
+        self._on_activity = on_activity  # called after commits, and while this instance lacks some
+        self._noted_position = 0
         self._topology = Topology.of_record(record)
         self._record_index = 0  # of the record that the parts follow
         self._has_new_record = asyncio.Event()
@@ -160,10 +165,14 @@ class StrongInstance(Part, MemberHost):
             raise Unavailable(f"node {self._state.node_tag} lacks the latest settings of database '{name}'") from None
 
     def request_copy(self) -> None:
+        self._on_activity()
         self._node.request_copy(self._database.name)
 
     def note_head(self, head: Head, position: int) -> None:
         """Report the position of this instance if the sequence has another one, so that it can be trimmed."""
+        if head.last_number != self._noted_position:
+            self._noted_position = position
+            self._on_activity()
         if head.trimmed == head.last_number == position or self._is_reporting:
             return
         tag = self._state.node_tag
