@@ -13,7 +13,7 @@ from pynori.runtime.scheduling.rotation import Rotation
 from pynori.runtime.time.clock import Clock
 from pynori.server.databases.open_database import OpenDatabase
 
-REST_AFTER_MS = 30_000  # longer than it takes to notice that the last write hangs
+REST_AFTER_MS = 10_000  # well after the watch of files has begun to probe the disk of the last write
 RESTING_VISITS_MAX = 8  # in one round of a check
 
 
