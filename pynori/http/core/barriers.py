@@ -36,11 +36,6 @@ def after_barrier(request: Request, instance: StrongInstance, run: Callable[[], 
     """Return the reply of `run`, which is called after a read barrier."""
     if may_read_values(request):
         return _run_after_cluster(request, instance, run)
-    return after_member_barrier(request, instance, run)
-
-
-def after_member_barrier(request: Request, instance: StrongInstance, run: Callable[[], Reply]) -> Reply:
-    """As `after_barrier`, for a request that reads no compare-exchange values."""
     if request.audit_line is not None:  # The audit log would take the end of a deferred future for the outcome.
         return run_after(request, instance, run)
     recover = partial(_run_after_conversion, request, instance, run)

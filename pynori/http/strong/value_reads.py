@@ -13,10 +13,11 @@ from typing import Final
 
 from pynori.cluster.state.pending_commits import read_last_decision
 from pynori.errors import Overloaded
-from pynori.http.core.barriers import accepts_stale, after_member_barrier, may_read_values, run_after
+from pynori.http.core.barriers import accepts_stale, may_read_values, run_after
 from pynori.http.core.request import Handler, Request
 from pynori.http.core.response import Answer, Reply, StreamResponse
 from pynori.http.core.stream import close_chunks, read_ahead
+from pynori.http.strong import rules
 from pynori.limits import WHOLE_ANSWER_SIZE_BYTES_MAX
 from pynori.server.parts.strong.instance import StrongInstance
 from pynori.strong.turns import READER
@@ -26,11 +27,9 @@ _TRIES_MAX: Final = 20
 
 def read(request: Request, instance: StrongInstance, run: Handler) -> Reply:
     """As `rules.read`, for a route that may include values and can be repeated."""
-    if accepts_stale(request):
-        return run(request)
-    if may_read_values(request):
+    if may_read_values(request) and not accepts_stale(request):
         return _read_between_decisions(request, instance, run)
-    return run(request) if request.is_inner else after_member_barrier(request, instance, partial(run, request))
+    return rules.read(request, instance, run)
 
 
 async def _read_between_decisions(request: Request, instance: StrongInstance, run: Handler) -> Answer:
