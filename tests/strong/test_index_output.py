@@ -134,6 +134,19 @@ def test_a_conversion_shares_the_output_and_tombstones_that_only_one_instance_ha
         assert_members_equal(db)
 
 
+def test_revisions_of_results_on_single_instances_do_not_keep_them_apart(cluster):
+    with cluster.database(0, 3) as db:
+        members = [db.through(node) for node in cluster.nodes]
+        db.ask("POST", "/admin/revisions/config", {"Default": {"Disabled": False}})
+        index_things(db)
+        ids = [wait_for_output(member, FIRST_COUNTS)[size]["@id"] for size, member in enumerate(members)]
+        for member, id in zip(members, ids, strict=True):
+            member.save({"Type": "DELETE", "Id": id})
+        convert(db, "Strong")
+        assert len(record_of(db)["StrongSequence"]["Sources"]) == 3
+        assert_members_equal(db)
+
+
 def test_a_batch_that_was_under_way_is_not_committed_after_its_route_has_closed(run):
     async def steps(group):
         deposed = group[2]
