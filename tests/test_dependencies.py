@@ -31,7 +31,7 @@ def imported(folder: Path) -> set[str]:
     imports = [entry for path in folder.rglob("*.py") for entry in imports_of(path) if not entry.is_relative]
     names = {entry.module.partition(".")[0] for entry in imports}
     own = {path.stem for path in folder.rglob("*.py")} | {path.name for path in folder.rglob("*") if path.is_dir()}
-    third_party = names - STANDARD - own - {"pynori", "pynori_core", "tests"}
+    third_party = names - STANDARD - own - {"pynori", "pynori_core", "tests", folder.name}
     return {PACKAGES.get(name, name) for name in third_party}
 
 

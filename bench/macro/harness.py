@@ -96,6 +96,14 @@ def processes(commands: list[list[str]]) -> Iterator[None]:
             process.wait(20)
 
 
+def require_mongodb_release(client: Any) -> str:
+    """Return the version of a PyMongo client's server. End the run for a debug build, which is many times slower."""
+    build = client.server_info()
+    if build["debug"]:
+        sys.exit(f"MongoDB must be a release build, got a debug build of {build['version']}")
+    return str(build["version"])
+
+
 def free_port() -> int:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))

@@ -24,7 +24,7 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from harness import Served, fetch, free_port, processor_seconds, spawned, wait_for
+from harness import Served, fetch, free_port, processor_seconds, require_mongodb_release, spawned, wait_for
 
 import pynori
 from pynori.errors import PynoriError
@@ -119,7 +119,7 @@ def open_mongodb(program: str) -> Iterator[Store]:
             pids.append(server.pid)
         for host in hosts:
             with pymongo.MongoClient(host, directConnection=True) as member:
-                member.admin.command("ping")
+                require_mongodb_release(member)
         with pymongo.MongoClient(hosts[0], directConnection=True) as member:
             members = [{"_id": number, "host": host} for number, host in enumerate(hosts)]
             member.admin.command("replSetInitiate", {"_id": "bench", "members": members})

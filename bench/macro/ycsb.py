@@ -27,7 +27,7 @@ from typing import Any
 import bson
 import pymongo
 from beside_ravendb import Server, settle
-from harness import free_port, spawned
+from harness import free_port, require_mongodb_release, spawned
 from replay import COLUMNS, Figures, Operation, Replay, http_request
 
 FIELDS = 10
@@ -101,6 +101,7 @@ class MongoDb:
         command = [program, f"--dbpath={folder}", f"--port={port}", "--bind_ip=127.0.0.1", "--nounixsocket", "--quiet"]
         self.process = stack.enter_context(spawned(command))
         self.client: pymongo.MongoClient[Record] = stack.enter_context(pymongo.MongoClient(self.address))
+        print(f"MongoDB {require_mongodb_release(self.client)}")
 
     def fill(self, records: dict[str, Record]) -> None:
         self.client.ycsb.users.insert_many({"_id": id} | fields for id, fields in records.items())
