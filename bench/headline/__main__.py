@@ -8,6 +8,7 @@ docs/benchmarks.md describes the rows and the method.
 from __future__ import annotations
 
 import argparse
+import asyncio
 import shutil
 import tempfile
 from contextlib import ExitStack
@@ -21,6 +22,7 @@ from bench.headline.rows import ROWS, SCAN_MAX, Nearest, Sizes
 from bench.headline.store import Store, Style, Table
 from bench.headline.with_pynori import Pynori
 from bench.headline.with_sqlite import Sqlite
+from pynori.embed.steps import result_of
 
 PRODUCTS = ("server", "postgresql", "mongodb", "folder", "sqlite")
 PAIRS = (("server", "postgresql"), ("server", "mongodb"), ("folder", "sqlite"))
@@ -95,7 +97,7 @@ def print_ratios(results: Results, own: str, peer: str) -> None:
         print_line(*titles, *(f"{value:.2f}" for value in values))
 
 
-async def run_rows(stores: dict[str, Store], arguments: argparse.Namespace) -> Results:
+def run_rows(stores: dict[str, Store], arguments: argparse.Namespace, loop: asyncio.Runner) -> Results:
     sizes = Sizes(arguments.documents, arguments.vectors, arguments.operations, arguments.tasks)
     results: Results = {}
     created: set[Table] = set()
@@ -114,7 +116,8 @@ async def run_rows(stores: dict[str, Store], arguments: argparse.Namespace) -> R
         for style in STYLES:
             entrants = {name: store for name, store in capable.items() if store.has_asyncio or not style.is_async}
             if entrants and str(style) in arguments.styles:
-                results[row_name, style] = await measure(row, style, entrants, arguments.rounds)
+                run = loop.run if style.is_async else result_of  # A blocking program has no event loop.
+                results[row_name, style] = run(measure(row, style, entrants, arguments.rounds))
                 print_figures(row_name, style, results[row_name, style])
     return results
 
@@ -126,7 +129,8 @@ def main() -> None:
         stores = {product: start(product, stack, folder / product, arguments) for product in arguments.products}
         for product, store in stores.items():
             print(f"- {product}: {store.version}")
-        results = uvloop.run(run_rows(stores, arguments))
+        loop = stack.enter_context(asyncio.Runner(loop_factory=uvloop.new_event_loop))
+        results = run_rows(stores, arguments, loop)
     for own, peer in PAIRS:
         print_ratios(results, own, peer)
 

@@ -73,7 +73,8 @@ async def run_round(store: Store, clients: list[Client], plans: list[list[Operat
     others_before_s = _other_threads_seconds()
     own_before_s = time.thread_time()
     began = time.perf_counter()
-    await asyncio.gather(*map(call_all, clients, plans))
+    callers = list(map(call_all, clients, plans))
+    await (asyncio.gather(*callers) if len(callers) > 1 else callers[0])
     elapsed_s = time.perf_counter() - began
     own_s = time.thread_time() - own_before_s
     wait_for_rest(store)
