@@ -375,6 +375,8 @@ class Connected(Locked):
 
     def checks_field(self, collection: str, names: set[str]) -> bool:
         """Return whether a check that `note_check` has added concerns one of these fields. "" is any collection."""
+        if not self._checks:
+            return False
         rules = (rule for rule in self._checks if folded(collection) in ("", folded(rule.collection)))
         return any(names.intersection(rule.fields) for rule in rules)
 
@@ -403,6 +405,8 @@ class Connected(Locked):
 
     def declare(self, *collections: str) -> None:
         """Store the declarations that are not stored yet. Raise only the error of one for these collections."""
+        if self._has_declared:
+            return
         for rule in [rule for rule, is_stored in self.unique.copy().items() if not is_stored]:
             is_needed = folded(rule.collection) in map(folded, collections)
             if rule in self._failed_rules and not is_needed:

@@ -12,7 +12,6 @@ or a UUID gets the prefix.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from copy import copy
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from uuid import UUID
@@ -72,7 +71,8 @@ class Documents(Generic[T]):
         """Return these documents as a transaction sees them."""
         if expiries is None:
             return self
-        view = copy(self)
+        view: Documents[T] = object.__new__(Documents)  # `copy` takes several times as long
+        vars(view).update(vars(self))
         view.expiries = expiries
         return view
 

@@ -39,6 +39,11 @@ def over(collection: str, condition: str) -> str:
             f"a condition must be an RQL string such as 'price > $least', got a {type(condition).__name__}. "
             "Pass field expressions to where()."
         )
+    return _over(collection, condition)
+
+
+@lru_cache(NAMES_CACHED)
+def _over(collection: str, condition: str) -> str:
     if re.match(_WHOLE, condition):
         raise InvalidQuery("expected a condition such as 'price > $least', got a full query. Use db.query() for it.")
     return f"from {quoted(collection)} {'' if re.match(_CLAUSE, condition) else 'where '}{condition}"
@@ -66,7 +71,7 @@ def sources_of(text: str, is_count: bool) -> str | None:
 
 def used_in(text: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
     """Return those parameters that a query's text refers to."""
-    return {name: value for name, value in parameters.items() if re.search(_use_of(name), text)}
+    return {name: value for name, value in parameters.items() if _is_used(name, text)}
 
 
 def request(
@@ -77,7 +82,7 @@ def request(
     Raises InvalidQuery for an unused parameter, and InvalidArgument for one that cannot be compared correctly.
     """
     for name, value in parameters.items():
-        if not re.search(_use_of(name), text):
+        if not _is_used(name, text):
             raise InvalidQuery(f"the query does not use the parameter '{name}'. Refer to it as ${name}.")
         if isinstance(value, timedelta):
             raise InvalidArgument(f"${name} is a timedelta, which queries cannot compare. Store seconds instead.")
@@ -132,6 +137,11 @@ def _has_long_decimal(value: Any) -> bool:
     if isinstance(value, list | tuple | set | frozenset):
         return Decimal in map(type, value) and any(map(_has_long_decimal, value))
     return isinstance(value, Decimal) and len(value.as_tuple().digits) > sys.float_info.dig
+
+
+@lru_cache(NAMES_CACHED)
+def _is_used(name: str, text: str) -> bool:
+    return re.search(_use_of(name), text) is not None
 
 
 def _use_of(name: str) -> str:

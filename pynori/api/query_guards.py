@@ -49,7 +49,7 @@ class QueryGuards(Locked):
         self.before_deletion = before_deletion  # is called before a query has its expired matches deleted
         self._backend = backend
         # A stale result is true of no moment, so the queries of a transaction always wait for their indexes.
-        self.options = msgspec.structs.replace(options, allow_stale=False)
+        self.options = msgspec.structs.replace(options, allow_stale=False) if options.allow_stale else options
         self._guards: dict[tuple[str, str, int | None], QueryGuard] = {}  # by query and result
         self._with_used_total: set[str] = set()
         self._is_relied_on = False  # Some read has left out the versions of its documents.

@@ -254,7 +254,8 @@ class Session:
         return key in self._tracked or key in self._known or key in self._deleted
 
     def _note_included(self, included: Mapping[str, msgspec.Raw]) -> None:
-        self._note({folded(id): received(text) for id, text in included.items()})
+        if included:
+            self._note({folded(id): received(text) for id, text in included.items()})
 
     def _note(self, read: Mapping[str, Stored | None]) -> None:
         """Remember the documents that were read, by lower-case id, and have a transaction check their versions."""
@@ -627,8 +628,9 @@ class Session:
                 commits.precedence.take()
             else:
                 sleep(pause_ms(attempt))
-        for tracked in changed:
-            _call(self.hooks.after_save, tracked.event())
+        if self.hooks.after_save:
+            for tracked in changed:
+                _call(self.hooks.after_save, tracked.event())
 
     def _write_changes(self, commits: SessionCommits, changed: list[Tracked]) -> None:
         """Try the write of a save once."""

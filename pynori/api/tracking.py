@@ -52,23 +52,35 @@ class Tracked:
             self.metadata = own_metadata(stored.json)
         self.is_generated = False
         self._saved: Members | None = None  # The `_state` when it was last read or saved. None if it never was.
-        self._baseline: Baseline | None = None  # the stored version, or what an update by fields has made of it
+        self._unparsed: bytes | None = None  # the stored version, until `_baseline` is needed
+        self._parsed: Baseline | None = None
         self._baseline_value = value
-        self._stored_metadata: Members = {}
+        self._stored_metadata: Members = {}  # It is set when the stored version is parsed.
         self._is_assigned = False  # an update by fields has changed the text, though perhaps not the object
         if stored is not None:
             self._note_version(stored.json)
 
     def _note_version(self, text: bytes) -> None:
         """Record that the object, as it is now, corresponds to this stored JSON."""
-        members, self._stored_metadata = stored_members(text)
         self._saved = self._state()
         self._is_assigned = False
-        before = {name: member for name, member in self._saved.items() if name != METADATA}
-        self._note_baseline(members, before)
+        self._unparsed = text
+        self._baseline_value = self.value
+
+    @property
+    def _baseline(self) -> Baseline | None:
+        """The stored version, or what an update by fields has made of it. Only a changed object needs it."""
+        if self._unparsed is not None and self._saved is not None:
+            members, self._stored_metadata = stored_members(self._unparsed)
+            before = self._saved.copy()
+            del before[METADATA]
+            self._parsed = Baseline(members, before)
+            self._unparsed = None
+        return self._parsed
 
     def _note_baseline(self, stored: Members, before: Members) -> None:
-        self._baseline = Baseline(stored, before)
+        """Replace the baseline, which must have been read."""
+        self._parsed = Baseline(stored, before)
         self._baseline_value = self.value
 
     def _state(self) -> Members:
@@ -97,17 +109,18 @@ class Tracked:
         if self._saved is None:
             body = self.collection.body_for(self.value, model.members(self.value) | {METADATA: self.metadata}, self.id)
             return Command(self.id, body, self.expected, is_generated=self.is_generated)
-        metadata_before = members_of(self._saved[METADATA])
-        metadata_now = members_of(to_json(self.metadata))
-        members = self._members() | {METADATA: merged_members(self._stored_metadata, metadata_before, metadata_now)}
-        return Command(self.id, body_of(members, self.collection.name), self.expected)
+        members = self._members()
+        metadata = self._stored_metadata
+        if (metadata_now := msgspec.Raw(to_json(self.metadata))) != self._saved[METADATA]:
+            metadata = merged_members(metadata, members_of(self._saved[METADATA]), members_of(metadata_now))
+        return Command(self.id, body_of(members | {METADATA: metadata}, self.collection.name), self.expected)
 
     def _members(self) -> Members:
         """Return the properties to store for the object as it is now."""
         model = self.collection.model
-        if self._baseline is None:
+        if (baseline := self._baseline) is None:
             return model.dump(self.value)
-        return model.with_changes(self._baseline, self.value, self.id, is_new=self.value is not self._baseline_value)
+        return model.with_changes(baseline, self.value, self.id, is_new=self.value is not self._baseline_value)
 
     def _unchecked_members(self) -> Members:
         """As `_members`, but also for an object that is not valid, since an update may be about to repair it."""

@@ -65,10 +65,12 @@ def _merged(stored: msgspec.Raw, before: msgspec.Raw, after: msgspec.Raw) -> msg
     """
     if before == after:
         return stored
+    if stored == before:
+        return after
     first_bytes = {memoryview(text)[0] for text in (stored, before, after)}
-    if stored != before and first_bytes == {ord("{")}:
+    if first_bytes == {ord("{")}:
         return msgspec.Raw(to_json(merged_members(*map(members_of, (stored, before, after)))))
-    if stored != before and first_bytes == {ord("[")}:
+    if first_bytes == {ord("[")}:
         return msgspec.Raw(to_json(_merged_items(*map(texts_of_items, (stored, before, after)))))
     return after
 

@@ -250,6 +250,8 @@ def options_of(kind: Any) -> list[Any]:
 
 def sole(kind: Any) -> Any:
     """Return `X` for both `X` and `X | None`, and Any for a union of several types."""
+    if kind is Any or (type(kind) is type and kind is not object):
+        return kind
     options = options_of(kind)
     return bare(options[0]) if len(options) == 1 else Any
 

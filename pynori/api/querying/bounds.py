@@ -56,6 +56,8 @@ from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escap
 
 EXACT_TEXT_LENGTH = 120  # characters that surely fit into the 512 bytes of a term
 EXACT_NUMBER_MAX = 2**53  # below it, doubles tell all integers apart
+_SAMPLE_TEXT = "an ordinary string"
+_SAMPLE_NUMBER = 7_654_321
 _DEPTH_MAX = 48  # RQL allows 64 levels, and a query adds some
 _TEXT_SIZE_MAX = 24_000  # a query of 64 KiB may have both bounds
 _ZONE_MARGIN = timedelta(days=2)  # more than the date of a timestamp differs from its date in UTC
@@ -151,7 +153,40 @@ def _is_short(value: object) -> bool:
 @lru_cache(NAMES_CACHED, typed=True)
 def _of_short_value(path: FieldPath, value: str | int) -> Bounds:
     """Return the bounds of an equality. Programs repeat those of states and flags all the time."""
-    return _of_test(Among(path, [value]))
+    sample = _SAMPLE_TEXT if type(value) is str else _SAMPLE_NUMBER
+    if not _is_ordinary(path, value) or (pattern := _of_sample(path, sample)) is None:
+        return _of_test(Among(path, [value]))
+    upper = _with_value(pattern.upper, value)
+    lower = upper if pattern.lower is pattern.upper else _with_value(pattern.lower, value)
+    return Bounds(upper, lower, pattern.is_reliable)
+
+
+def _is_ordinary(path: FieldPath, value: str | int) -> bool:
+    """Return whether no rule for equality tells a value from others of its type, so that it has the same clauses."""
+    if path.is_id or path.has_enum_values or path.is_address:
+        return False
+    for defaults in path.fallbacks:
+        if not isinstance(defaults, Unforeseen):
+            for default in defaults:
+                if default is not None and (type(default) not in (str, int, float, bool) or default == value):
+                    return False
+    if isinstance(value, str):
+        is_plain = value.isascii() and not _LOOKS_LIKE_OTHER(value) and not _LOOKS_LIKE_TIME(value)
+        return is_plain and path.form in (Form.TEXT, Form.MIXED)
+    return value not in (0, 1) and path.form in (Form.NUMBER, Form.MIXED) and _is_exact(path, value)
+
+
+@lru_cache(NAMES_CACHED)
+def _of_sample(path: FieldPath, sample: str | int) -> Bounds | None:
+    """Return the bounds for equality with an ordinary value, or None unless that value is their only parameter."""
+    if not _is_ordinary(path, sample):
+        return None
+    bounds = _of_test(Among(path, [sample]))
+    return bounds if all(value is sample for value in bounds.upper.values + bounds.lower.values) else None
+
+
+def _with_value(clause: Clause, value: str | int) -> Clause:
+    return Clause(clause.text, (value,) * len(clause.values), clause.depth) if clause.values else clause
 
 
 def _of_test(test: FieldTest) -> Bounds:

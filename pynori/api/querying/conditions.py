@@ -17,6 +17,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Container, Sequence
 from datetime import UTC, date, datetime
 from enum import Enum
+from itertools import repeat
 from typing import Any, NoReturn, Self
 
 from pynori.api.names import folded
@@ -229,7 +230,7 @@ class Among(FieldTest):
     def __init__(self, path: FieldPath, operands: Sequence[Any]) -> None:
         self.path = path
         self.operands = operands
-        self._has_times = path.is_untyped and any(isinstance(operand, date) for operand in operands)
+        self._has_times = path.is_untyped and any(map(isinstance, operands, repeat(date)))
         self._hashed = _hashed(operands) if len(operands) > 1 else None
 
     def _shown(self) -> str:

@@ -8,6 +8,7 @@ values are checked against the collection's class at once, when the expression i
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import lru_cache
 from types import MethodType
 from typing import Any, NoReturn, TypeVar, cast
 
@@ -15,6 +16,7 @@ from pynori.api.computed import Applied, Computed
 from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.origins import Origin, Source, item_sources
 from pynori.api.mapping.shapes import is_a, shape_of
+from pynori.api.names import NAMES_CACHED
 from pynori.api.querying.conditions import (
     Among,
     AnyItem,
@@ -37,6 +39,8 @@ from pynori.errors import InvalidArgument, UnknownField
 
 __all__ = ["Condition", "Field", "Fields"]
 Method = TypeVar("Method", bound=Callable[..., Any])
+# What has been worked out about a field is kept with its path object, so each use of a name has to get the same one.
+_child_of = lru_cache(4 * NAMES_CACHED, typed=True)(FieldPath.child)
 
 
 class Fields:
@@ -60,7 +64,7 @@ class Fields:
             name = str(name)
         if not isinstance(name, str):
             raise TypeError(f"a field name must be a string, got {name!r:.60}")
-        return Field(self._path.child(name))
+        return Field(_child_of(self._path, name))
 
     def __dir__(self) -> list[str]:
         shape = shape_of(shapes.sole(self._path.kind))
@@ -273,7 +277,9 @@ class Field(Fields, Computed):
         path = self._path
         if path.is_list:
             raise InvalidArgument(f"'{path.title}' is a list. Use {path.title}.contains(item).")
-        return value if type(value) in OWN_TYPES and type(value) in path.types else self._operand(value)
+        if type(value) in OWN_TYPES and type(value) in path.types:
+            return value
+        return value if path.kind is Any and type(value) in (str, int, bool) else self._operand(value)
 
     def _operand(self, value: object, kind: Any = None) -> Any:
         if isinstance(value, Fields):

@@ -295,20 +295,30 @@ class Matching(Generic[T]):
         `unconfirmed` are the RQL parts for which the index has to be asked. By default, those are all except the ones
         that the whole condition requires, which every candidate already fulfils.
         """
-        if self._rql_parts or (isinstance(self.condition, AllOf) and not self.condition.operands):
+        if self._rql_parts:
             matches = self._confirmed_among(rows, unconfirmed)
+        elif type(self.condition) is AllOf and not self.condition.operands:
+            matches = list(rows)
         else:
             holds = self.condition._holds
             matches = [row for row in rows if holds(row.record, ())]
-        matches = list(filter(self._is_member, matches))
-        versions = (row.stored for row in matches)
-        before_deletion = None if self.guards is None else self.guards.before_deletion
-        if expired_ids := self.documents.settle_expiry(versions, self._is_for_write, before_deletion):
-            matches = [row for row in matches if row.stored.id not in expired_ids]
+        name = self.documents.name
+        for row in matches:
+            if not row.fits or row.stored.collection != name or row.stored.json.find(b'"@expires"') >= 0:
+                matches = self._present_among(matches)
+                break
         if self.skips_invalid:
             matches = list(filter(_is_valid_or_reported, matches))
         self.has_rejected |= len(matches) < len(rows)
         return matches
+
+    def _present_among(self, rows: list[Row[T]]) -> list[Row[T]]:
+        """Leave out the documents of other collections and classes, and those that have expired."""
+        members = list(filter(self._is_member, rows))
+        versions = (row.stored for row in members)
+        before_deletion = None if self.guards is None else self.guards.before_deletion
+        expired_ids = self.documents.settle_expiry(versions, self._is_for_write, before_deletion)
+        return [row for row in members if row.stored.id not in expired_ids]
 
     def _is_member(self, row: Row[T]) -> bool:
         """Return whether a document is in the collection, and is not of another class.
@@ -351,6 +361,14 @@ class Matching(Generic[T]):
         only the ids do, and the documents are loaded in chunks, so that few are in memory at a time.
         """
         return self.stream_from(self.first_page(within, order, wanted), is_short=bool(wanted))
+
+    @property
+    def needs_one_query(self) -> bool:
+        """Whether `all_matches` applies. One query sees one moment, so it can do without `at_one_moment`."""
+        return not (self._rql_parts or self._includes or self.guards is not None or self.upper is ALWAYS)
+
+    def all_matches(self) -> list[Row[T]]:
+        return self.matches_among(self._rows_of(Lookup(self.upper, filter=self.useful_filter())))
 
     def first_page(self, within: Clause = ALWAYS, order: str = "", wanted: int | None = None) -> Lookup:
         """Return the query with which `stream` begins."""

@@ -16,7 +16,7 @@ from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache, partial
-from itertools import islice
+from itertools import islice, repeat
 from typing import Any, NamedTuple, TypeVar
 
 from pynori import limits
@@ -46,7 +46,10 @@ class SortKey(NamedTuple):
 
     def of(self, row: Row[Any]) -> tuple[Any, ...]:
         """Return the value by which a row is sorted. If it has several values, the one that sorts first counts."""
-        ranks = [rank_of(value, self.ignores_case) for value in self.path.values_of(row.record)]
+        values = self.path.values_of(row.record)
+        if len(values) == 1:
+            return rank_of(values[0], self.ignores_case)
+        ranks = map(rank_of, values, repeat(self.ignores_case))
         return (max if self.is_descending else min)(ranks, default=(0,))
 
 
@@ -78,6 +81,8 @@ def rank_of(value: Any, ignores_case: bool = False) -> tuple[Any, ...]:
     """Return a key for `sorted` that works across types: None first, then numbers, strings, times, lists and
     the rest.
     """
+    if type(value) is int or type(value) is float:  # This spares the usual keys the slow tests below.
+        return 1, value
     if isinstance(value, Enum) and not has_own_order(type(value)):
         value = value.value
     if value is None:

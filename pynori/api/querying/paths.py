@@ -232,6 +232,8 @@ class FieldPath:
         if self._attribute is not None and type(record) is self.root:
             value = getattr(record, self._attribute, None)
             return [None if value is msgspec.UNSET else value]
+        if type(record) is Document and self._attribute is not None and self._attribute in record:
+            return [record[self._attribute]]
         values = [record]
         for step in self.steps[self.start :]:
             values = _members(values, step)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from itertools import chain
 from typing import Any, NamedTuple
 
 from pynori.api.names import quoted
@@ -54,9 +55,8 @@ def _joined(operator: str, clauses: Iterable[Clause], neutral: Clause, decisive:
             operands.append(clause)
     if len(operands) < 2:
         return operands[0] if operands else neutral
-    text = operator.join([operand.text for operand in operands])
-    values = tuple([value for operand in operands for value in operand.values])
-    return Clause(f"({text})", values, max([operand.depth for operand in operands]) + 1)
+    texts, values, depths = zip(*operands, strict=True)
+    return Clause(f"({operator.join(texts)})", tuple(chain.from_iterable(values)), max(depths) + 1)
 
 
 def escaped(text: str) -> str:

@@ -19,12 +19,14 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from functools import partial
+from operator import attrgetter
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
 from pynori import limits
 from pynori.api import queries
+from pynori.api.connected import running_transactions
 from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.edit_types import type_of
@@ -54,6 +56,7 @@ from pynori.errors import ConcurrencyError, InvalidArgument, InvalidQuery, Pynor
 
 T = TypeVar("T")
 Result = TypeVar("Result")
+_fits = attrgetter("fits")
 
 
 class Match(NamedTuple, Generic[T]):
@@ -118,7 +121,7 @@ class _Query(NamedTuple):
         return 0 if self.limit == 0 else 1
 
 
-class _Total(NamedTuple):
+class _Total(msgspec.Struct, frozen=True):
     """The number of all matches of a page's query, or that of its candidates if they are too many to read now."""
 
     number: int
@@ -240,7 +243,7 @@ class Selection(Generic[T]):
 
         rows, included = matching.at_one_moment(read)
         self._note_included(included)
-        return list(map(self._object, rows))
+        return self._objects_of(rows)
 
     def _page(self, matching: Matching[T]) -> list[Row[T]]:
         return ordering.page(matching, self._query.order, self._query.offset, self._query.limit)
@@ -280,6 +283,11 @@ class Selection(Generic[T]):
                 for id, change_vector in versions.items():
                     self._scope.guard(id, change_vector)
 
+    def _objects_of(self, rows: list[Row[T]]) -> list[T]:
+        if self._scope is None and not running_transactions.get() and builtins.all(map(_fits, rows)):
+            return [row.record for row in rows]
+        return list(map(self._object, rows))
+
     def _object(self, row: Row[T]) -> T:
         """Return the object of a match: the session's, if there is one. Raises DocumentDoesNotFit."""
         if self._scope is not None:
@@ -300,15 +308,23 @@ class Selection(Generic[T]):
             rows = self._page(matching)
             return rows, matching.answer, self._included(matching, rows), self._total(matching, len(rows))
 
-        rows, last_response, included, total = matching.at_one_moment(read)
-        self._note_included(included)
-        included = without_expired(self._documents, included)
+        query = self._query
+        if query.order or query.is_paged or not matching.needs_one_query:
+            rows, last_response, included, total = matching.at_one_moment(read)
+        else:
+            rows = matching.all_matches()
+            last_response = matching.answer
+            included = {}
+            total = _Total(len(rows))
+        if included:
+            self._note_included(included)
+            included = without_expired(self._documents, included)
         answer = Answer(
             [row.text for row in rows], included, len(rows), last_response.index_name, last_response.is_stale
         )
         results = Results(answer, model.read, model.kind)
-        if self._scope is not None or builtins.all(row.fits for row in rows):
-            results.know(list(map(self._object, rows)))
+        if self._scope is not None or builtins.all(map(_fits, rows)):
+            results.know(self._objects_of(rows))
         else:
             self._documents.database.note_read(*(row.stored for row in rows))
         if self._scope is not None:
