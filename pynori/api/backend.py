@@ -16,6 +16,7 @@ import threading
 import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 import msgspec
@@ -51,6 +52,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 HANDED_OVER = "the batch is already committed. Start a new batch."
 Amounts = Sequence[tuple[str, float, float]]  # a property, what is added to it, and its value while it has none
+# Work that the caller can do while a server handles its request. The backend may call it any number of times, in the
+# caller's thread. It must not raise an Exception.
+idle_work: ContextVar[Callable[[], None] | None] = ContextVar("idle_work", default=None)
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -105,7 +109,7 @@ class Transaction:
             self.size_bytes += len(command.body or b"") + len(command.id)
 
     def extend(self, puts: list[Command]) -> None:
-        """Add puts under generated ids to a new transaction. They are checked when it is written."""
+        """Add puts to a new transaction. They are checked when it is written."""
         assert self._native is None and not self._is_closed
         self.commands += puts
         self.size_bytes += sum([len(put.body or b"") for put in puts])

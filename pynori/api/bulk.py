@@ -1,7 +1,10 @@
 """Implements `Collection.put_many`, which stores many objects or the rows of a table.
 
-The rows are taken in chunks, and each chunk is written in one or more transactions. A chunk of simple new objects takes
-a fast path, `_write_new`. All others go through `_store_each`, which finds the id of each row.
+The rows are taken in chunks, and each chunk is written in one or more transactions. A chunk of simple objects takes a
+fast path, `_write_encoded`, each of whose steps handles the whole chunk. All others go through `_store_each`.
+
+Only one transaction is under way at a time, so the stored rows are always the first ones. While a server writes it, the
+next chunk of a list is encoded. An iterator is not read ahead, since it may block or depend on the earlier writes.
 
 A *short key*, such as `7`, may name either of two ids, `products/7` or `7` (`documents.py`). One is the id that a new
 document gets. The second is its *other id*, which is nearly always free. Each transaction checks that it still is.
@@ -9,24 +12,27 @@ document gets. The second is its *other id*, which is nearly always free. Each t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import islice, repeat
-from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import lru_cache
+from itertools import accumulate, islice, repeat
+from operator import add, attrgetter, contains, is_
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Command, Load, Transaction
-from pynori.api.document import Members
+from pynori.api.backend import Command, Load, Transaction, idle_work
+from pynori.api.document import Members, bodies_of
 from pynori.api.documents import Documents
 from pynori.api.models import Key
-from pynori.api.names import folded
-from pynori.api.records import Written
+from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.results import read_answer, received
 from pynori.errors import (
     ConcurrencyError,
     InvalidArgument,
+    InvalidJson,
     LimitExceeded,
     OutcomeNotKnown,
     TimeoutExpired,
@@ -35,6 +41,21 @@ from pynori.errors import (
 
 if TYPE_CHECKING:
     from pynori.api.round_trip import RoundTrip
+
+_ID_COLUMNS = ("id", "@id")  # The table of a query has its ids in one of them.
+
+
+class _Encoded(NamedTuple):
+    """A chunk for the fast path. `keys` is None if the documents get new ids."""
+
+    bodies: list[bytes]
+    keys: list[Any] | None
+
+
+@lru_cache(NAMES_CACHED)
+def _key_decoder(column: str) -> Callable[[bytes], Any]:
+    """Return a function that parses a document into an object whose attribute `key` has this column."""
+    return msgspec.json.Decoder(msgspec.defstruct("Keyed", [("key", str | int)], rename={"key": column})).decode
 
 
 class BulkPut:
@@ -52,10 +73,16 @@ class BulkPut:
         self._spellings: dict[str, str] = {}  # The string keys so far, by their lower case.
         self._row = 0  # The number of the row that an error would be about, counted from 1.
         self._sent_count = 0  # The rows of the write that has raised an error, if they are or may be stored.
+        self._upcoming: Sequence[Any] = ()  # The next chunk, if it is known and nothing has tried to encode it.
+        self._ahead: tuple[Sequence[Any], _Encoded | None] = (), None  # a chunk, and what `_encode` has returned
 
-    def run(self, rows: Iterator[Any]) -> list[str]:
+    def run(self, values: Iterable[Any]) -> list[str]:
+        rows = iter(values)
         try:
             while part := self._next_part(rows):
+                if type(values) is list or type(values) is tuple:
+                    end = len(self.ids) + len(part)
+                    self._upcoming = values[end : end + limits.PUT_MANY_DOCUMENTS]
                 self._store(part)
         except Exception as error:
             error.add_note(f"This is row {self._row:,}, counted from 1. {self._describe_stored(error)}")
@@ -72,11 +99,11 @@ class BulkPut:
             text += f" The next {self._sent_count:,} may be stored too."
         return text
 
-    def _send(self, write: Callable[[Transaction], Sequence[Written]], transaction: Transaction) -> None:
+    def _commit(self, transaction: Transaction) -> None:
         """Write a transaction and note the ids of its rows. If an error leaves them stored, note their number."""
         self._row = len(self.ids) + len(transaction.commands)
         try:
-            self.ids += map(attrgetter("id"), write(transaction))
+            self.ids += map(attrgetter("id"), self._documents.database.write_short_keys(transaction))
         except (TimeoutExpired, OutcomeNotKnown, UnknownOutcome):
             self._sent_count = len(transaction.commands)
             raise
@@ -91,26 +118,98 @@ class BulkPut:
 
     def _store(self, values: list[Any]) -> None:
         """Write one chunk by the fast path if it applies, and whatever that leaves by the general path."""
-        documents = self._documents
         stored_before = len(self.ids)
-        if self._column is None and (bodies := documents.model.usual_bodies(values, documents.name)):
-            try:
-                self._write_new(bodies)
-                return
-            except (ConcurrencyError, InvalidArgument, LimitExceeded):  # the general path retries, or finds the row
-                pass
-        self._store_each(values[len(self.ids) - stored_before :])
+        expected, encoded = self._ahead
+        self._ahead = (), None
+        if len(expected) != len(values) or not all(map(is_, expected, values)):
+            encoded = self._encode(values)
+        if encoded is not None:
+            # After these errors, the general path retries, or finds the row.
+            with suppress(ConcurrencyError, InvalidArgument, InvalidJson, LimitExceeded):
+                self._write_encoded(encoded)
+        if rest := values[len(self.ids) - stored_before :]:
+            self._store_each(rest)
 
-    def _write_new(self, bodies: list[bytes]) -> None:
-        """Write documents under new ids, with no work in Python for each."""
-        database = self._documents.database
-        ids = database.backend.new_ids(self._documents.prefix, len(bodies))
-        commands = list(map(Command, ids, bodies, repeat(""), repeat(False), repeat(True)))
-        count = max(1, database.backend.batch_size_bytes // (max(map(len, bodies)) + len(ids[-1])))
-        for start in range(0, len(commands), count):
-            transaction = Transaction()
-            transaction.extend(commands[start : start + count])
-            self._send(database.write, transaction)
+    def _encode(self, values: Sequence[Any]) -> _Encoded | None:
+        """Return a chunk in the form for the fast path, or None. This has no effects."""
+        documents = self._documents
+        if self._column is None and documents.model.shapes and documents.model.has_id:
+            return self._encode_with_own_keys(values)
+        if self._table is not None or not (bodies := documents.model.usual_bodies(values, documents.name)):
+            return None
+        if self._column is None:
+            return _Encoded(bodies, None)
+        try:
+            return _Encoded(bodies, list(map(attrgetter("key"), map(_key_decoder(self._column), bodies))))
+        except (msgspec.DecodeError, TypeError, ValueError):
+            return None
+
+    def _encode_with_own_keys(self, values: Sequence[Any]) -> _Encoded | None:
+        """As `_encode`, for objects whose field `id` stays as it is, because it has a number or a whole id."""
+        documents = self._documents
+        model = documents.model
+        try:
+            keys: list[Any] = list(map(model.key_of, values, repeat(documents.name)))
+        except InvalidArgument:
+            return None
+        if model.id_attribute is None:
+            are_final = set(map(type, keys)) == {int}
+        else:
+            are_final = set(map(type, keys)) == {str} and all(map(contains, keys, repeat("/")))
+        texts = model.usual_texts(values) if are_final else None
+        return None if texts is None else _Encoded(bodies_of(texts, documents.name), keys)
+
+    def _encode_ahead(self) -> None:
+        values = self._upcoming
+        self._upcoming = ()
+        if values:
+            with suppress(Exception):  # It occurs again when that chunk has its turn.
+                self._ahead = values, self._encode(values)
+
+    def _write_encoded(self, encoded: _Encoded) -> None:
+        """Write a chunk, or nothing if one of its keys needs the general path."""
+        bodies, keys = encoded
+        backend = self._documents.database.backend
+        checks: dict[str, str] = {}
+        if keys is None:
+            ids = backend.new_ids(self._documents.prefix, len(bodies))
+            commands = list(map(Command, ids, bodies, repeat(""), repeat(False), repeat(True)))
+        else:
+            ids, checks = self._usual_places(keys)
+            commands = list(map(Command, ids, bodies))
+        offsets = list(accumulate(map(add, map(len, ids), map(len, bodies)), initial=0))
+        start = 0
+        while start < len(commands):
+            end = max(start + 1, bisect_right(offsets, offsets[start] + backend.batch_size_bytes) - 1)
+            transaction = Transaction(checks=checks)
+            transaction.extend(commands[start:end])
+            token = idle_work.set(self._encode_ahead)
+            try:
+                self._commit(transaction)
+            finally:
+                idle_work.reset(token)
+            start = end
+
+    def _usual_places(self, keys: list[Any]) -> tuple[list[str], dict[str, str]]:
+        """Return the ids for some keys, and the checks that their other ids are free.
+
+        There are no ids unless the keys are valid, in ASCII, and either all short or all whole ids.
+        """
+        prefix = self._documents.prefix
+        names = list(map(str, keys))
+        joined = "\n".join(names) + "\n"
+        fits = len(prefix.encode(errors="replace")) + max(map(len, names)) <= limits.ID_SIZE_BYTES_MAX
+        if not (fits and joined.isascii() and all(names)) or "/\n" in joined or "|\n" in joined:
+            return [], {}
+        strings = [key for key in keys if type(key) is str]
+        if list(map(self._spellings.setdefault, map(str.lower, strings), strings)) != strings:
+            return [], {}
+        if "/" in joined:
+            are_whole = self._column not in _ID_COLUMNS and all(map(contains, names, repeat("/")))
+            return names if are_whole else [], {}
+        if self._with_other_ids(keys):
+            return [], {}
+        return [prefix + name for name in names], dict.fromkeys(names, "")
 
     def _store_each(self, values: list[Any]) -> None:
         """Write a chunk by the general path: encode each value, find its key, and retry after conflicts."""
@@ -214,8 +313,8 @@ class BulkPut:
             else:
                 if not isinstance(members, bytes):
                     members = dict(documents.model.members(value) if members is None else members)
-                    if self._column in ("id", "@id") and isinstance(key, str) and "/" in key:
-                        members.pop(self._column, None)  # the column that the table of a query has for ids
+                    if self._column in _ID_COLUMNS and isinstance(key, str) and "/" in key:
+                        members.pop(self._column, None)
                 is_new = key is None
                 command = Command(
                     id, documents.body_for(value, members, id), "" if is_new else None, is_generated=is_new
@@ -226,6 +325,3 @@ class BulkPut:
                 transaction = backend.transaction(checks)
             transaction.add(command)
         self._commit(transaction)
-
-    def _commit(self, transaction: Transaction) -> None:
-        self._send(self._documents.database.write_short_keys, transaction)

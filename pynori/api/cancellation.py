@@ -19,6 +19,7 @@ T = TypeVar("T")
 CANCELLED = "the query was cancelled"
 _current: ContextVar[Cancellation | None] = ContextVar("cancellation", default=None)
 _NOTHING = nullcontext()
+current_cancellation = _current.get  # for a path that is too frequent for `on_cancel`
 
 
 class Cancellation:

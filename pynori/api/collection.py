@@ -320,7 +320,7 @@ class Collection(Generic[T]):
         Raises:
             AlreadyExists: A document with this id exists, or one with the value of a unique field.
         """
-        members = self._members(value, ttl)
+        members = (ttl is None and self.model.usual_text(value)) or self._members(value, ttl)
         key = self.documents.given_key(value, id)
         try:
             return self._put_by_key(value, members, key, "")
@@ -386,7 +386,7 @@ class Collection(Generic[T]):
             raise InvalidArgument(f"put_many() expects objects or a table, got a {type(values).__name__}")
         is_own = type(values).__module__.startswith("pynori.")
         if is_own or not (hasattr(values, "__arrow_c_stream__") or type(values).__name__ == "LazyFrame"):
-            return BulkPut(self.documents, id, None).run(iter(values))  # type: ignore[arg-type]
+            return BulkPut(self.documents, id, None).run(values)  # type: ignore[arg-type]
         from pynori.api.arrow import rows_of
         from pynori.api.round_trip import RoundTrip
 

@@ -61,8 +61,12 @@ class Document(dict[str, Any]):
     @classmethod
     def of(cls, stored: Stored) -> Document:
         """Decode a stored document."""
-        made = cls.__new__(cls)
-        made.update(decode(stored.json))
+        made = _new_dict(cls)
+        try:
+            fields = _decode(stored.json)
+        except msgspec.ValidationError:
+            fields = _decode_great(stored.json)
+        made.update(fields)
         made.metadata = metadata = made.pop(METADATA, None) or {}
         for name in _NOT_IN_METADATA:
             metadata.pop(name, None)
@@ -72,6 +76,20 @@ class Document(dict[str, Any]):
         made.etag = stored.etag
         made.last_modified = stored.last_modified
         return made
+
+    @classmethod
+    def from_json(cls, text: bytes | msgspec.Raw) -> Document:
+        """Decode a document of a response, whose metadata has its id and version."""
+        document = _new_dict(cls)
+        document.update(decode(text))
+        document.metadata = metadata = document.pop(METADATA, None) or {}
+        metadata.pop(WRITE_ID, None)
+        document.id = metadata.pop("@id", None) or ""
+        document.change_vector = metadata.pop("@change-vector", None) or ""
+        document.collection = metadata.get("@collection") or "@empty"
+        document.etag = 0
+        document.last_modified = metadata.pop("@last-modified", None) or ""
+        return document
 
     def note(self, written: Written) -> None:
         """Adopt the change vector, etag and time of the version that was just written."""
@@ -88,7 +106,7 @@ class GreatNumber(float):
     """
 
 
-def decode(text: bytes) -> dict[str, Any]:
+def decode(text: bytes | msgspec.Raw) -> dict[str, Any]:
     """Decode the JSON of a document. A number that is too large for a float becomes a GreatNumber."""
     try:
         found: dict[str, Any] = _decode(text)
@@ -102,6 +120,7 @@ def number(text: str) -> float:
     return GreatNumber(value) if math.isinf(value) else value
 
 
+_new_dict = dict.__new__
 _decode = msgspec.json.Decoder().decode
 _decode_great = msgspec.json.Decoder(float_hook=number).decode
 _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
@@ -133,7 +152,10 @@ def is_due(text: bytes, now: datetime | None = None) -> bool:
 
 
 def _without(metadata: Mapping[str, Any], names: tuple[str, ...]) -> dict[str, Any]:
-    return {name: each for name, each in metadata.items() if name not in names}
+    remaining = dict(metadata.items())
+    for name in names:
+        remaining.pop(name, None)
+    return remaining
 
 
 def body_of(members: Members, collection: str) -> bytes:
@@ -147,6 +169,12 @@ def body_of(members: Members, collection: str) -> bytes:
         return to_json(members | {METADATA: metadata})
     except (TypeError, ValueError, RecursionError) as error:
         raise unwritable(error) from error
+
+
+def bodies_of(texts: list[bytes], collection: str) -> list[bytes]:
+    """As `body_of`, for the JSON of many objects, each of which has properties and no metadata."""
+    ending = b"," + body_of({}, collection)[1:]
+    return [text[:-1] + ending for text in texts]
 
 
 def with_metadata(body: bytes, name: str, value: str | None) -> bytes:

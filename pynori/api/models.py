@@ -21,12 +21,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import date, datetime
 from decimal import Decimal
 from functools import cached_property, lru_cache, partial
+from itertools import repeat
+from operator import contains, eq
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, get_args
 from uuid import UUID
 
 import msgspec
 
-from pynori.api.document import METADATA, Document, Members, body_of, decode, members_of, unwritable
+from pynori.api.document import METADATA, Document, Members, bodies_of, body_of, decode, members_of, unwritable
 from pynori.api.mapping import codec, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.merging import Baseline, with_renewed
@@ -124,13 +126,19 @@ class Model(Generic[T]):
 
     def usual_texts(self, values: Sequence[Any]) -> list[bytes] | None:
         """Return the `usual_text` of each value, or None if there is no faster way than one by one."""
-        return None
+        if set(map(type, values)) != {dict} or not all(values) or any(map(contains, values, repeat(METADATA))):
+            return None
+        try:
+            return list(map(to_json, values))
+        except Exception:  # Storing them one by one raises it again, for the right value.
+            return None
 
     def usual_bodies(self, values: Sequence[Any], collection: str) -> list[bytes] | None:
         """As `usual_texts`, but return complete documents with their metadata. It works only for values without
         an id.
         """
-        return None
+        texts = self.usual_texts(values)
+        return None if texts is None else bodies_of(texts, collection)
 
     def members(self, value: Any) -> Members:
         """Return the properties to store for a value, with its metadata as a dict. Raises InvalidArgument."""
@@ -359,10 +367,13 @@ class ClassModel(Model[T]):
     def _loss_error(self, loss: object) -> DocumentDoesNotFit:
         return DocumentDoesNotFit(f"the {self._title} cannot be stored exactly: {loss}")
 
-    def dump(self, value: Any) -> Members:
+    def _require_good_aliases(self) -> None:
         if not self._has_good_aliases:
             _check_aliases(self.kind)
             self._has_good_aliases = True
+
+    def dump(self, value: Any) -> Members:
+        self._require_good_aliases()
         return members_of(_object_text(value, self._dump, type(value) is self._self_serializing_class))
 
     def members(self, value: Any) -> Members:
@@ -412,11 +423,27 @@ class ClassModel(Model[T]):
         return text if is_usual and loss_of(value, read_value, self.kind) is None else None
 
     def usual_texts(self, values: Sequence[Any]) -> list[bytes] | None:
-        return None if self._vector_batch is None else self._vector_batch.texts(values)
+        if self._vector_batch is not None:
+            return self._vector_batch.texts(values)
+        if set(map(type, values)) != {self._reads_whole}:
+            return None
+        try:
+            self._require_good_aliases()
+            if self._self_serializing_class is None:
+                texts = list(map(to_json, values if self._dump is None else map(self._dump, values)))
+            else:
+                texts = [_object_text(value, self._dump, writes_itself=True) for value in values]
+            have_survived = all(map(eq, values, map(self._load, texts)))
+        except Exception:  # Storing them one by one raises it again, for the right value.
+            return None
+        are_usual = all(text.startswith(b'{"') and text.find(b'"@metadata"') < 0 for text in texts)
+        return texts if have_survived and are_usual else None
 
     def usual_bodies(self, values: Sequence[Any], collection: str) -> list[bytes] | None:
-        if self._vector_batch is None or self.has_id:
+        if self.has_id:
             return None
+        if self._vector_batch is None:
+            return super().usual_bodies(values, collection)
         return self._vector_batch.texts(values, members_of(body_of({}, collection))[METADATA])
 
     @cached_property

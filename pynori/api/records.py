@@ -55,7 +55,7 @@ class ReceivedDocument(msgspec.Struct, frozen=True, array_like=True):
         """Wrap a document's JSON, including its metadata. `known` is that metadata, if the caller has already parsed
         it.
         """
-        known = known or metadata_of(text)
+        known = known or _decode(text).metadata
         return cls(
             known.id or "", known.change_vector or "", known.collection or "@empty", known.last_modified or "",
             known.flags or "", bytes(text),

@@ -10,13 +10,10 @@ database has no such documents.
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Generator, Sequence
-from contextlib import closing, suppress
-from dataclasses import replace
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
-from itertools import islice
 from typing import Any, NoReturn, Unpack
-from urllib.parse import urlencode
 
 import msgspec
 
@@ -25,7 +22,7 @@ from pynori.api.backend import Amounts, Backend, Command, Edited, Load, Query, Q
 from pynori.api.connected import running_transactions
 from pynori.api.database import Database
 from pynori.api.document import WRITE_ID, Document
-from pynori.api.names import folded, quoted
+from pynori.api.names import folded
 from pynori.api.options import Keywords, Options
 from pynori.api.records import ReceivedDocument, ReceivedResult, Stored, Written
 from pynori.api.results import read_answer, received
@@ -34,8 +31,8 @@ from pynori.client import writes
 from pynori.client.cache import Cache
 from pynori.client.discovery import read_addresses
 from pynori.client.edits import ServerEdits
-from pynori.client.http import database_path, with_query
-from pynori.client.ids import ServerIds
+from pynori.client.http import database_path, escape, with_query
+from pynori.client.ids import HILO, ServerIds
 from pynori.client.node import Call, NoAnswer, Reply
 from pynori.client.operations import ServerOperations
 from pynori.client.router import Router
@@ -58,7 +55,6 @@ from pynori.errors import (
 )
 from pynori.runtime.net.address import UPGRADE, Address, is_secure
 
-HILO = "@hilo"
 NOT_OWN_EMBED = "a server embeds strings itself and does not use embed=. Start it with --embedding-url."
 MISSING = b'{"Results":[null]}'
 CLUSTER_WIDE_BATCH_SIZE_BYTES = limits.STATE_COMMAND_SIZE_BYTES_MAX // 4  # the rest is for ids and checks
@@ -89,6 +85,7 @@ class ServerBackend(Backend):
         self.location = f"{','.join(map(str, given))}/{self.name}"
         self.router = Router(given, self.name, options)
         self._options = options
+        self._root = database_path(self.name, "")
         # With cluster-wide writes, a read on which a write depends sends these header fields. They make the node apply
         # the latest cluster-wide transactions before it reads.
         self._confirming = {KNOWN_INDEX_FIELD: LATEST_INDEX} if options.cluster_wide else None
@@ -159,16 +156,19 @@ class ServerBackend(Backend):
 
     def _call_for(self, question: Question) -> Call:
         if not isinstance(question, Load):
-            return Call("POST", database_path(self.name, "/queries"), question.body, self._options.timeout_ms)
-        ids, query = question.ids, [("include", include) for include in question.includes]
+            return Call("POST", f"{self._root}/queries", question.body, self.timeout_ms)
+        ids = question.ids
         try:
+            includes = ""
+            for path in question.includes:
+                includes += f"&include={escape(path)}"
             if len(ids) == 1 and 0 < len(ids[0]) <= URL_ID_LENGTH_MAX:
-                path = database_path(self.name, f"/docs?{urlencode([('id', ids[0]), *query])}")
-                return Call("GET", path, document_id="" if query else ids[0])
+                target = f"{self._root}/docs?id={escape(ids[0])}{includes}"
+                return Call("GET", target, document_id="" if includes else ids[0])
             body = msgspec.json.encode({"Ids": ids})
         except (TypeError, UnicodeEncodeError) as error:
             raise InvalidArgument(f"an id must be a valid string: {error}") from error
-        return Call("POST", database_path(self.name, f"/docs?{urlencode(query)}"), body)
+        return Call("POST", f"{self._root}/docs?{includes[1:]}", body)
 
     def read(self, id: str) -> ReceivedDocument | None:
         return _document_in(self._cache.read(self._call_for(Load((id,)))))
@@ -206,9 +206,7 @@ class ServerBackend(Backend):
         return self._confirming if is_latest or running_transactions.get() else None
 
     def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[bytes, str]:
-        call = Call(
-            "POST", database_path(self.name, "/queries"), query.body, self._options.timeout_ms, tells_stamp=True
-        )
+        call = Call("POST", f"{self._root}/queries", query.body, self.timeout_ms, tells_stamp=True)
         confirming = self._confirming_for(is_latest)
         try:
             reply = self.router.send(call, fields=confirming)[0] if is_latest or confirming else self._cache.read(call)
@@ -221,7 +219,7 @@ class ServerBackend(Backend):
         if len(questions) == 1:
             return super().ask_all_stamped(questions, is_latest)
         multi_get = self._multi_get(list(map(self._call_for, questions)), {"Headers": {STAMP_FIELD: "true"}})
-        multi_get = replace(multi_get, is_optional=True)
+        multi_get = msgspec.structs.replace(multi_get, is_optional=True)
         confirming = self._confirming_for(is_latest)
         response, _ = self.router.send(multi_get, is_balanced=not (is_latest or confirming), fields=confirming)
         if response.status != 200:
@@ -288,33 +286,10 @@ class ServerBackend(Backend):
         self, prefix: str | None, collection: str | None, start_after: str, skip: int, limit: int | None,
         newest_first: bool,
     ) -> Scan[Document]:  # fmt: skip
-        from pynori.client.streams import streamed_results  # it loads the engine, which most clients never need
+        from pynori.client.scans import begin_scan  # it loads the engine, which most clients never need
 
         check_scan(prefix, collection, start_after, skip, limit, newest_first)
-        is_query = collection is not None and not newest_first
-        query: dict[str, object] = {}
-        if is_query:
-            query["query"] = f"from {quoted(collection or '')}"
-        elif not newest_first:
-            query |= {"startsWith": prefix or "", "startAfter": start_after or None}
-        path = database_path(self.name, "/streams/queries" if is_query else "/streams/docs", query)
-        reply, _ = self.router.send(Call("GET", path, streams=True), is_balanced=not running_transactions.get())
-        pieces = reply.pieces
-        if pieces is None:
-            raise reply.error()
-
-        def is_wanted(document: ReceivedDocument) -> bool:
-            self.router.check_open()
-            if collection is None:
-                return document.collection != HILO
-            return folded(document.collection) == folded(collection)
-
-        def documents() -> Generator[ReceivedDocument, None, None]:
-            with closing(pieces):
-                wanted = filter(is_wanted, map(ReceivedDocument.of, streamed_results(pieces)))
-                yield from islice(wanted, skip, None if limit is None else skip + limit)
-
-        return Scan(documents(), Document.of)
+        return begin_scan(self.router, self.name, prefix or "", collection, start_after, skip, limit, newest_first)
 
     def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> ChangePage:
         start = {"now": "true"} if position is None else {"position": position}

@@ -16,7 +16,8 @@ import math
 import re
 import threading
 from collections.abc import Callable
-from typing import NamedTuple
+
+import msgspec
 
 from pynori import limits
 from pynori.api.options import CacheMode
@@ -35,7 +36,7 @@ _STATIC_INDEX = re.compile(rb'"IndexName":"(?!Auto/|collection/|AllDocs")')
 _CUSTOM_SORTER = re.compile(rb"custom\s*\(", re.IGNORECASE)
 
 
-class Entry(NamedTuple):
+class Entry(msgspec.Struct, frozen=True):
     reply: Reply
     era: object  # The era in which the request was sent.
     trusted_until_ms: float  # After this time, the entry is revalidated even if no change was seen.
@@ -81,6 +82,8 @@ class Cache:
         reply, _ = self._router.send(call, is_balanced=not is_watched, fields=fields)
         if reply.status == 304 and entry is not None:
             reply = _with_stamp_of(reply, entry.reply)
+            if self._mode != "aggressive":  # The entry needs no new era, and each use replaces its stamp.
+                return reply
         if self._mode != "none" and b'"IsStale":true' not in reply.body:
             self._keep(call, reply, era)
         return reply

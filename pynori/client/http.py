@@ -6,11 +6,13 @@ server's message.
 
 from __future__ import annotations
 
+import re
 import socket
 import ssl
 from collections.abc import Iterator, Mapping
+from functools import lru_cache
 from typing import Any
-from urllib.parse import quote, urlencode
+from urllib.parse import quote, quote_plus
 
 import msgspec
 
@@ -21,6 +23,8 @@ from pynori.runtime.net.http_connection import END_MARK_FIELD, MARK_ALWAYS, Conn
 from pynori.runtime.net.sockets import ClientTls, dial_blocking
 
 JSON = "application/json; charset=utf-8"
+_DATABASES_CACHED = 256
+_is_plain = re.compile(r"[A-Za-z0-9_.~/-]*").fullmatch
 
 
 class ServerNotReachable(Exception):
@@ -155,15 +159,28 @@ class HttpClient:
         return ServerNotReachable(f"no response from {self.url}: {error or type(error).__name__}")
 
 
+def escape(value: object) -> str:
+    """Return a value as `urlencode` writes it. Most ids take a faster way."""
+    if type(value) is str and _is_plain(value):
+        return value.replace("/", "%2F")
+    return quote_plus(value if isinstance(value, bytes) else str(value))
+
+
 def with_query(path: str, **query: object) -> str:
     """Return `path?key=value`, with escaped values. A key whose value is None is left out."""
-    given = {key: value for key, value in query.items() if value is not None}
-    return f"{path}?{urlencode(given)}" if given else path
+    given = [f"{escape(key)}={escape(value)}" for key, value in query.items() if value is not None]
+    return f"{path}?{'&'.join(given)}" if given else path
 
 
 def database_path(database: str, path: str, query: Mapping[str, object] | None = None) -> str:
     """Return `/databases/{database}{path}?query`, with escaped values."""
-    return with_query(f"/databases/{quote(database, safe='')}{path}", **(query or {}))
+    path = _root_of(database) + path
+    return with_query(path, **query) if query else path
+
+
+@lru_cache(_DATABASES_CACHED)
+def _root_of(database: str) -> str:
+    return f"/databases/{quote(database, safe='')}"
 
 
 def _failure(status: int, content: bytes) -> RequestFailed:

@@ -20,6 +20,8 @@ from pynori.client.node import Call, NoAnswer, Node
 from pynori.client.router import Router
 from pynori.runtime.threadsafe.locking import Locked
 
+HILO = "@hilo"  # the collection in which a server keeps its counters
+
 
 class _Asker:
     """Requests the ranges of one prefix for `IdRanges`, and remembers which node has given the last one."""

@@ -7,19 +7,17 @@ failing over are left to `router.py`. A node's *ticket* is the prefix that it is
 
 from __future__ import annotations
 
-import contextlib
+import os
 import re
-import select
 import socket
 from collections.abc import Generator, Iterable, Mapping
-from dataclasses import dataclass
-from functools import partial
 from typing import Any
 
 import msgspec
 
 from pynori import limits
-from pynori.api.cancellation import on_cancel
+from pynori.api.backend import idle_work
+from pynori.api.cancellation import current_cancellation
 from pynori.documents.wire import LITERAL_IDS_FIELD, Counts
 from pynori.errors import CODE_FIELD, NodesNotReachable, PynoriError, code_of_wire_name, error_of_code
 from pynori.runtime.net.address import Address
@@ -43,8 +41,7 @@ ATTRIBUTES = {
 }  # fmt: skip
 
 
-@dataclass(frozen=True, slots=True)
-class Call:
+class Call(msgspec.Struct, frozen=True):
     """A request."""
 
     method: str
@@ -58,8 +55,7 @@ class Call:
     is_optional: bool = False  # The caller can do without it, and gets a 403 or a 405 as a response, as it gets a 404.
 
 
-@dataclass(slots=True)
-class Reply:
+class Reply(msgspec.Struct):
     """A response. `fields` holds its headers by lower-case name, and `pieces` yields the body of a streamed one."""
 
     status: int
@@ -131,43 +127,56 @@ class Node:
         if call.body is not None:
             fields[LITERAL_IDS_FIELD] = "true"
         connection = self._connection(timeout_ms)
+        wait_ms = timeout_ms + call.more_ms
         try:
-            with on_cancel(partial(socket.socket.shutdown, connection.socket, socket.SHUT_RDWR)):
-                reply = self._ask(connection, call, fields, timeout_ms + call.more_ms, is_watched)
-                if call.streams and reply.status == 200:
-                    reply.pieces = self._pieces(connection)
-                    next(reply.pieces)  # Start the generator, so that closing it will close the connection.
-                    return reply
-                reply.body = b"".join(connection.pieces())
-                if call.method != "HEAD":
-                    connection.require_complete(reply.body)
+            if (cancellation := current_cancellation()) is None:
+                reply = self._ask(connection, call, fields, wait_ms, is_watched)
+            else:
+                with cancellation.stopping(connection.abort):
+                    reply = self._ask(connection, call, fields, wait_ms, is_watched)
         except BaseException as error:
             connection.close()
             if isinstance(error, OSError):
                 message = f"{self.url} did not respond: {str(error) or type(error).__name__}"
                 raise NoAnswer(message, True, isinstance(error, TimeoutError)) from error
             raise
-        if connection.is_reusable:
+        if call.streams and reply.status == 200:
+            reply.pieces = self._pieces(connection)
+            next(reply.pieces)  # Start the generator, so that closing it will release the connection.
+        elif connection.is_reusable:
             self._idle.put(connection)
         return reply
 
     def _ask(
         self, connection: Connection, call: Call, fields: Mapping[str, str], wait_ms: int, is_watched: bool
     ) -> Reply:
-        """Send a request, and return the head of its response. Raises OSError."""
+        """Send a request, and return its response, or only the head of a streamed one. Raises OSError."""
         body = call.body or b""
-        if not (is_watched and isinstance(body, bytes) and len(body) <= _WATCHED_SIZE_BYTES_MAX):
-            connection.socket.settimeout(wait_ms / 1_000)
-            return Reply(*connection.ask(call.method, call.path, call.body, fields), b"")
+        if is_watched and isinstance(body, bytes) and len(body) <= _WATCHED_SIZE_BYTES_MAX:
+            status, head = self._ask_watched(connection, call, fields, wait_ms)
+        else:
+            connection.set_timeout(wait_ms)
+            status, head = connection.ask(call.method, call.path, call.body, fields, None, idle_work.get())
+        if call.streams and status == 200:
+            return Reply(status, head, b"")
+        content = connection.read_body()
+        if call.method != "HEAD":
+            connection.require_complete(content)
+        return Reply(status, head, content)
+
+    def _ask_watched(
+        self, connection: Connection, call: Call, fields: Mapping[str, str], wait_ms: int
+    ) -> tuple[int, dict[str, str]]:
+        """As `Connection.ask`, but stop waiting if the node is frozen."""
         deadline_ms = _now_ms() + wait_ms
 
         def keeps_waiting() -> bool:
             return _now_ms() < deadline_ms and not self._is_frozen()
 
-        connection.socket.settimeout(min(wait_ms, _LATE_MS) / 1_000)
+        connection.set_timeout(min(wait_ms, _LATE_MS))
         head = connection.ask(call.method, call.path, call.body, fields, keeps_waiting)
-        connection.socket.settimeout(wait_ms / 1_000)
-        return Reply(*head, b"")
+        connection.set_timeout(wait_ms)
+        return head
 
     def _is_frozen(self) -> bool:
         """Return whether the node ignores a request. One that refuses it is stopping, and finishes what it has."""
@@ -199,11 +208,9 @@ class Node:
     def _connection(self, timeout_ms: int) -> Connection:
         """Return an idle connection that is still open, or a new one. Raises NoAnswer if the node cannot be reached."""
         while connection := self._idle.take():
-            readable = select.poll()
-            readable.register(connection.socket, select.POLLIN)
-            if not readable.poll(0):
+            if not connection.is_closed_by_server():
                 return connection
-            connection.close()  # an idle connection is readable when the server has closed it
+            connection.close()
         try:
             connected = dial_blocking(self._address, min(timeout_ms, limits.NODE_CONNECT_MS), self._tls)
         except (ConnectionError, ValueError) as error:
@@ -211,10 +218,19 @@ class Node:
         return Connection(connected, self._address, self._tls)
 
     def _pieces(self, connection: Connection) -> Generator[bytes, None, None]:
-        """Yield the body of a streamed response, and then close the connection. `send` takes the first, empty piece."""
-        with contextlib.closing(connection):
+        """Yield the body of a streamed response, and then release the connection.
+
+        `send` takes the first, empty piece.
+        """
+        process_id = os.getpid()
+        try:
             yield b""
-            try:
-                yield from connection.pieces()
-            except OSError as error:
-                raise NodesNotReachable(f"the stream from {self.url} was interrupted: {error!r}") from error
+            yield from connection.pieces()
+        except OSError as error:
+            connection.close()
+            raise NodesNotReachable(f"the stream from {self.url} was interrupted: {error!r}") from error
+        finally:
+            if connection.skip_body() and os.getpid() == process_id:
+                self._idle.put(connection)
+            else:
+                connection.close()

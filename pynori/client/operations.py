@@ -11,7 +11,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import replace
 from datetime import datetime, timedelta
 from pathlib import PurePosixPath
 from typing import Any
@@ -135,7 +134,7 @@ class ServerOperations:
         self._send("POST", f"/admin/{CONFIGURATION_PATHS[field]}/config", value)
 
     def expire(self, ids: list[str]) -> ExpiryResult:
-        call = replace(self._call("POST", "/expiration/docs", {"Ids": ids}), is_optional=True)
+        call = msgspec.structs.replace(self._call("POST", "/expiration/docs", {"Ids": ids}), is_optional=True)
         try:
             reply, _ = self._router.send(call)
         except RouteNotFound:  # The server has version 0.3.0.

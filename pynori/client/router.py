@@ -22,7 +22,6 @@ import itertools
 import re
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import replace
 
 import msgspec
 
@@ -41,6 +40,7 @@ from pynori.documents.wire import (
     Counts,
     counts_of,
     covers,
+    greatest_counts,
     is_strong_ticket,
     merged,
 )
@@ -77,6 +77,7 @@ class Router:
         self.is_strong = False  # by the latest topology or ticket
         self._statistics = Call("GET", database_path(name, "/stats"), tells_ticket=True)
         self.options = options
+        self.timeout_ms = options.timeout_ms
         self._balance = options.read_balance
         self._topology_etag = self._configuration_etag = 0
         self._written: Counts = {}  # the merged change vectors of this client's writes
@@ -142,13 +143,14 @@ class Router:
         reasons: list[str] = []
         refusal: PynoriError | None = None
         shard = self.shard_of(call.document_id if isinstance(call, Call) else document_id)
+        fields = fields or {}
         for node in self._candidates(is_balanced, shard):
             self.check_open()
             try:
                 node_call = call if isinstance(call, Call) else call(node)
-                reply = self._exchange_with_shard(node, shard, node_call, fields or {}) or self.exchange(
-                    node, node_call, fields or {}
-                )
+                reply = None if shard is None else self._exchange_with_shard(node, shard, node_call, fields)
+                if reply is None:
+                    reply = self.exchange(node, node_call, fields)
             except NoAnswer as error:
                 node.has_failed = True
                 if is_once and error.was_sent:
@@ -170,18 +172,16 @@ class Router:
             raise refusal
         raise not_reachable(self._name, reasons)
 
-    def _exchange_with_shard(
-        self, node: Node, shard: Shard | None, call: Call, fields: Mapping[str, str]
-    ) -> Reply | None:
+    def _exchange_with_shard(self, node: Node, shard: Shard, call: Call, fields: Mapping[str, str]) -> Reply | None:
         """Send a call directly to its shard, if `node` is that shard's node.
 
         Return None if it is not, or if the shard refuses. Nothing was done then, and the caller addresses the whole
         database.
         """
-        if shard is None or shard.node is not node:
+        if shard.node is not node:
             return None
         path = database_path(shard.name, call.path.removeprefix(database_path(self._name, "")))
-        reply = self.exchange(node, replace(call, path=path), {**fields, PREFERRED_FIELD: "true"})
+        reply = self.exchange(node, msgspec.structs.replace(call, path=path), {**fields, PREFERRED_FIELD: "true"})
         if reply.status not in REFUSED and reply.fields.get(CODE_FIELD.lower()) != WrongShard.code:
             return reply
         with contextlib.suppress(NoAnswer, DatabaseDoesNotExist, Forbidden):
@@ -207,20 +207,24 @@ class Router:
         is_watched = self.is_strong and len(self.nodes) > 1
         if is_tracing():
             with traced_request(node.url, self._name, _route_of(call)) as trace_fields:
-                reply = node.send(call, self.options.timeout_ms, {**etag_fields, **trace_fields, **fields}, is_watched)
+                reply = node.send(call, self.timeout_ms, {**etag_fields, **trace_fields, **fields}, is_watched)
         else:
-            reply = node.send(call, self.options.timeout_ms, {**etag_fields, **fields}, is_watched)
+            reply = node.send(call, self.timeout_ms, {**etag_fields, **fields}, is_watched)
         if reply.status in LOST or (reply.status in REFUSED and "raven-server-version" not in reply.fields):
             raise NoAnswer(f"{node.url} did not respond: a proxy returned {reply.status}", True, reply.status == 504)
-        if reply.status < 300 and (call.tells_ticket or is_strong_ticket(reply.fields.get(_TICKET_KEY, ""))):
-            (self.shard_of(call.document_id) or node).ticket = reply.fields.get(_TICKET_KEY, "")
+        head = reply.fields
+        ticket = head.get(_TICKET_KEY, "")
+        if reply.status < 300 and (call.tells_ticket or (ticket and is_strong_ticket(ticket))):
+            (self.shard_of(call.document_id) or node).ticket = ticket
             with self._lock:
                 self.is_strong = self._shards is None and is_strong_ticket(node.ticket or "")
-        with contextlib.suppress(NoAnswer, DatabaseDoesNotExist, Forbidden):  # the next answer says it again
-            if "refresh-topology" in reply.fields or reply.status == 410:
+        try:
+            if "refresh-topology" in head or reply.status == 410:
                 self._refresh(node)
-            if "refresh-client-configuration" in reply.fields:
+            if "refresh-client-configuration" in head:
                 self._configure(node)
+        except (NoAnswer, DatabaseDoesNotExist, Forbidden):  # The next response says it again.
+            pass
         return reply
 
     def _follow(self, topology: Topology) -> None:
@@ -269,9 +273,14 @@ class Router:
     def _candidates(self, is_balanced: bool, shard: Shard | None) -> Iterator[Node]:
         """Yield each node once, best first, including those that a new topology adds meanwhile."""
         self._used_ms = _now_ms()
-        self._return_to_preferred()
+        nodes = self.nodes
+        if len(nodes) > 1:
+            self._return_to_preferred()
         tried: set[str] = set()
-        if shard is not None and shard.node is not None and not shard.node.has_failed:
+        if len(nodes) == 1:
+            tried.add(nodes[0].url)
+            yield nodes[0]
+        elif shard is not None and shard.node is not None and not shard.node.has_failed:
             tried.add(shard.node.url)
             yield shard.node
         for is_last_round in (False, True):
@@ -289,7 +298,7 @@ class Router:
         A client that keeps writing would otherwise never go back, since the preferred node would always be behind.
         """
         node = self.preferred()
-        if len(self.nodes) == 1 or node.has_failed or _now_ms() < self._next_return_ms:
+        if node.has_failed or _now_ms() < self._next_return_ms:
             return
         deadline_ms = _now_ms() + limits.NODE_RETURN_WAIT_MS
         while self._order(False)[0] is not node and not node.has_failed and _now_ms() < deadline_ms:
@@ -321,9 +330,7 @@ class Router:
         """Remember a write of this client, so that its reads go to nodes that have it."""
         if self.is_strong:
             return
-        counts: Counts = {}
-        for vector in vectors:
-            counts = merged(counts, counts_of(vector))
+        counts = greatest_counts(vectors)
         with self._lock:
             self._written = merged(self._written, counts)
             node.has = merged(node.has, counts)
@@ -349,12 +356,13 @@ class Router:
         """
         shard = self.shard_of(document_id)
         issuer = shard or node
-        if issuer.ticket is None:
-            path = database_path(self._name, "/stats", {"shardNumber": shard and shard.number})
-            try:
-                self.exchange(node, Call("GET", path, tells_ticket=True, document_id=document_id), {})
-            except NoAnswer as error:
-                raise NoAnswer(str(error), was_sent=False) from error
+        if (ticket := issuer.ticket) is not None:
+            return ticket
+        path = database_path(self._name, "/stats", {"shardNumber": shard and shard.number})
+        try:
+            self.exchange(node, Call("GET", path, tells_ticket=True, document_id=document_id), {})
+        except NoAnswer as error:
+            raise NoAnswer(str(error), was_sent=False) from error
         return (self.shard_of(document_id) or node).ticket or ""
 
     # ---- probes

@@ -72,9 +72,10 @@ class UniqueWrites:
     def with_duties(self, attempt: Callable[[Duties], T]) -> T:
         """Call `attempt`, and again with new duties for as long as the node finds them outdated."""
         for wait_ms in _WAITS_MS:
-            with suppress(PreconditionFailed, IndexDoesNotExist):
+            try:
                 return attempt(self._duties)
-            threads.sleep(wait_ms)
+            except (PreconditionFailed, IndexDoesNotExist):
+                threads.sleep(wait_ms)
             self.read_rules()
         return attempt(self._duties)
 

@@ -24,7 +24,9 @@ from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from itertools import starmap
+from operator import attrgetter
+from typing import Any, Literal, TypeVar
 
 import msgspec
 
@@ -97,6 +99,25 @@ class OtherResult(ReceivedResult, frozen=True):
     result_json: Any = None
 
 
+class _PutResult(msgspec.Struct, gc=False):
+    kind: Literal["PUT"] = msgspec.field(name="Type")
+    id: str = msgspec.field(name="@id")
+    change_vector: str = msgspec.field(name="@change-vector")
+    collection: str = msgspec.field(name="@collection")
+    last_modified: str = msgspec.field(name="@last-modified")
+    flags: str = msgspec.field(name="@flags", default="")
+
+
+class _PutResults(msgspec.Struct, rename="pascal"):
+    """The response to a batch that has only puts. The fields of each are the first ones of `ReceivedResult`."""
+
+    results: list[_PutResult]
+
+
+_decode_puts = msgspec.json.Decoder(_PutResults).decode
+_change_vector_of = attrgetter("change_vector")
+
+
 def write(
     router: Router,
     database: str,
@@ -118,10 +139,7 @@ def write(
         given, checks = _with_own_check(put, checks)
     # A dict is a command other than a put or a delete, in its wire form. Only the request id can tell its outcome.
     read_ids = {folded(id) for id, change_vector in checks.items() if change_vector} if checks else ()
-    commands: list[Any] = [
-        _with_write_id(with_whole_id(command), read_ids) if isinstance(command, Command) else command
-        for command in given
-    ]
+    commands = _make_recognizable(given, read_ids)
     known_versions = router.known_versions()
     send = partial(_send, router, database, checks, guards, unique, needs_strong)
     # Reading cannot show whether a checked document was unchanged at the time of the write.
@@ -312,13 +330,18 @@ def new_write_id() -> str:
     return _random_bytes(8).hex()
 
 
-def _with_write_id(command: Command, read_ids: Container[str]) -> Command:
-    """Add a `@write-id` to a put that depends on the version of its document, so that no other write equals it."""
-    if command.body is None or command.is_generated:
-        return command
-    if command.expected is None and not (read_ids and folded(command.id) in read_ids):
-        return command
-    return Command(command.id, with_metadata(command.body, WRITE_ID, new_write_id()), command.expected)
+def _make_recognizable(given: Sequence[Command | dict[str, Any]], read_ids: Container[str]) -> list[Any]:
+    """Give each put an id. If it depends on the version of its document, add a `@write-id`, which no other has."""
+    commands = list(given)
+    for position, command in enumerate(given):
+        if not isinstance(command, Command) or command.body is None or command.is_generated:
+            continue
+        if command.expected is not None or (read_ids and folded(command.id) in read_ids):
+            body = with_metadata(command.body, WRITE_ID, new_write_id())
+            commands[position] = with_whole_id(Command(command.id, body, command.expected))
+        elif not command.id:
+            commands[position] = with_whole_id(command)
+    return commands
 
 
 def _send(
@@ -338,7 +361,8 @@ def _send(
     if wait_ms:
         query_parts.append(_replicas_query(router))
     query_parts.append(f"{PATIENCE_KEY}={patience_ms(router)}")
-    reply, node = _post_once(router, path, query_parts, body, wait_ms, first_id(shapes, checks), needs_strong)
+    document_id = first_id(shapes, checks)
+    reply, node = _post_once(router, path, query_parts, body, wait_ms, document_id, needs_strong)
     return _results(router, node, reply)
 
 
@@ -384,7 +408,7 @@ def _post_once(
 
 def patience_ms(router: Router) -> int:
     """Return how long a write may wait for transactions, so that its response still comes well within the timeout."""
-    return router.options.timeout_ms // _TIMEOUT_PARTS
+    return router.timeout_ms // _TIMEOUT_PARTS
 
 
 def check_commands(checks: Mapping[str, str] | None, guards: Guards | None) -> list[dict[str, Any]]:
@@ -399,19 +423,29 @@ def check_commands(checks: Mapping[str, str] | None, guards: Guards | None) -> l
 
 def first_id(shapes: Sequence[dict[str, Any]], checks: Mapping[str, str] | None) -> str:
     """Return the id whose shard coordinates a batch in a sharded database."""
-    ids = (shape.get("Id") or shape.get("DocumentId") for shape in shapes)
-    return next(filter(None, ids), None) or next(iter(checks or ()), "")
+    for shape in shapes:
+        if id := shape.get("Id") or shape.get("DocumentId"):
+            return str(id)
+    return next(iter(checks or ()), "")
 
 
 def _results(router: Router, node: Node, reply: Reply) -> list[ReceivedResult]:
-    results = [_result(result) for result in _decode(reply.body)["Results"]]
-    router.note_written(node, (result.change_vector for result in results))
+    try:
+        results = list(starmap(ReceivedResult, map(msgspec.structs.astuple, _decode_puts(reply.body).results)))
+    except msgspec.ValidationError:
+        results = list(map(_result, _decode(reply.body)["Results"]))
+        router.note_written(node, map(_change_vector_of, results))
+        return results
+    # Puts get ascending etags. So of the vectors that differ only in their first number, the last covers the others.
+    latest = {vector.partition("-")[2]: vector for vector in map(_change_vector_of, results)}
+    router.note_written(node, latest.values())
     return results
 
 
 def shape_of(command: Command) -> dict[str, Any]:
-    shape = {"Type": "DELETE", "Id": command.id, "ChangeVector": command.expected}
-    return shape if command.body is None else shape | {"Type": "PUT", "Document": msgspec.Raw(command.body)}
+    if command.body is None:
+        return {"Type": "DELETE", "Id": command.id, "ChangeVector": command.expected}
+    return {"Type": "PUT", "Id": command.id, "ChangeVector": command.expected, "Document": msgspec.Raw(command.body)}
 
 
 def _result(result_json: dict[str, Any]) -> ReceivedResult:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 import zlib
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -97,8 +97,21 @@ def counts_of(vector: str) -> Counts:
     return {id: int(number) for number, id in _ENTRY.findall(vector)}
 
 
+def greatest_counts(vectors: Iterable[str]) -> Counts:
+    """Return the merged counts of some change vectors."""
+    counts: Counts = {}
+    for digits, id in _ENTRY.findall(",".join(vectors)):
+        if (number := int(digits)) >= counts.get(id, 0):
+            counts[id] = number
+    return counts
+
+
 def merged(first: Counts, second: Counts) -> Counts:
-    return first | {id: max(number, first.get(id, 0)) for id, number in second.items()}
+    counts = first.copy()
+    for id, number in second.items():
+        if number >= counts.get(id, 0):
+            counts[id] = number
+    return counts
 
 
 def covers(counts: Counts, others: Counts) -> bool:

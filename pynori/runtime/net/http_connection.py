@@ -12,6 +12,7 @@ Every failure, including a missing end mark, is an OSError, after which the call
 from __future__ import annotations
 
 import re
+import select
 import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
@@ -37,31 +38,31 @@ _is_value = re.compile(r"[\t -~\x80-\xff]*").fullmatch
 class Incoming:
     """The part of a response that has arrived. `fields` has its headers by lower-case name. The parser calls `on_*`."""
 
-    __slots__ = ("fields", "has_ended", "keeps_alive", "parser", "pieces", "status")
+    __slots__ = ("_head", "fields", "has_ended", "keeps_alive", "on_body", "on_header", "parser", "pieces", "status")
 
     def __init__(self) -> None:
         self.status = 0  # until the head is complete
         self.fields: dict[str, str] = {}
         self.pieces: list[bytes] = []
         self.has_ended = self.keeps_alive = False
+        self._head: dict[bytes, bytes] = {}
+        # The frequent callbacks run no Python code, so their two containers must never be replaced.
+        self.on_header = self._head.__setitem__
+        self.on_body = self.pieces.append
         self.parser = httptools.HttpResponseParser(self)
 
     def on_message_begin(self) -> None:
         if self.status:
             raise ConnectionError("the server sent a second response")
-        self.fields = {}
-
-    def on_header(self, name: bytes, value: bytes) -> None:
-        if not self.status:
-            self.fields[name.decode("latin-1").lower()] = value.decode("latin-1").rstrip()
+        self._head.clear()
 
     def on_headers_complete(self) -> None:
         status = self.parser.get_status_code()
         self.status = status if status >= 200 else 0  # The real response follows an informational one.
         self.keeps_alive = self.parser.should_keep_alive()
-
-    def on_body(self, piece: bytes) -> None:
-        self.pieces.append(piece)
+        self.fields = fields = {}
+        for name, value in self._head.items():
+            fields[name.decode("latin-1").lower()] = value.decode("latin-1").rstrip()
 
     def on_message_complete(self) -> None:
         self.has_ended = self.status != 0
@@ -106,6 +107,22 @@ class Connection:
         self.is_reusable = False
         self.socket.close()
 
+    def abort(self) -> None:
+        """End the wait of the thread that uses the connection. Any thread may call it."""
+        socket.socket.shutdown(self.socket, socket.SHUT_RDWR)
+
+    def is_closed_by_server(self) -> bool:
+        """Return, without waiting, whether the server has closed this idle connection, which makes it readable."""
+        readable = select.poll()
+        readable.register(self.socket, select.POLLIN)
+        return bool(readable.poll(0))
+
+    def set_timeout(self, timeout_ms: int) -> None:
+        """Limit each later wait for the socket."""
+        timeout_s = timeout_ms / 1_000
+        if self.socket.gettimeout() != timeout_s:  # Setting it is a system call.
+            self.socket.settimeout(timeout_s)
+
     def ask(
         self,
         method: str,
@@ -113,10 +130,12 @@ class Connection:
         body: bytes | Iterable[bytes] | None,
         fields: Mapping[str, str],
         keeps_waiting: Callable[[], bool] | None = None,
+        meanwhile: Callable[[], None] | None = None,
     ) -> tuple[int, dict[str, str]]:
         """Send a request, and return the status and headers of its response. `pieces` then reads the body.
 
         `keeps_waiting` is asked each time that the socket times out before the head of the response is complete.
+        `meanwhile` is called as soon as the request is sent.
 
         Raises ConnectionResetError if the connection is closed before any byte of the response has arrived.
         """
@@ -127,6 +146,8 @@ class Connection:
         if body is None and method in ("PATCH", "POST", "PUT"):
             body = b""
         self._send(f"{method} {target} HTTP/1.1\r\n{self._own_fields}{field_lines}".encode("latin-1"), body)
+        if meanwhile is not None:
+            meanwhile()
         response = self._answer
         response.status = 0
         response.has_ended = False
@@ -166,6 +187,23 @@ class Connection:
             status_line = response.partition(b"\r\n")[0][:80].decode("latin-1")
             raise ConnectionError(f"the upgrade got '{status_line}'. A proxy must pass on Upgrade and Connection.")
 
+    def read_body(self) -> bytes:
+        """Return all that `pieces` would yield."""
+        response = self._answer
+        if not (response.has_ended and response.keeps_alive) or _MARK_NAME in response.fields:
+            return b"".join(self.pieces())
+        body = b"".join(response.pieces)
+        response.pieces.clear()
+        self.is_reusable = True
+        return body
+
+    def skip_body(self) -> bool:
+        """Drop what has arrived of the response, without waiting, and return whether the connection can be reused."""
+        response = self._answer
+        response.pieces.clear()
+        self.is_reusable = response.has_ended and response.keeps_alive and self.socket.fileno() >= 0
+        return self.is_reusable
+
     def pieces(self) -> Iterator[bytes]:
         """Yield the body of the response as it arrives, without its end mark."""
         mark = self.end_mark
@@ -202,7 +240,7 @@ class Connection:
         while response.pieces or not response.has_ended:
             if response.pieces:
                 piece = b"".join(response.pieces)
-                response.pieces = []
+                response.pieces.clear()
                 yield piece
             elif not self._receive():
                 if "content-length" in response.fields or "transfer-encoding" in response.fields:

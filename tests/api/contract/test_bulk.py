@@ -1,0 +1,124 @@
+"""Scans with bounds, and `put_many` over several transactions."""
+
+from dataclasses import dataclass
+
+import msgspec
+import pytest
+
+import pynori
+from pynori import limits
+from pynori.client import node
+from pynori.errors import DocumentDoesNotFit, DuplicateValue, InvalidArgument, InvalidJson, LimitExceeded
+
+
+@dataclass
+class Item:
+    key: str
+    count: int = 0
+
+
+@dataclass
+class Numbered:
+    id: int
+
+
+@dataclass
+class Named:
+    id: str
+
+
+@pytest.fixture(autouse=True)
+def short_transactions(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "PUT_MANY_DOCUMENTS", 3)
+
+
+def test_a_scan_with_bounds_is_a_slice_of_the_whole_scan(db: pynori.Database) -> None:
+    """The counters for new ids, which a server keeps under Raven/Hilo/, sort between these documents."""
+    for name in ("Rabbits", "Rooks"):
+        db.collection(name).put_many([{"number": number} for number in range(4)])
+    sources = [
+        ({}, 8),
+        ({"prefix": "r"}, 8),
+        ({"prefix": "RAVEN/hilo/r"}, 0),
+        ({"prefix": "rooks/", "start_after": "rooks/1-Z"}, 3),
+        ({"collection": "rooks"}, 4),
+        ({"newest_first": True}, 8),
+    ]
+    for source, count in sources:
+        ids = [document.id for document in db.scan(**source)]
+        assert len(ids) == count, source
+        for skip, limit in [(0, 0), (0, 5), (1, 2), (2, None), (5, 9), (1, 2**31)]:
+            page = [document.id for document in db.scan(**source, skip=skip, limit=limit)]
+            assert page == ids[skip:][:limit], (source, skip, limit)
+    scanned = next(db.scan(prefix="rooks/", limit=1))
+    for name in pynori.Document.__slots__:
+        assert getattr(scanned, name) == getattr(db.get(scanned.id), name)
+
+
+def test_rows_get_the_ids_that_their_keys_name(db: pynori.Database) -> None:
+    items = db.collection("Items")
+    items.put({"old": True}, id="e")
+    rows = [{"key": key} for key in ("a", 7, "b", "x/1", "x/2", "x/3", "d", "e", "f", "é", "y/1", 8)]
+    ids = items.put_many(rows, id="key")
+    assert " ".join(ids) == "items/a items/7 items/b x/1 x/2 x/3 items/d e items/f items/é y/1 items/8"
+    assert items.get_many(ids) == rows
+    assert items.get_many(items.put_many([{"id": "z/1", "n": 1}], id="id")) == [{"n": 1}]
+    assert db.collection(Numbered, "N").put_many([Numbered(1), Numbered(2)]) == ["n/1", "n/2"]
+    keys = ["m/1", "m/2", "m/3", "short"]
+    assert db.collection(Named, "M").put_many(list(map(Named, keys))) == keys
+
+
+def test_an_error_in_a_later_transaction_names_its_row_and_keeps_the_earlier_ones(db: pynori.Database) -> None:
+    items = db.collection(Item)
+    flaws = [
+        (Item("e", "many"), DocumentDoesNotFit),
+        (Item("e", object()), InvalidArgument),
+        (Item("A"), InvalidArgument),
+        (Item(""), InvalidArgument),
+        (Item("e|"), InvalidArgument),
+        (Item("e/" + "e" * 600), LimitExceeded),
+    ]
+    for count, (flawed, error) in enumerate(flaws):
+        rows = [Item(key, count) for key in "abcdefg"]
+        rows[4] = flawed
+        with pytest.raises(error) as caught:
+            items.put_many(rows, id="key")
+        assert caught.value.__notes__ == ["This is row 5, counted from 1. The first 3 rows are stored."]
+        assert items.get_many(list("abcdg")) == [*rows[:3], None, None]
+
+
+def test_nothing_is_stored_after_a_refused_transaction(url: str) -> None:
+    with pynori.open(url) as db:
+        users = db.collection("Users", unique=["name"])
+        with pytest.raises(DuplicateValue):
+            users.put_many([{"name": name} for name in "abcdafghi"])
+        assert [user["name"] for user in users] == list("abc")
+
+
+def test_the_row_with_invalid_json_is_named(memory: pynori.Database) -> None:
+    with pytest.raises(InvalidJson) as caught:
+        memory.collection("Sums").put_many([{"sum": 1}, {"sum": msgspec.Raw(b"[1,")}, {"sum": 3}])
+    assert caught.value.__notes__ == ["This is row 2, counted from 1. The first 0 rows are stored."]
+
+
+def test_an_iterator_is_not_read_before_the_earlier_transactions_are_stored(url: str) -> None:
+    with pynori.open(url) as db:
+        rows = db.collection("Rows")
+        rows.put_many({"stored": len(rows)} for _ in range(7))
+        assert [row["stored"] for row in rows] == [0, 0, 0, 3, 3, 3, 6]
+
+
+def test_a_scan_keeps_its_connection_unless_a_part_of_its_response_is_outstanding(url: str, monkeypatch) -> None:
+    with pynori.open(url) as db:
+        ids = db.collection("Rows").put_many([{"text": "x" * 100_000}] * 9)
+        dialled = []
+        dial = node.dial_blocking
+        monkeypatch.setattr(node, "dial_blocking", lambda *arguments: dialled.append(1) or dial(*arguments))
+        for source in ({}, {"prefix": "rows/"}, {"collection": "Rows"}):
+            assert [row.id for row in db.scan(**source, limit=2)] == ids[:2]
+            assert [row.id for row in db.scan(**source)] == ids
+        assert not dialled
+        with db.scan() as scan:
+            next(scan)
+        assert db.get(ids[3]).id == ids[3]
+        assert len(dialled) == 1
