@@ -1,4 +1,4 @@
-"""A database for asyncio. Each method is that of `Database`, run in a thread, so both forms behave alike."""
+"""A database for asyncio. Each method is that of `Database`, so both forms behave alike."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ T = TypeVar("T")
 class AsyncDatabase:
     """The asyncio form of `Database`, as returned by `pynori.aopen`. It is not bound to an event loop.
 
-    Calls that can block run in a thread pool, so a cancelled write may still be stored.
+    A cancelled write may still be stored. Later writes wait for it.
 
     Attributes:
         sync: The same database with blocking methods.
@@ -35,17 +35,17 @@ class AsyncDatabase:
         self.sync = database
         self.name = database.name
         self.session_hooks = database.session_hooks
-        self._calls = Calls()
+        self._calls = Calls(database.backend.is_remote)
 
-    put = awaited(Database.put)
-    update = awaited(Database.update)
-    delete = awaited(Database.delete)
-    query = awaited(Database.query, only_reads=True)
-    get_json = awaited(Database.get_json)
+    put = awaited(Database.put, "write")
+    update = awaited(Database.update, "write")
+    delete = awaited(Database.delete, "write")
+    query = awaited(Database.query, "read")
+    get_json = awaited(Database.get_json, "read")
     collections = awaited(Database.collections)
     conflicts = awaited(Database.conflicts)
     conflict = awaited(Database.conflict)
-    resolve_conflict = awaited(Database.resolve_conflict)
+    resolve_conflict = awaited(Database.resolve_conflict, "write")
     put_index = awaited(Database.put_index)
     delete_index = awaited(Database.delete_index)
     indexes = awaited(Database.indexes)
@@ -89,7 +89,7 @@ class AsyncDatabase:
 
     @like(Database.get)
     async def get(self, id: str) -> Document | None:
-        return self.sync.get(id) if self.sync.backend.is_local else await self._calls(self.sync.get, id)
+        return self.sync.get(id) if self.sync.backend.is_local else await self._calls.read(self.sync.get, id)
 
     @like(Database.watch)
     def watch(
@@ -160,15 +160,16 @@ class AsyncDatabase:
         for attempt in attempts(self.sync.connected, self.session_hooks):
             session = AsyncSession(attempt.session, self._calls)
             if attempt.precedence.is_due:
+                await self._calls.wait_for_cancelled_writes()
                 await self._calls(attempt.precedence.take)
             token = has_precedence.set(bool(attempt.precedence.id))
             try:
                 result = await attempt.run_async(partial(function, session))
             except Exception as error:
-                if await session._in_turn(partial(attempt.has_read_consistently, error)):
+                if await session._calls.write(attempt.has_read_consistently, error):
                     raise
             else:
-                if await session._in_turn(attempt.commit):
+                if await session._calls.write(attempt.commit):
                     return result
             finally:
                 if attempt.precedence.id:

@@ -1,8 +1,9 @@
-"""The machinery of the asyncio API, which runs the blocking API in threads.
+"""The machinery of the asyncio API, which runs the code of the blocking API.
 
-Each asyncio class wraps a blocking object, `sync`, and runs its methods through `Calls`. That is a thread pool which
-belongs to the database and not to any event loop. `awaited`, `immediate` and `like` derive an asyncio method, or only
-its docstring, from the blocking method.
+Each asyncio class wraps a blocking object, `sync`, and runs its methods through `Calls`. Reads and writes of a server
+run on the event loop, as fibers. Other calls run in threads: those of an embedded database, administration, and
+whatever calls a function or an iterator of the program, which may block. `awaited`, `immediate` and `like` derive an
+asyncio method, or only its docstring, from the blocking method.
 """
 
 from __future__ import annotations
@@ -10,22 +11,29 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import copy
+import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from concurrent.futures import Future, wait
-from contextlib import AbstractContextManager, nullcontext
+from concurrent.futures import Future
+from contextlib import suppress
 from functools import partial, wraps
 from itertools import islice
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar
 
 from pynori import limits
+from pynori.api.aio_order import Leftovers, Outcome, SessionLock
 from pynori.api.cancellation import Cancellation
+from pynori.api.hooks import Hooks
 from pynori.api.watch import Change, Watch
+from pynori.runtime.scheduling.fibers import Fiber
 from pynori.runtime.scheduling.threads import Pool
 
 T = TypeVar("T")
 P = ParamSpec("P")
 F = TypeVar("F", bound=Callable[..., Any])
 has_precedence = contextvars.ContextVar("has_precedence", default=False)  # within such an attempt of a transaction
+_is_nested = contextvars.ContextVar("is_nested", default=False)  # within a function that another call has called
+_NO_HOOKS = Hooks()
+Kind = Literal["read", "write", "other"]
 
 
 def like(blocking: Callable[..., Any]) -> Callable[[F], F]:
@@ -39,21 +47,23 @@ def like(blocking: Callable[..., Any]) -> Callable[[F], F]:
 
 
 def awaited(
-    blocking: Callable[Concatenate[Any, P], T], only_reads: bool = False
+    blocking: Callable[Concatenate[Any, P], T], kind: Kind = "other", in_thread: bool = False
 ) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]:
-    """Return a coroutine method that runs a blocking method in a thread. Its class needs the attributes `sync` and
-    `_calls`.
-
-    With `only_reads`, cancelling the coroutine also cancels the call (see `Calls.read`).
-    """
+    """Return a coroutine method that passes a blocking one to `Calls.run`. Its class needs `sync` and `_calls`."""
 
     @wraps(blocking)
     async def method(self: Any, /, *arguments: P.args, **keywords: P.kwargs) -> T:
-        run = self._calls.read if only_reads else self._calls
-        result: T = await run(getattr(self.sync, blocking.__name__), *arguments, **keywords)
+        call = partial(getattr(self.sync, blocking.__name__), *arguments, **keywords)
+        has_function = any(map(callable, (*arguments, *keywords.values())))
+        result: T = await self._calls.run(call, kind, in_thread or has_function)
         return result
 
     return method
+
+
+def may_block(values: object) -> bool:
+    """Return whether iterating may run code of the program, as with a generator or a query set of Django."""
+    return type(values) not in (list, tuple, set, range)
 
 
 def immediate(blocking: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
@@ -69,67 +79,155 @@ def immediate(blocking: Callable[Concatenate[Any, P], T]) -> Callable[Concatenat
     return method
 
 
+class _FiberSlots(threading.local):
+    """Bounds the fibers, and thus the connections, of each event loop."""
+
+    loop: asyncio.AbstractEventLoop | None = None
+
+    def of(self, loop: asyncio.AbstractEventLoop) -> asyncio.Semaphore:
+        if self.loop is not loop:
+            self.loop = loop
+            self._ordinary = asyncio.Semaphore(limits.ASYNC_THREADS_MAX)
+            self._urgent = asyncio.Semaphore(limits.ASYNC_THREADS_MAX)
+        return self._urgent if has_precedence.get() else self._ordinary
+
+
 class Calls:
-    """Runs blocking calls in a thread pool: `await calls(function, *arguments)`.
+    """Runs the blocking calls of one database for any event loop. With `is_remote`, it can run them as fibers."""
 
-    A call that has begun runs to its end even if its coroutine is cancelled, unless it was made with `read`.
-    """
-
-    def __init__(self) -> None:
+    def __init__(self, is_remote: bool = False) -> None:
+        self._is_remote = is_remote
         self._pool = Pool(limits.ASYNC_THREADS_MAX, "pynori-call")
         # Writes that wait for a transaction may occupy all threads of the first pool.
         self._urgent_pool = Pool(limits.ASYNC_THREADS_MAX, "pynori-call")
-        self._first: set[Future[Any]] = set()
-        self._turn: AbstractContextManager[object] = nullcontext()
+        self._fiber_pool = Pool(2 * limits.ASYNC_THREADS_MAX, "pynori-call")  # a thread for each fiber of a loop
+        self._fiber_slots = _FiberSlots()
+        self._begun = Leftovers()
+        self._cancelled_writes = Leftovers()
+        self._session_lock: SessionLock | None = None
+        self._hooks = _NO_HOOKS
 
-    def in_turn(self, lock: AbstractContextManager[object]) -> Calls:
-        """Return a view of the same pool whose calls hold `lock` while they run."""
+    def for_session(self, hooks: Hooks) -> Calls:
+        """Return a view whose calls run one at a time, and in threads whenever there are hooks."""
         calls = copy.copy(self)
-        calls._turn = lock
+        calls._session_lock = SessionLock()
+        calls._hooks = hooks
         return calls
 
-    async def __call__(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> T:
-        first = self._first.copy()
+    def __call__(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Coroutine[Any, Any, T]:
+        return self.run(partial(call, *arguments, **keywords), "other")
 
-        def run() -> T:
-            if first:
-                wait(first)
-            with self._turn:
-                return call(*arguments, **keywords)
+    def read(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Coroutine[Any, Any, T]:
+        return self.run(partial(call, *arguments, **keywords), "read")
+
+    def write(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Coroutine[Any, Any, T]:
+        return self.run(partial(call, *arguments, **keywords), "write")
+
+    async def run(self, call: Callable[[], T], kind: Kind, in_thread: bool = False) -> T:
+        """Run a call. A read stops if its task is cancelled, and any other call that has begun runs to its end.
+
+        A write first waits for cancelled writes. A call of the kind "other" always runs in a thread.
+        """
+        if (lock := self._session_lock) is None:
+            return await self._run_after([], call, kind, in_thread)
+        await lock.acquire()
+        try:
+            if lock.leftovers:
+                await lock.leftovers.wait()
+            return await self._run_after([lock.leftovers], call, kind, in_thread or self._hooks != _NO_HOOKS)
+        finally:
+            lock.release()
+
+    async def _run_after(self, leftovers: list[Leftovers], call: Callable[[], T], kind: Kind, in_thread: bool) -> T:
+        """Wait for what must precede a call, and run it. If it is cancelled, it joins `leftovers`."""
+        if self._begun:
+            await self._begun.wait()
+        if kind == "write":
+            leftovers.append(self._cancelled_writes)
+            await self.wait_for_cancelled_writes()
+        outcome: Outcome[T] = Outcome()
+        outcome.leftovers = leftovers
+        if self._is_remote and kind != "other" and not in_thread:
+            await self._run_as_fiber(call, kind, outcome)
+        else:
+            await self._run_in_thread(call, kind, outcome)
+        return outcome.take()
+
+    async def wait_for_cancelled_writes(self) -> None:
+        """Wait for them, unless they may be waiting for the caller.
+
+        That is so under a precedence and within another write, which have both waited here before they began.
+        """
+        if self._cancelled_writes and not has_precedence.get() and not _is_nested.get():
+            await self._cancelled_writes.wait()
+
+    async def _run_as_fiber(self, call: Callable[[], T], kind: Kind, outcome: Outcome[T]) -> None:
+        loop = outcome.get_loop()
+        slots = self._fiber_slots.of(loop)
+
+        def run() -> None:
+            outcome.run(call)
+            slots.release()
+            outcome.end()
+
+        await slots.acquire()
+        fiber = Fiber(loop, self._fiber_pool, run)
+        fiber.resume()
+        try:
+            # A task whose calls need no request would otherwise keep the loop to itself.
+            await (asyncio.sleep(0) if outcome.done() else outcome)
+        except asyncio.CancelledError:
+            if kind == "read":
+                fiber.interrupt()
+            outcome.delay_shutdown()
+            raise
+
+    async def _run_in_thread(self, call: Callable[[], T], kind: Kind, outcome: Outcome[T]) -> None:
+        loop = outcome.get_loop()
+        cancellation = Cancellation()
+
+        def run() -> None:
+            _is_nested.set(kind == "write" or _is_nested.get())
+            outcome.run(partial(cancellation.run, call) if kind == "read" else call)
+            with suppress(RuntimeError):  # The loop is closed.
+                loop.call_soon_threadsafe(outcome.end)
 
         pool = self._urgent_pool if has_precedence.get() else self._pool
-        return await asyncio.wrap_future(pool.submit(contextvars.copy_context().run, run))
-
-    async def read(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> T:
-        """Run a call that only reads. If the coroutine is cancelled, the call is cancelled too."""
-        cancellation = Cancellation()
+        outcome.in_thread = pool.submit(contextvars.copy_context().run, run)
         try:
-            return await self(cancellation.run, partial(call, *arguments, **keywords))
+            await outcome
         except asyncio.CancelledError:
             cancellation.cancel()
             raise
 
     def begin(self, call: Callable[[], T]) -> Future[T]:
         """Start a call now, without awaiting it. All later calls wait until it has ended."""
+        ended: Future[None] = Future()
+        ended.set_running_or_notify_cancel()  # so that no waiter can cancel it
+        self._begun.add(ended, None)
         future = self._pool.submit(call)
-        self._first.add(future)
-        future.add_done_callback(self._first.discard)
+        future.add_done_callback(lambda _: ended.set_result(None))
         return future
 
     def begin_urgently(self, call: Callable[[], object]) -> None:
         """Start a call for which writes may be waiting, without awaiting it."""
         self._urgent_pool.submit(call)
 
-    async def each(self, begin: Callable[[], Iterator[T]]) -> AsyncIterator[T]:
-        """Yield the items of the blocking iterator that `begin` returns. They are fetched in chunks, in a thread."""
-        items = await self(begin)
-        while part := await self(lambda: list(islice(items, limits.SCAN_DOCUMENTS_STEP))):
-            for item in part:
+    async def each(self, begin: Callable[[], Iterator[T]], in_thread: bool = False) -> AsyncIterator[T]:
+        """Yield the items of the blocking iterator that `begin` returns. They are fetched in chunks."""
+        items = await self.run(begin, "read", in_thread)
+        chunk_length = limits.SCAN_DOCUMENTS_STEP
+        while True:
+            chunk = await self.run(lambda: list(islice(items, chunk_length)), "read", in_thread)
+            for item in chunk:
                 yield item
+            if len(chunk) < chunk_length:
+                return
 
     def close(self) -> None:
         self._pool.shutdown(wait=False)
         self._urgent_pool.shutdown(wait=False)
+        self._fiber_pool.shutdown(wait=False)
 
 
 class AsyncWatch(AsyncIterator[Change[T]]):

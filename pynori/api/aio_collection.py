@@ -1,6 +1,6 @@
 """The asyncio forms of `Collection` and `Batch`.
 
-Each wraps the blocking object, `sync`, and runs its methods in a thread (`aio_calls.py`). The decorator `like` copies
+Each wraps the blocking object, `sync`, and runs its methods through `aio_calls.py`. The decorator `like` copies
 the docstring of the blocking method.
 """
 
@@ -10,10 +10,11 @@ import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from decimal import Decimal
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from pynori import limits
-from pynori.api.aio_calls import AsyncWatch, Calls, immediate, like
+from pynori.api.aio_calls import AsyncWatch, Calls, immediate, like, may_block
 from pynori.api.aio_parts import AsyncAttachments, AsyncCounters, AsyncSelection, AsyncTimeSeries
 from pynori.api.batch import Batch
 from pynori.api.collection import Collection, Table
@@ -56,7 +57,7 @@ class AsyncBatch:
 
     @like(Batch.commit)
     async def commit(self) -> list[Written]:
-        return await self._calls(self.sync.commit)
+        return await self._calls.write(self.sync.commit)
 
     async def __aenter__(self) -> Self:
         return self
@@ -87,11 +88,11 @@ class AsyncCollection(Generic[T]):
     @like(Collection.get)
     async def get(self, id: Key) -> T | None:
         is_local = self.sync.documents.database.backend.is_local
-        return self.sync.get(id) if is_local else await self._calls(self.sync.get, id)
+        return self.sync.get(id) if is_local else await self._calls.read(self.sync.get, id)
 
     @like(Collection.get_many)
     async def get_many(self, ids: Iterable[Key]) -> list[T | None]:
-        return await self._calls(self.sync.get_many, ids)
+        return await self._calls.run(partial(self.sync.get_many, ids), "read", may_block(ids))
 
     def __aiter__(self) -> AsyncIterator[T]:
         return self._calls.each(self.sync.__iter__)
@@ -121,11 +122,11 @@ class AsyncCollection(Generic[T]):
 
     @like(Collection.get_versioned)
     async def get_versioned(self, id: Key) -> tuple[T, str] | None:
-        return await self._calls(self.sync.get_versioned, id)
+        return await self._calls.read(self.sync.get_versioned, id)
 
     @like(Collection.scan)
     def scan(self, *, on_error: Callable[[DocumentDoesNotFit], object] | None = None) -> AsyncIterator[T]:
-        return self._calls.each(lambda: self.sync.scan(on_error=on_error))
+        return self._calls.each(lambda: self.sync.scan(on_error=on_error), in_thread=on_error is not None)
 
     @like(Collection.where)
     def where(self, *conditions: Condition | str, **parameters: Any) -> AsyncSelection[T]:
@@ -143,19 +144,21 @@ class AsyncCollection(Generic[T]):
         batch: AsyncBatch | None = None, ttl: timedelta | float | None = None,
     ) -> str:  # fmt: skip
         into, expected = None if batch is None else batch.sync, expected_change_vector
-        return await self._calls(self.sync.put, value, id=id, expected_change_vector=expected, batch=into, ttl=ttl)
+        return await self._calls.write(
+            self.sync.put, value, id=id, expected_change_vector=expected, batch=into, ttl=ttl
+        )
 
     @like(Collection.insert)
     async def insert(
         self, value: T | Mapping[str, Any], *, id: Key | None = None, ttl: timedelta | float | None = None
     ) -> str:
-        return await self._calls(self.sync.insert, value, id=id, ttl=ttl)
+        return await self._calls.write(self.sync.insert, value, id=id, ttl=ttl)
 
     @like(Collection.upsert)
     async def upsert(
         self, value: T | Mapping[str, Any], *, on: str | Sequence[str], ttl: timedelta | float | None = None
     ) -> str:
-        return await self._calls(self.sync.upsert, value, on=on, ttl=ttl)
+        return await self._calls.write(self.sync.upsert, value, on=on, ttl=ttl)
 
     @like(Collection.put_many)
     async def put_many(
@@ -163,10 +166,10 @@ class AsyncCollection(Generic[T]):
         id: str | None = None,
     ) -> list[str]:  # fmt: skip
         if not isinstance(values, AsyncIterable):
-            return await self._calls(self.sync.put_many, values, id=id)
+            return await self._calls.run(partial(self.sync.put_many, values, id=id), "write", in_thread=True)
         feed = _Feed(aiter(values))
         try:
-            return await self._calls(self.sync.put_many, feed.items(), id=id)
+            return await self._calls.run(partial(self.sync.put_many, feed.items(), id=id), "write", in_thread=True)
         finally:
             feed.close()
 
@@ -175,15 +178,16 @@ class AsyncCollection(Generic[T]):
         self, id: Key, change: Callable[[T], object] | Mapping[Any, Any] | None = None, /, *,
         expected_change_vector: str | None = None, **fields: Any,
     ) -> T:  # fmt: skip
-        return await self._calls(self.sync.update, id, change, expected_change_vector=expected_change_vector, **fields)
+        update = partial(self.sync.update, id, change, expected_change_vector=expected_change_vector, **fields)
+        return await self._calls.run(update, "write", in_thread=callable(change))
 
     @like(Collection.increment)
     async def increment(self, id: Key, /, **amounts: int | float | Decimal) -> T:
-        return await self._calls(self.sync.increment, id, **amounts)
+        return await self._calls.write(self.sync.increment, id, **amounts)
 
     @like(Collection.migrate)
     async def migrate(self, function: Callable[[Document], object], *, name: str | None = None) -> int:
-        return await self._calls(self.sync.migrate, function, name=name)
+        return await self._calls.run(partial(self.sync.migrate, function, name=name), "write", in_thread=True)
 
     @like(Collection.duplicates)
     async def duplicates(self) -> list[Duplicates]:
@@ -232,14 +236,14 @@ class AsyncCollection(Generic[T]):
 
     @like(Collection.revisions)
     async def revisions(self, id: Key, *, skip: int = 0, limit: int = 100) -> list[Revision[T]]:
-        return await self._calls(self.sync.revisions, id, skip=skip, limit=limit)
+        return await self._calls.read(self.sync.revisions, id, skip=skip, limit=limit)
 
     @like(Collection.delete)
     async def delete(
         self, id: Key, *, expected_change_vector: str | None = None, batch: AsyncBatch | None = None
     ) -> bool:
         into = None if batch is None else batch.sync
-        return await self._calls(self.sync.delete, id, expected_change_vector=expected_change_vector, batch=into)
+        return await self._calls.write(self.sync.delete, id, expected_change_vector=expected_change_vector, batch=into)
 
 
 class _Feed(Generic[T]):

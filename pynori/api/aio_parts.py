@@ -1,6 +1,6 @@
 """The asyncio forms of `Selection`, `Attachments`, `Counters` and `TimeSeries`.
 
-Each wraps the blocking object, `sync`, and runs its methods in a thread (`aio_calls.py`). `awaited` derives such a
+Each wraps the blocking object, `sync`, and runs its methods through `aio_calls.py`. `awaited` derives such a
 method from the blocking one, and `like` copies only its docstring.
 """
 
@@ -39,14 +39,14 @@ class _Async(Generic[T]):
 class AsyncSelection(_Async[Selection[T]]):
     """The asyncio form of `Selection`. Iterate over it with `async for`."""
 
-    count = awaited(Selection.count, only_reads=True)
-    sum = awaited(Selection.sum, only_reads=True)
-    avg = awaited(Selection.avg, only_reads=True)
-    min = awaited(Selection.min, only_reads=True)
-    max = awaited(Selection.max, only_reads=True)
-    group_by = awaited(Selection.group_by, only_reads=True)
-    update = awaited(Selection.update)
-    delete = awaited(Selection.delete)
+    count = awaited(Selection.count, "read")
+    sum = awaited(Selection.sum, "read")
+    avg = awaited(Selection.avg, "read")
+    min = awaited(Selection.min, "read")
+    max = awaited(Selection.max, "read")
+    group_by = awaited(Selection.group_by, "read")
+    update = awaited(Selection.update, "write")
+    delete = awaited(Selection.delete, "write")
 
     def __bool__(self) -> NoReturn:
         raise TypeError("an async selection has no truth value. Use `await selection.count()`.")
@@ -77,7 +77,7 @@ class AsyncSelection(_Async[Selection[T]]):
 
     @like(Selection.claim)
     async def claim(self, values: Mapping[Any, Any] | None = None, /, **fields: Any) -> T | None:
-        return await self._calls(self.sync.claim, values, **fields)
+        return await self._calls.write(self.sync.claim, values, **fields)
 
     @like(Selection.all)
     async def all(self) -> Results[T]:
@@ -99,9 +99,9 @@ class AsyncSelection(_Async[Selection[T]]):
 class AsyncAttachments(_Async[Attachments]):
     """The asyncio form of `Attachments`."""
 
-    all = awaited(Attachments.all)
-    put = awaited(Attachments.put)
-    delete = awaited(Attachments.delete)
+    all = awaited(Attachments.all, "read")
+    put = awaited(Attachments.put, "write", in_thread=True)
+    delete = awaited(Attachments.delete, "write")
 
     async def stream(self, name: str) -> AsyncIterator[bytes]:
         """Iterate over the content of an attachment in pieces, with `async for`."""
@@ -113,14 +113,14 @@ class AsyncAttachments(_Async[Attachments]):
 class AsyncCounters(_Async[Counters]):
     """The asyncio form of `Counters`."""
 
-    all = awaited(Counters.all)
-    increment = awaited(Counters.increment)
-    delete = awaited(Counters.delete)
+    all = awaited(Counters.all, "read")
+    increment = awaited(Counters.increment, "write")
+    delete = awaited(Counters.delete, "write")
 
 
 class AsyncTimeSeries(_Async[TimeSeries]):
     """The asyncio form of `TimeSeries`."""
 
-    append = awaited(TimeSeries.append)
-    get = awaited(TimeSeries.get)
-    delete = awaited(TimeSeries.delete)
+    append = awaited(TimeSeries.append, "write", in_thread=True)
+    get = awaited(TimeSeries.get, "read")
+    delete = awaited(TimeSeries.delete, "write")

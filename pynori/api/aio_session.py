@@ -1,18 +1,17 @@
 """The asyncio form of `Session`.
 
-It wraps the blocking session, `sync`, and runs its methods in a thread (`aio_calls.py`). Several tasks may share one
+It wraps the blocking session, `sync`, and runs its methods through `aio_calls.py`. Several tasks may share one
 session, so a lock lets only one of their calls run at a time. The decorator `like` copies the docstring of the blocking
 method.
 """
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping
 from decimal import Decimal
 from typing import Any, Self, TypeVar, overload
 
-from pynori.api.aio_calls import Calls, immediate, like
+from pynori.api.aio_calls import Calls, immediate, like, may_block
 from pynori.api.aio_collection import AsyncCollection
 from pynori.api.aio_parts import AsyncSelection
 from pynori.api.document import Document
@@ -41,8 +40,7 @@ class AsyncSession:
     def __init__(self, session: Session, calls: Calls) -> None:
         self.sync = session
         self.hooks = session.hooks
-        self._calls = calls
-        self._turn = threading.Lock()
+        self._calls = calls.for_session(session.hooks)
 
     changes = immediate(Session.changes)
     id_of = immediate(Session.id_of)
@@ -63,17 +61,9 @@ class AsyncSession:
         """The number of requests made so far."""
         return self.sync.requests
 
-    async def _in_turn(self, call: Callable[[], T], only_reads: bool = False) -> T:
-        """Run a call in a thread, under the session's lock. With `only_reads`, cancelling the task cancels the call."""
-
-        def run() -> T:
-            with self._turn:
-                return call()
-
-        return await (self._calls.read if only_reads else self._calls)(run)
-
     def _lazy(self, lazy: Lazy[T]) -> AsyncLazy[T]:
-        return AsyncLazy(lambda: self._in_turn(lambda: lazy.value))
+        # Its request also serves other lazy reads, so it must not stop with this task.
+        return AsyncLazy(lambda: self._calls.write(lambda: lazy.value))
 
     @overload
     async def get(self, kind: str, id: Key, *, include: Paths = ()) -> Document | None: ...
@@ -81,7 +71,7 @@ class AsyncSession:
     async def get(self, kind: Typed[T], id: Key, *, include: Paths = ()) -> T | None: ...
     @like(Session.get)
     async def get(self, kind: Any, id: Key, *, include: Paths = ()) -> Any:
-        return await self._in_turn(lambda: self.sync.get(_sync(kind), id, include=include))
+        return await self._calls.read(lambda: self.sync.get(_sync(kind), id, include=include))
 
     @overload
     async def get_many(self, kind: str, ids: Iterable[Key], *, include: Paths = ()) -> list[Document | None]: ...
@@ -89,7 +79,9 @@ class AsyncSession:
     async def get_many(self, kind: Typed[T], ids: Iterable[Key], *, include: Paths = ()) -> list[T | None]: ...
     @like(Session.get_many)
     async def get_many(self, kind: Any, ids: Iterable[Key], *, include: Paths = ()) -> Any:
-        return await self._in_turn(lambda: self.sync.get_many(_sync(kind), ids, include=include))
+        return await self._calls.run(
+            lambda: self.sync.get_many(_sync(kind), ids, include=include), "read", may_block(ids)
+        )
 
     @overload
     async def query(self, kind: str, condition: Condition | str = "", /, **parameters: Any) -> Results[Document]: ...
@@ -97,7 +89,7 @@ class AsyncSession:
     async def query(self, kind: Typed[T], condition: Condition | str = "", /, **parameters: Any) -> Results[T]: ...
     @like(Session.query)
     async def query(self, kind: Any, condition: Condition | str = "", /, **parameters: Any) -> Any:
-        return await self._in_turn(lambda: self.sync.query(_sync(kind), condition, **parameters), True)
+        return await self._calls.read(lambda: self.sync.query(_sync(kind), condition, **parameters))
 
     @overload
     def where(self, kind: str, /, *conditions: Condition | str, **parameters: Any) -> AsyncSelection[Document]: ...
@@ -105,7 +97,7 @@ class AsyncSession:
     def where(self, kind: Typed[T], /, *conditions: Condition | str, **parameters: Any) -> AsyncSelection[T]: ...
     @like(Session.where)
     def where(self, kind: Any, /, *conditions: Condition | str, **parameters: Any) -> AsyncSelection[Any]:
-        return AsyncSelection(self.sync.where(_sync(kind), *conditions, **parameters), self._calls.in_turn(self._turn))
+        return AsyncSelection(self.sync.where(_sync(kind), *conditions, **parameters), self._calls)
 
     @overload
     def lazy_get(self, kind: str, id: Key, *, include: Paths = ()) -> AsyncLazy[Document | None]: ...
@@ -135,29 +127,29 @@ class AsyncSession:
 
     @like(Session.put)
     async def put(self, value: Any, *, id: Key | None = None, collection: str | Typed[Any] | None = None) -> str:
-        return await self._in_turn(lambda: self.sync.put(value, id=id, collection=_sync(collection)))
+        return await self._calls.write(lambda: self.sync.put(value, id=id, collection=_sync(collection)))
 
     @like(Session.update)
     async def update(
         self, kind: str | Typed[Any], id: Key, values: Mapping[Any, Any] | None = None, /, **fields: Any
     ) -> None:
-        await self._in_turn(lambda: self.sync.update(_sync(kind), id, values, **fields))
+        await self._calls.write(lambda: self.sync.update(_sync(kind), id, values, **fields))
 
     @like(Session.increment)
     async def increment(self, kind: str | Typed[Any], id: Key, /, **amounts: int | float | Decimal) -> None:
-        await self._in_turn(lambda: self.sync.increment(_sync(kind), id, **amounts))
+        await self._calls.write(lambda: self.sync.increment(_sync(kind), id, **amounts))
 
     @like(Session.refresh)
     async def refresh(self, value: T) -> T:
-        return await self._in_turn(lambda: self.sync.refresh(value))
+        return await self._calls.read(lambda: self.sync.refresh(value))
 
     @like(Session.delete)
     async def delete(self, what: object) -> None:
-        await self._in_turn(lambda: self.sync.delete(what))
+        await self._calls.write(lambda: self.sync.delete(what))
 
     @like(Session.save)
     async def save(self) -> None:
-        await self._in_turn(self.sync.save)
+        await self._calls.write(self.sync.save)
 
 
 def _sync(kind: Any) -> Any:

@@ -16,6 +16,7 @@ import threading
 import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
@@ -37,6 +38,7 @@ from pynori.errors import (
     from_engine,
     with_our_errors,
 )
+from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.system.rand import SystemRand
 from pynori.runtime.threadsafe.locking import Locked
 from pynori.runtime.time.backoff import Backoff
@@ -263,6 +265,20 @@ class _Turns(Locked):
             return self._by_key.setdefault(key, threading.RLock())
 
 
+def _retry_in_turn(turn: threading.RLock, attempt: Callable[[], T], tries_max: int) -> T:
+    for tries_left in reversed(range(tries_max)):
+        has_turn = turn.acquire(timeout=limits.UPDATE_TURN_WAIT_MS / 1_000)
+        try:
+            return attempt()
+        except ConcurrencyError:
+            if not tries_left:
+                raise
+        finally:
+            if has_turn:
+                turn.release()
+    raise AssertionError("the last try returns or raises")
+
+
 class Backend(ABC):
     """One open database, wherever its data is."""
 
@@ -452,19 +468,13 @@ class Backend(ABC):
 
         After a conflict, the threads of this process take a lock for that document, so that they stop colliding.
         """
-        turn = self._turns.find(key := folded(id))
-        for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
-            has_turn = turn is not None and turn.acquire(timeout=limits.UPDATE_TURN_WAIT_MS / 1_000)
-            try:
+        key = folded(id)
+        tries_max = limits.UPDATE_TRIES_MAX
+        if self._turns.find(key) is None and tries_max > 1:
+            with suppress(ConcurrencyError):
                 return attempt()
-            except ConcurrencyError:
-                if not tries_left:
-                    raise
-            finally:
-                if turn is not None and has_turn:
-                    turn.release()
-            turn = self._turns.find_or_add(key)
-        raise AssertionError("the last try returns or raises")
+            tries_max -= 1
+        return run_blocking(_retry_in_turn, self._turns.find_or_add(key), attempt, tries_max)
 
     def increment(
         self, id: str, collection: str, amounts: Amounts, put: Callable[[Command], Written] | None = None

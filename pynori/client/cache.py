@@ -26,6 +26,7 @@ from pynori.client.router import Router
 from pynori.documents.wire import STAMP_FIELD, ChangePage
 from pynori.errors import PynoriError
 from pynori.runtime.scheduling import threads
+from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.runtime.time.clock import SystemClock
 
@@ -109,6 +110,10 @@ class Cache:
 
     def _watch(self) -> bool:
         """Start the watching thread unless it is running. Return False if it cannot be started."""
+        watcher = self._watcher
+        return (watcher is not None and watcher.is_alive()) or run_blocking(self._start_watching)
+
+    def _start_watching(self) -> bool:
         with self._lock, contextlib.suppress(PynoriError, RuntimeError):
             if self._watcher is None or not self._watcher.is_alive():
                 position = self._changes_after(None, None, 0).position

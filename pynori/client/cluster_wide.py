@@ -141,7 +141,7 @@ class _Batch:
                 if _refuses_mode(error) and LEVELS_UNKNOWN not in str(error):
                     raise  # the cluster has refused the attempt too
                 is_deleted = DELETED_MEANWHILE in str(error)
-                if is_deleted or _now_ms() >= deadline_ms or router.closed.wait(limits.NODE_PROBE_MS / 1_000):
+                if is_deleted or _now_ms() >= deadline_ms or router.closes_within(limits.NODE_PROBE_MS):
                     raise OutcomeNotKnown(f"the write may or may not be stored: {reason}. Then: {error}") from error
 
 

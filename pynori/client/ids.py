@@ -18,6 +18,7 @@ from pynori.client.bulk_insert import IdRanges
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node
 from pynori.client.router import Router
+from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.threadsafe.locking import Locked
 
 HILO = "@hilo"  # the collection in which a server keeps its counters
@@ -52,6 +53,22 @@ class ServerIds(Locked):
 
     def take(self, prefix: str, count: int) -> list[str]:
         """Return `count` new ids with a prefix, without checking whether documents have them."""
+        return self._take_reserved(prefix, count) or run_blocking(self._take_or_reserve, prefix, count)
+
+    def _take_reserved(self, prefix: str, count: int) -> list[str]:
+        """Return new ids, or none if that would mean waiting for the server."""
+        if not self._lock.acquire(blocking=False):
+            return []
+        try:
+            if prefix not in self._prefixes:
+                return []
+            ranges, _ = self._prefixes[prefix]
+            unused_count = sum(last - first + 1 for first, last, _ in ranges.ranges)
+            return ranges.take(count) if count <= unused_count else []
+        finally:
+            self._lock.release()
+
+    def _take_or_reserve(self, prefix: str, count: int) -> list[str]:
         with self._lock:
             if prefix not in self._prefixes:
                 if len(self._prefixes) >= limits.ID_PREFIXES_KEPT:
@@ -94,8 +111,11 @@ class ServerIds(Locked):
         """Drop the range of an id that has turned out to be in use. The server's next range skips existing
         documents.
         """
+        run_blocking(self._forget_prefix, id[: id.rfind("/") + 1])
+
+    def _forget_prefix(self, prefix: str) -> None:
         with self._lock:
-            self._prefixes.pop(id[: id.rfind("/") + 1], None)
+            self._prefixes.pop(prefix, None)
 
     def give_back(self) -> None:
         """Give the unused numbers back to the server, so that the next program continues with them.

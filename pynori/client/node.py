@@ -23,6 +23,7 @@ from pynori.errors import CODE_FIELD, NodesNotReachable, PynoriError, code_of_wi
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.http_connection import END_MARK_FIELD, MARK_STREAMED, Connection
 from pynori.runtime.net.sockets import ClientTls, dial_blocking
+from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.threadsafe.idle_pool import IdlePool
 from pynori.runtime.time.clock import SystemClock
 
@@ -212,7 +213,7 @@ class Node:
                 return connection
             connection.close()
         try:
-            connected = dial_blocking(self._address, min(timeout_ms, limits.NODE_CONNECT_MS), self._tls)
+            connected = run_blocking(dial_blocking, self._address, min(timeout_ms, limits.NODE_CONNECT_MS), self._tls)
         except (ConnectionError, ValueError) as error:
             raise NoAnswer(str(error), False) from error
         return Connection(connected, self._address, self._tls)

@@ -58,6 +58,7 @@ from pynori.errors import (
 )
 from pynori.runtime.net.address import Address
 from pynori.runtime.scheduling import threads
+from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.time.clock import SystemClock
 
 BALANCES: dict[str, ReadBalance] = {"None": "none", "RoundRobin": "round_robin", "FastestNode": "fastest"}
@@ -94,6 +95,10 @@ class Router:
         self.closed.set()
         for node in self.nodes:
             node.close()
+
+    def closes_within(self, duration_ms: int) -> bool:
+        """Pause, and return True as soon as the database is closed."""
+        return run_blocking(self.closed.wait, duration_ms / 1_000)
 
     def check_open(self) -> None:
         if self.closed.is_set():

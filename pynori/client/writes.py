@@ -236,7 +236,7 @@ def _recover(
             except PynoriError as error:
                 lost.reason += f". Then: {error}"
             by_documents = None  # They are tried only once.
-        if not lost.request_id or _now_ms() >= deadline_ms or router.closed.wait(limits.NODE_PROBE_MS / 1_000):
+        if not lost.request_id or _now_ms() >= deadline_ms or router.closes_within(limits.NODE_PROBE_MS):
             break
     if lost.is_stored:
         raise TimeoutExpired(f"the write is stored, but no node that responds has its result: {lost.reason}")

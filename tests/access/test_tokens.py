@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import http.client
 import io
 import json
@@ -315,6 +316,22 @@ def test_an_upgraded_worker_stays_in_its_database(node: Node) -> None:
     assert response.status == 101
     client.connection.sock.sendall(b'{"DatabaseName": "other", "Operation": "Subscription", "OperationVersion": 53000}')
     assert json.loads(client.connection.sock.recv(4_096))["Status"] == "AuthorizationFailed"
+
+
+def test_coroutines_send_and_receive_large_documents_over_tls(node: Node) -> None:
+    token = node.bearer(own="ReadWrite").token
+    options = {"token": token, "authority": node.certificates.authority_path, "topology_cache": False}
+
+    async def round_trip(db: pynori.AsyncDatabase, size: int) -> None:
+        await db.put(f"texts/{size}", {"text": "x" * size})
+        assert (await db.get(f"texts/{size}"))["text"] == "x" * size
+        await db.delete(f"texts/{size}")
+
+    async def main() -> None:
+        async with pynori.aopen(f"{node.url}/own", **options) as db:
+            await asyncio.gather(*(round_trip(db, 10**power) for power in range(8)))
+
+    asyncio.run(main())
 
 
 def test_the_python_client_chooses_its_credential(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,7 +2,7 @@
 
 That is worth doing only if the program uses the total, so the blocking API counts at the first access.
 
-The asyncio API cannot, because an attribute cannot be awaited. It counts ahead, in the query's thread. It stops doing
+The asyncio API cannot, because an attribute cannot be awaited. It counts ahead, as part of the query. It stops doing
 so for a kind of query whose total has never been read. If that guess turns out wrong, one access blocks the event loop,
 and later queries are counted ahead again.
 

@@ -22,6 +22,7 @@ import msgspec
 from pynori.limits import REQUEST_HEAD_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.sockets import ClientTls
+from pynori.runtime.scheduling.waits import receive, send_all
 
 # A request with this header field asks for a mark at the end of the body. The same field of the response names it.
 END_MARK_FIELD = "Pynori-End-Mark"
@@ -179,7 +180,7 @@ class Connection:
         self._send(head.encode("latin-1"), None)
         response = b""
         while b"\r\n\r\n" not in response and len(response) <= REQUEST_HEAD_SIZE_BYTES_MAX:
-            data = self.socket.recv(STREAM_CHUNK_SIZE_BYTES)
+            data = receive(self.socket, STREAM_CHUNK_SIZE_BYTES)
             if not data:
                 raise ConnectionError("the connection was closed")
             response += data
@@ -253,20 +254,20 @@ class Connection:
     def _send(self, head: bytes, body: bytes | Iterable[bytes] | None) -> None:
         """Finish the head with the body's framing, and send both. An iterable is sent in chunks."""
         if body is None:
-            self.socket.sendall(head + b"\r\n")
+            send_all(self.socket, head + b"\r\n")
         elif not isinstance(body, bytes | bytearray | memoryview):
-            self.socket.sendall(head + b"Transfer-Encoding: chunked\r\n\r\n")
+            send_all(self.socket, head + b"Transfer-Encoding: chunked\r\n\r\n")
             for piece in filter(None, body):
-                self.socket.sendall(b"%x\r\n%b\r\n" % (len(piece), piece))
-            self.socket.sendall(b"0\r\n\r\n")
+                send_all(self.socket, b"%x\r\n%b\r\n" % (len(piece), piece))
+            send_all(self.socket, b"0\r\n\r\n")
         else:
-            self.socket.sendall(head + b"Content-Length: %d\r\n\r\n" % len(body) + body[:STREAM_CHUNK_SIZE_BYTES])
+            send_all(self.socket, head + b"Content-Length: %d\r\n\r\n" % len(body) + body[:STREAM_CHUNK_SIZE_BYTES])
             if len(body) > STREAM_CHUNK_SIZE_BYTES:
-                self.socket.sendall(memoryview(body)[STREAM_CHUNK_SIZE_BYTES:])
+                send_all(self.socket, memoryview(body)[STREAM_CHUNK_SIZE_BYTES:])
 
     def _receive(self) -> int:
         """Parse the next bytes; returns how many, 0 at the end of the connection."""
-        data = self.socket.recv(STREAM_CHUNK_SIZE_BYTES)
+        data = receive(self.socket, STREAM_CHUNK_SIZE_BYTES)
         try:
             self._answer.parser.feed_data(data)
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:

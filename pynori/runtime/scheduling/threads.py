@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, ParamSpec, TypeVar
 
 from pynori import limits
+from pynori.runtime.scheduling.waits import run_blocking
 
 
 def start(name: str, call: Callable[..., object], *arguments: Any) -> threading.Thread:
@@ -39,7 +40,7 @@ def run_aside(call: Callable[..., object], *arguments: Any) -> None:
 
 
 def sleep(ms: float) -> None:
-    threading.Event().wait(ms / 1_000)
+    run_blocking(threading.Event().wait, ms / 1_000)
 
 
 def stand_back(nice: int) -> None:
