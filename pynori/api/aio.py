@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Sequence
+from contextlib import suppress
 from functools import partial
 from types import UnionType
 from typing import Any, Self, TypeVar, overload
@@ -17,6 +18,7 @@ from pynori.api.document import Document
 from pynori.api.querying.conditions import Condition
 from pynori.api.subscriptions import AsyncSubscription, Strategy
 from pynori.api.transactions import attempts
+from pynori.errors import Overloaded
 from pynori.limits import SESSION_REQUESTS_MAX
 
 T = TypeVar("T")
@@ -35,7 +37,7 @@ class AsyncDatabase:
         self.sync = database
         self.name = database.name
         self.session_hooks = database.session_hooks
-        self._calls = Calls(database.backend.is_remote)
+        self._calls = Calls(database.backend.is_remote, database.backend.timeout_ms / 1_000)
 
     put = awaited(Database.put, "write")
     update = awaited(Database.update, "write")
@@ -64,6 +66,8 @@ class AsyncDatabase:
 
     @like(Database.close)
     async def close(self) -> None:
+        with suppress(Overloaded):
+            await self._calls.wait_for_cancelled_writes()
         await self._calls(self.sync.close)
         self._calls.close()
 

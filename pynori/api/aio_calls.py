@@ -20,10 +20,12 @@ from itertools import islice
 from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar
 
 from pynori import limits
-from pynori.api.aio_order import Leftovers, Outcome, SessionLock
+from pynori.api.aio_order import Leftovers, Outcome, SessionLock, running_future
 from pynori.api.cancellation import Cancellation
 from pynori.api.hooks import Hooks
+from pynori.api.long_writes import LongWrite, current_long_write
 from pynori.api.watch import Change, Watch
+from pynori.errors import Overloaded
 from pynori.runtime.scheduling.fibers import Fiber
 from pynori.runtime.scheduling.threads import Pool
 
@@ -33,7 +35,8 @@ F = TypeVar("F", bound=Callable[..., Any])
 has_precedence = contextvars.ContextVar("has_precedence", default=False)  # within such an attempt of a transaction
 _is_nested = contextvars.ContextVar("is_nested", default=False)  # within a function that another call has called
 _NO_HOOKS = Hooks()
-Kind = Literal["read", "write", "other"]
+Kind = Literal["read", "shared read", "write", "long write", "other"]
+_WRITES = ("write", "long write")
 
 
 def like(blocking: Callable[..., Any]) -> Callable[[F], F]:
@@ -95,7 +98,8 @@ class _FiberSlots(threading.local):
 class Calls:
     """Runs the blocking calls of one database for any event loop. With `is_remote`, it can run them as fibers."""
 
-    def __init__(self, is_remote: bool = False) -> None:
+    def __init__(self, is_remote: bool = False, timeout_s: float | None = None) -> None:
+        self._timeout_s = timeout_s
         self._is_remote = is_remote
         self._pool = Pool(limits.ASYNC_THREADS_MAX, "pynori-call")
         # Writes that wait for a transaction may occupy all threads of the first pool.
@@ -124,7 +128,7 @@ class Calls:
         return self.run(partial(call, *arguments, **keywords), "write")
 
     async def run(self, call: Callable[[], T], kind: Kind, in_thread: bool = False) -> T:
-        """Run a call. A read stops if its task is cancelled, and any other call that has begun runs to its end.
+        """Run a call. If its task is cancelled, a read or a long write stops, and other calls run to their end.
 
         A write first waits for cancelled writes. A call of the kind "other" always runs in a thread.
         """
@@ -142,7 +146,7 @@ class Calls:
         """Wait for what must precede a call, and run it. If it is cancelled, it joins `leftovers`."""
         if self._begun:
             await self._begun.wait()
-        if kind == "write":
+        if kind in _WRITES:
             leftovers.append(self._cancelled_writes)
             await self.wait_for_cancelled_writes()
         outcome: Outcome[T] = Outcome()
@@ -158,8 +162,13 @@ class Calls:
 
         That is so under a precedence and within another write, which have both waited here before they began.
         """
-        if self._cancelled_writes and not has_precedence.get() and not _is_nested.get():
-            await self._cancelled_writes.wait()
+        if not self._cancelled_writes or has_precedence.get() or _is_nested.get():
+            return
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                await self._cancelled_writes.wait()
+        except TimeoutError:
+            raise Overloaded("nothing was written, because an earlier write that was cancelled still runs") from None
 
     async def _run_as_fiber(self, call: Callable[[], T], kind: Kind, outcome: Outcome[T]) -> None:
         loop = outcome.get_loop()
@@ -185,9 +194,11 @@ class Calls:
     async def _run_in_thread(self, call: Callable[[], T], kind: Kind, outcome: Outcome[T]) -> None:
         loop = outcome.get_loop()
         cancellation = Cancellation()
+        outcome.long_write = LongWrite() if kind == "long write" else None
 
         def run() -> None:
-            _is_nested.set(kind == "write" or _is_nested.get())
+            current_long_write.set(outcome.long_write)
+            _is_nested.set(kind in _WRITES or _is_nested.get())
             outcome.run(partial(cancellation.run, call) if kind == "read" else call)
             with suppress(RuntimeError):  # The loop is closed.
                 loop.call_soon_threadsafe(outcome.end)
@@ -202,8 +213,7 @@ class Calls:
 
     def begin(self, call: Callable[[], T]) -> Future[T]:
         """Start a call now, without awaiting it. All later calls wait until it has ended."""
-        ended: Future[None] = Future()
-        ended.set_running_or_notify_cancel()  # so that no waiter can cancel it
+        ended = running_future()
         self._begun.add(ended, None)
         future = self._pool.submit(call)
         future.add_done_callback(lambda _: ended.set_result(None))

@@ -166,10 +166,10 @@ class AsyncCollection(Generic[T]):
         id: str | None = None,
     ) -> list[str]:  # fmt: skip
         if not isinstance(values, AsyncIterable):
-            return await self._calls.run(partial(self.sync.put_many, values, id=id), "write", in_thread=True)
+            return await self._calls.run(partial(self.sync.put_many, values, id=id), "long write", in_thread=True)
         feed = _Feed(aiter(values))
         try:
-            return await self._calls.run(partial(self.sync.put_many, feed.items(), id=id), "write", in_thread=True)
+            return await self._calls.run(partial(self.sync.put_many, feed.items(), id=id), "long write", in_thread=True)
         finally:
             feed.close()
 
@@ -187,7 +187,7 @@ class AsyncCollection(Generic[T]):
 
     @like(Collection.migrate)
     async def migrate(self, function: Callable[[Document], object], *, name: str | None = None) -> int:
-        return await self._calls.run(partial(self.sync.migrate, function, name=name), "write", in_thread=True)
+        return await self._calls.run(partial(self.sync.migrate, function, name=name), "long write", in_thread=True)
 
     @like(Collection.duplicates)
     async def duplicates(self) -> list[Duplicates]:

@@ -14,8 +14,17 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, Final, Generic, TypeVar
 
+from pynori.api.long_writes import LongWrite
+
 T = TypeVar("T")
 _LOOP_CHECK_S: Final = 0.1  # An event loop tells nobody that it has stopped.
+
+
+def running_future() -> Future[None]:
+    """Return a future that no waiter can cancel."""
+    future: Future[None] = Future()
+    future.set_running_or_notify_cancel()
+    return future
 
 
 class Leftovers:
@@ -83,6 +92,7 @@ class Outcome(asyncio.Future[None], Generic[T]):
 
     leftovers: Sequence[Leftovers] = ()  # which the call joins if it is cancelled
     in_thread: Future[None] | None = None  # the call in its pool, unless a fiber runs it
+    long_write: LongWrite | None = None
     _ended: Future[None] | None = None  # of a fiber, from the cancellation on
     _error: BaseException | None = None
     _value: T
@@ -112,13 +122,16 @@ class Outcome(asyncio.Future[None], Generic[T]):
         if not super().cancel(msg):
             return False
         if self.in_thread is None:
-            self._ended = Future()
-            self._ended.set_running_or_notify_cancel()  # so that no waiter can cancel it
+            self._ended = running_future()
             for leftovers in self.leftovers:
                 leftovers.add(self._ended, self.get_loop())
         elif not self.in_thread.cancel():
+            ended = self.in_thread
+            if self.long_write is not None:
+                ended = running_future()
+                self.long_write.stop(lambda: ended.set_result(None))
             for leftovers in self.leftovers:
-                leftovers.add(self.in_thread, None)
+                leftovers.add(ended, None)
         return True
 
     def delay_shutdown(self) -> None:

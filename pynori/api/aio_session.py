@@ -63,7 +63,7 @@ class AsyncSession:
 
     def _lazy(self, lazy: Lazy[T]) -> AsyncLazy[T]:
         # Its request also serves other lazy reads, so it must not stop with this task.
-        return AsyncLazy(lambda: self._calls.write(lambda: lazy.value))
+        return AsyncLazy(lambda: self._calls.run(lambda: lazy.value, "shared read"))
 
     @overload
     async def get(self, kind: str, id: Key, *, include: Paths = ()) -> Document | None: ...

@@ -26,6 +26,7 @@ from pynori import limits
 from pynori.api.backend import Command, Load, Transaction, idle_work
 from pynori.api.document import Members, bodies_of
 from pynori.api.documents import Documents
+from pynori.api.long_writes import next_transaction
 from pynori.api.models import Key
 from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.results import read_answer, received
@@ -103,7 +104,8 @@ class BulkPut:
         """Write a transaction and note the ids of its rows. If an error leaves them stored, note their number."""
         self._row = len(self.ids) + len(transaction.commands)
         try:
-            self.ids += map(attrgetter("id"), self._documents.database.write_short_keys(transaction))
+            with next_transaction():
+                self.ids += map(attrgetter("id"), self._documents.database.write_short_keys(transaction))
         except (TimeoutExpired, OutcomeNotKnown, UnknownOutcome):
             self._sent_count = len(transaction.commands)
             raise

@@ -17,6 +17,7 @@ from pynori.api.backend import Command, Transaction
 from pynori.api.document import Document, body_of, decode, members_of
 from pynori.api.documents import Documents
 from pynori.api.fingerprints import fingerprint_of
+from pynori.api.long_writes import next_transaction
 from pynori.api.models import DICTS
 from pynori.api.names import folded
 from pynori.api.querying.conditions import AllOf
@@ -70,7 +71,8 @@ def migrate(documents: Documents[Any], function: Function, name: str) -> int:
         }
         progress = Command(record_id, body_of(new_state, MIGRATIONS), "" if record is None else record.change_vector)
         try:
-            database.write(Transaction([*commands, progress]))
+            with next_transaction():
+                database.write(Transaction([*commands, progress]))
             changed_count += len(commands)
             conflicts = 0
         except LimitExceeded:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import re
 import socket
+import weakref
 from collections.abc import Generator, Iterable, Mapping
 from typing import Any
 
@@ -224,6 +225,10 @@ class Node:
         `send` takes the first, empty piece.
         """
         process_id = os.getpid()
+        # The finalizer keeps the connection reachable. Otherwise, the garbage collection that ends an abandoned stream
+        # would also close its socket, after that has returned to the pool.
+        keeper = weakref.finalize(Node, connection.close)
+        keeper.atexit = False
         try:
             yield b""
             yield from connection.pieces()
@@ -231,6 +236,7 @@ class Node:
             connection.close()
             raise NodesNotReachable(f"the stream from {self.url} was interrupted: {error!r}") from error
         finally:
+            keeper.detach()
             if connection.skip_body() and os.getpid() == process_id:
                 self._idle.put(connection)
             else:

@@ -130,6 +130,31 @@ def test_a_cancelled_write_in_a_thread_does_not_overtake_a_later_one(db):
     asyncio.run(main())
 
 
+def test_a_cancelled_import_holds_up_no_write_and_overwrites_none(db):
+    has_begun = threading.Event()
+    may_end = threading.Event()
+
+    def rows():
+        has_begun.set()
+        may_end.wait()
+        yield {"key": "notes/1", "text": "imported"}
+
+    async def main(database):
+        notes = database.collection("Notes")
+        importing = asyncio.create_task(notes.put_many(rows(), id="key"))
+        await asyncio.to_thread(has_begun.wait)
+        importing.cancel()
+        try:
+            await notes.put({"text": "last"}, id="notes/1")
+        finally:
+            may_end.set()
+
+    database = pynori.AsyncDatabase(db)
+    asyncio.run(main(database))
+    database._calls._pool.shutdown()
+    assert [note["text"] for note in db.collection("Notes")] == ["last"]
+
+
 def test_the_end_of_a_loop_finishes_its_cancelled_writes(url, run):
     async def start_writing(db, name):
         writing = asyncio.create_task(db.collection(name).put({}))  # It first has to ask for an id.

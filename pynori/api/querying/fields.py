@@ -64,7 +64,8 @@ class Fields:
             name = str(name)
         if not isinstance(name, str):
             raise TypeError(f"a field name must be a string, got {name!r:.60}")
-        return Field(_child_of(self._path, name))
+        is_fixed = self._path.kind is Any  # The fields of a class change with its subclasses.
+        return Field(_child_of(self._path, name) if is_fixed else self._path.child(name))
 
     def __dir__(self) -> list[str]:
         shape = shape_of(shapes.sole(self._path.kind))

@@ -43,6 +43,7 @@ from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import Answer, fresh_answer, read_answer
 from pynori.documents.edits import FilterPlan
 from pynori.errors import DocumentDoesNotFit, InvalidQuery, RouteNotFound
+from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.time.clock import SystemClock, wire_time
 
 T = TypeVar("T")
@@ -50,6 +51,7 @@ Result = TypeVar("Result")
 LOAD_DOCUMENTS_MIN = 64
 LOAD_SIZE_BYTES = 8 * limits.MIB  # about as much is loaded at a time
 _ALL_DOCUMENTS = "@all_docs"  # in a query, it stands for every collection
+_LOOP_ROWS_MAX = 512  # The asyncio API decodes and tests more rows in a thread.
 _PAGE_GROWTH = 8
 _EXPIRY_MARGIN = timedelta(milliseconds=250)  # within which a read usually gets its snapshot
 _NO_ANSWER = Answer([])
@@ -246,7 +248,8 @@ class Matching(Generic[T]):
         self.included |= answer.includes
         if lookup.clause is self.upper and lookup.filter is None and self._moment is not None:
             self._known.page = self._last_query, answer
-        return [Row(self.documents, text) for text in answer.results]
+        rows = (Row(self.documents, text) for text in answer.results)
+        return run_blocking(lambda: list(rows)) if len(answer.results) > _LOOP_ROWS_MAX else list(rows)
 
     def load(self, ids: Sequence[str]) -> list[Row[T]]:
         """Load some documents, and return those that match, in the order of `ids`."""
@@ -295,6 +298,11 @@ class Matching(Generic[T]):
         `unconfirmed` are the RQL parts for which the index has to be asked. By default, those are all except the ones
         that the whole condition requires, which every candidate already fulfils.
         """
+        if len(rows) > _LOOP_ROWS_MAX:
+            return run_blocking(self._test_rows, rows, unconfirmed)
+        return self._test_rows(rows, unconfirmed)
+
+    def _test_rows(self, rows: list[Row[T]], unconfirmed: Sequence[Rql] | None) -> list[Row[T]]:
         if self._rql_parts:
             matches = self._confirmed_among(rows, unconfirmed)
         elif type(self.condition) is AllOf and not self.condition.operands:

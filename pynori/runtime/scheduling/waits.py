@@ -9,19 +9,23 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, ParamSpec, Protocol, TypeVar
 
 if TYPE_CHECKING:
     import socket
-
-    from pynori.runtime.scheduling.fibers import Fiber
 
 T = TypeVar("T")
 P = ParamSpec("P")
 
 
+class Suspendable(Protocol):
+    def send_all(self, connected: socket.socket, data: bytes | memoryview) -> None: ...
+    def receive(self, connected: socket.socket, size_max: int) -> bytes: ...
+    def run_in_thread(self, call: Callable[[], T]) -> T: ...
+
+
 class _Running(threading.local):
-    fiber: Fiber | None = None
+    fiber: Suspendable | None = None
 
 
 running = _Running()
