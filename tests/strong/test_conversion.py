@@ -1,5 +1,6 @@
 """Converting a database between eventual and strong consistency while it is in use."""
 
+import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -7,7 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from pynori.documents.wire import CHECKED_MODE
-from tests.sharding.databases import put
+from tests.sharding.databases import Refused, put
 from tests.strong.clusters import STRONG
 from tests.strong.conversions import ask_for, assert_members_equal, convert, status_of, wait_for_members, wait_for_mode
 from tests.strong.tuned_server import kill_after, other_digest, running_tuned_cluster
@@ -169,3 +170,30 @@ def test_a_sequence_does_not_begin_on_the_files_of_a_minority(tuned):
             ask_for(database, "Strong")
             wait_for_reason(database, "the members differ")
         wait_for_mode(database, "Strong")
+
+
+def test_a_node_that_has_missed_the_conversion_takes_no_eventual_write(own_cluster, tmp_path):
+    last = own_cluster.nodes[2]
+    shrunk, whole = (own_cluster.create(0, 3) for _ in range(2))
+    whole.through(last).store({"things/1": {"version": 1}})
+    last.kill()
+    shutil.copytree(last.directory, tmp_path / "image")
+    removal = {"DatabaseNames": [shrunk.name], "FromNodes": ["C"], "HardDelete": True}
+    shrunk.server.ask("DELETE", "/admin/databases", removal)
+    ask_for(shrunk, "Strong")
+    wait_for_reason(shrunk, "node C does not respond")
+    last.start()
+    wait_for_mode(shrunk, "Strong")
+
+    convert(whole, "Strong")
+    whole.store({"things/1": {"version": 2}})
+    last.kill()
+    shutil.rmtree(last.directory)
+    (tmp_path / "image").rename(last.directory)
+    last.start()
+
+    def serves():
+        assert whole.through(last).load("things/1")["version"] == 2
+        return True
+
+    wait_until(serves, ignore=(Refused,))

@@ -38,6 +38,7 @@ from pynori.server.databases.files import DatabaseFiles
 from pynori.server.databases.left_behind import open_instance
 from pynori.server.databases.open_database import OpenDatabase, UnloadedDatabase
 from pynori.server.databases.polls import Poll
+from pynori.server.databases.receivers import OutdatedRecord
 from pynori.server.databases.record_checks import why_failed
 from pynori.server.parts.sharding.instance import ShardHost
 from pynori.server.parts.strong.instance import StrongNode
@@ -183,6 +184,8 @@ class OpenDatabases:
         name = record["DatabaseName"]
         try:
             await self.serve(name, await open_instance(self.files, record, may_make))
+        except OutdatedRecord as reason:  # It is opened when that record arrives.
+            log.warn("databases", f"database {name} waits for the cluster's state: {reason}", db=name)
         except Exception as error:  # whatever it is, the other databases and the server go on
             self.unloaded.pop(name.lower(), None)
             if self._state.records.has(name) and not self.is_closing:

@@ -28,7 +28,12 @@ from pynori.replication import forks
 from pynori.replication.lineage import counts_of, tell_position
 from pynori.replication.outgoing import Destination, ask_position
 from pynori.runtime.net.channel import Channel
+from pynori.server.parts.replication import HAS_BECOME_STRONG
 from pynori.server.tasks import external_replication
+
+
+class OutdatedRecord(Exception):
+    """The instance must stay closed until this node has a later record of its database."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,7 +132,12 @@ class Receivers:
 
     async def _ask_etag(self, database: Database, record: Record, receiver: Destination) -> int | None:
         """Return the last etag of the instance's id that a receiver has, or None if it does not respond."""
-        hello = {"node": self._state.node_tag, "group": group_id(record), "source": database.id}
+        hello = {
+            "node": self._state.node_tag,
+            "group": group_id(record),
+            "source": database.id,
+            "record": record["Etag"],
+        }
         try:
             async with asyncio.timeout(limits.POSITION_ASK_MS / 1_000):
                 start = await ask_position(database, receiver, hello, self._state.tls)
@@ -135,7 +145,9 @@ class Receivers:
         except TimeoutError:
             self._skipped_until[receiver.name] = asyncio.get_running_loop().time() + limits.CHANNEL_SILENCE_MS / 1_000
             return None
-        except (PynoriError, EngineError):
+        except (PynoriError, EngineError) as error:
+            if HAS_BECOME_STRONG in str(error):
+                raise OutdatedRecord(f"node {receiver.name} says that it has become strong") from error
             return None
 
 

@@ -40,6 +40,7 @@ class Conversions(Service):
         self._changed = asyncio.Event()
         self._tasks = Tasks()
         calls.register_for_node(steps.CALL, partial(steps.serve, databases, state))
+        calls.register_for_node(steps.ABSENCE_CALL, partial(steps.confirm_absence, databases, state))
         self._state_changed({("records", key) for key in state.tables["records"]})
         state.listen(self._state_changed)
 
