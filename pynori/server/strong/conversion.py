@@ -162,6 +162,7 @@ class Conversion:
         sources = await self._find_equal_instances(has_output=False)
         await self._find_output(output)
         if any(rows.documents or rows.tombstones for rows in output.values()):
+            await self._ask_all(Steps.tidy)  # It may refuse, and each attempt would repeat the merge.
             await self._merge_output(output)
             sources = await self._find_equal_instances(has_output=True)
         await self._share_leftovers()

@@ -41,8 +41,8 @@ def find_rows(snapshot: DocumentSnapshot, after: int) -> OutputRows:
 def read_versions(snapshot: DocumentSnapshot, etags: Sequence[int], vector: str) -> tuple[list[bytes], int]:
     """Encode the first rows as items that have seen `vector`. Return them, and how many etags that has dealt with.
 
-    Rows that have been replaced are left out. The revision of a result, which a user's write has made on one
-    instance, becomes a deletion.
+    Rows that have been replaced are left out. The revision of a result, which only one instance may have,
+    becomes a deletion.
     """
     items = []
     size_bytes = 0
