@@ -2,7 +2,7 @@
 
 import pytest
 
-from pynori.errors import OperationFailed
+from pynori.errors import OperationFailed, Unavailable
 from pynori.server import health
 from tests.robustness.simulation import storage
 from tests.robustness.simulation.gated_writer import GatedWriter
@@ -86,6 +86,18 @@ def test_a_name_outlasts_its_abandoned_group_until_the_instance_is_closed(cluste
     reconnect(cluster)
     create(cluster, "A")
     assert cluster.nodes[2].server.databases.open_databases() == []
+
+
+@pytest.mark.parametrize("hard", [False, True])
+def test_a_name_does_not_become_strong_beside_a_deleted_eventual_instance(cluster, hard):
+    create(cluster, "BC", settings={})
+    cut_off(cluster, cluster.nodes[2])
+    cluster.run(cluster.leader.databases.delete([NAME], hard=hard))
+    with pytest.raises(Unavailable, match="node C does not respond, and may still take writes"):
+        create(cluster, "A")
+    reconnect(cluster)
+    create(cluster, "A")
+    assert cluster.nodes[0].find(NAME).strong
 
 
 def test_a_minority_does_not_keep_a_name(cluster):

@@ -14,6 +14,7 @@ from pynori.cluster.commands import levels
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.records import group_id, instances
+from pynori.cluster.model.strong import is_strong
 
 
 def unmade(note: Any, record: Mapping[str, Any]) -> list[str]:
@@ -106,6 +107,8 @@ def note_unremoved(
         }
         if other_spellings := {tag: name for tag, name in folders.items() if name != note["name"]}:
             new_note["folders"] = other_spellings
+    if is_strong(record):
+        new_note["strong"] = index
     view.put("deleting", key, new_note)
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from pynori.cluster.commands import instance_files, kept_files
 from pynori.cluster.model import records
+from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state.replica import Replica
 
 
@@ -67,6 +68,19 @@ class InstanceFiles:
     def kept_on(self, name: str) -> dict[str, int]:
         """Return the nodes on which a deletion has kept files of an unsharded database, each with its raft index."""
         return dict(self._replica.tables["cluster"].get(kept_files.PREFIX + name, {}))
+
+    def former_holders(self, name: str) -> set[str]:
+        """Return the nodes that may have missed the deletion of an eventually consistent instance of a name."""
+        tables = self._replica.tables
+        tags: set[str] = set()
+        for key, note in tables["deleting"].items():
+            if plain_name(key) == name.lower():
+                deletions = instance_files.unremoved(note)
+                tags.update(tag for tag, index in deletions.items() if index != note.get("strong"))
+        for key, deletions in tables["cluster"].items():
+            if key.lower() == kept_files.PREFIX + name.lower():
+                tags.update(deletions)
+        return tags
 
     async def forget_kept(self, name: str, deletions: dict[str, int]) -> None:
         """Tell the cluster that the files of these entries of `kept_on` are gone."""

@@ -51,6 +51,7 @@ from pynori.runtime.time.clock import Clock
 from pynori.server.base.operations import Operation
 from pynori.server.databases.compaction import check_compactable, compact
 from pynori.server.databases.files import DatabaseFiles
+from pynori.server.databases.former_instances import wait_for_former_instances
 from pynori.server.databases.instances import Instances
 from pynori.server.databases.keys import DatabaseKeys
 from pynori.server.databases.loading import Loading, UnloadRules
@@ -164,12 +165,17 @@ class Databases(OpenDatabases):
         """
         record = await self.checked(record)
         name = record["DatabaseName"]
+        is_strong = strong.setting_of(record) == strong.STRONG
+        if is_strong and self._shard_host is not None and not self._state.driver.is_alone:
+            await self._state.records.require_strong_support()
+            await self._state.driver.read_barrier()
+            if not self._state.records.has(name):
+                await wait_for_former_instances(self._state, self._shard_host.network, name)
         if not self._state.records.has(name):
             if is_encrypted := bool(record.get("Encrypted")):
                 record = await self.keys.placed(record, replication_factor)
             await self.loading.make_room(name, open_files.needed_by(1 + len(record["Indexes"]), is_encrypted))
         async with self.turn(name):
-            is_strong = strong.setting_of(record) == strong.STRONG
             raft_index, stored_record = await self._state.records.create(record, replication_factor, holders, is_strong)
             await self._create_here(stored_record)
         if not stored_record["Disabled"]:

@@ -27,9 +27,10 @@ from pynori.errors import PynoriError, RaftConcurrency, Unavailable
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.server.databases.databases import Databases
+from pynori.server.databases.former_instances import wait_for_former_instances
 from pynori.server.parts.replication import verify_members
 from pynori.server.strong.output_rows import ROWS_STEP, OutputRows
-from pynori.server.strong.steps import ABSENCE_CALL, CALL, Leftovers, Progress, Step, Steps
+from pynori.server.strong.steps import CALL, Leftovers, Progress, Step, Steps
 from pynori.sharding.shards import Instance, Network, together
 
 _RETRY_S: Final = 0.5
@@ -103,15 +104,12 @@ class Conversion:
     # ---- calls
 
     async def _ask(self, tag: str, step: Step, *arguments: Any) -> Any:
-        return await self._call(tag, CALL, self._id, step.__name__, *arguments)
-
-    async def _call(self, tag: str, name: str, *arguments: Any) -> Any:
-        """Call a node. That may take long, so only its loss ends the wait."""
+        """Have an instance take a step. That may take long, so only the loss of its node ends the wait."""
         instance = Instance(tag, self._name, self._group_id)
         silence = Unavailable(f"node {tag} does not respond")
         if not self._network.is_reachable(tag):
             raise silence
-        call = asyncio.ensure_future(self._network.send(instance, name, arguments))
+        call = asyncio.ensure_future(self._network.send(instance, CALL, (self._id, step.__name__, *arguments)))
         try:
             while self._network.is_reachable(tag):
                 await asyncio.wait([call], timeout=_LIVENESS_POLL_S)
@@ -146,7 +144,7 @@ class Conversion:
     # ---- to strong consistency
 
     async def _make_strong(self) -> None:
-        await self._confirm_absences()
+        await wait_for_former_instances(self._state, self._network, self._name)
         await self._drain(is_fenced=False)
         if self._has_differed:
             await self._refuse_differences(spares_revisions=not self._has_lacked_majority)
@@ -166,16 +164,11 @@ class Conversion:
             await self._merge_output(output)
             sources = await self._find_equal_instances(has_output=True)
         await self._share_leftovers()
-        await self._confirm_absences()
+        await wait_for_former_instances(self._state, self._network, self._name)  # Another may have been removed.
         if not sealed.keys() >= set(sources):
             raise RaftConcurrency("the nodes of the database have changed")
         await self._propose("strong.begin", sealed=list(sealed), sources=[sealed[tag].id for tag in sources])
         log.info("replication", f"database {self._name} is now strong", db=self._name)
-
-    async def _confirm_absences(self) -> None:
-        """Make sure that no other node has missed the removal of its instance, and could go on taking writes."""
-        others = sorted(topology.urls(self._state.topology).keys() - set(self._group.instances))
-        await together(self._call(tag, ABSENCE_CALL, self._state.raft_index) for tag in others)
 
     async def _progress_after(self, step: Step) -> dict[str, Progress]:
         """Have all instances take a step, and raise Unavailable if one is unfit for the conversion."""

@@ -28,7 +28,6 @@ from pynori.server.strong.output_rows import OutputRows, find_rows, read_version
 from pynori.strong.member import Member
 
 CALL: Final = "conversion step"
-ABSENCE_CALL: Final = "conversion absence"
 _POSITIONS: Final = b"position/"  # before the name of a position among the records of a database
 _POSITIONS_STEP: Final = 1_024
 
@@ -169,17 +168,6 @@ async def find_instance(databases: Databases, name: str, group_id: str) -> OpenD
     if opened.group_id != group_id:
         raise DatabaseNotRelevant(f"'{name}' on this node belongs to another database of that name")
     return opened
-
-
-async def confirm_absence(
-    databases: Databases, state: ClusterState, name: str, group_id: str, input: Items | None, raft_index: int
-) -> None:
-    """Return when this node has applied a raft index. Raise Unavailable if it still serves the database then."""
-    await state.wait_for_index(raft_index)
-    async with databases.turn(name):
-        opened, _ = databases.look_up(name.lower())
-    if opened is not None:
-        raise Unavailable("it has not closed its former instance")
 
 
 async def serve(

@@ -1,0 +1,48 @@
+"""Waits for the nodes that may not know that their instance of a name is deleted.
+
+**Invariant:** a name becomes strong, by a creation or a conversion, only when no node can still serve an eventually
+consistent instance of it. That would acknowledge writes which the strong database never gets.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from pynori import limits
+from pynori.cluster.state import ClusterState
+from pynori.errors import PynoriError, Unavailable
+from pynori.runtime.net.calls import Items
+from pynori.server.databases.open_databases import OpenDatabases
+from pynori.sharding.shards import Instance, Network, together
+
+CALL: Final = "close former instance"
+_POLL_S: Final = 0.02
+
+
+async def wait_for_former_instances(state: ClusterState, network: Network, name: str) -> None:
+    """Return when each node has closed its deleted instance of a name. `state` must be current. Raises Unavailable."""
+
+    async def ask(tag: str) -> None:
+        try:
+            async with asyncio.timeout(limits.STRONG_TIMEOUT_MS / 1_000):
+                await network.send(Instance(tag, name, ""), CALL, (state.raft_index,))
+        except (PynoriError, TimeoutError) as error:
+            raise Unavailable(
+                f"node {tag} does not respond, and may still take writes for its deleted instance of '{name}'. Start "
+                "or reconnect it. If it is lost, switch it off, and remove it with `pynori cluster remove`."
+            ) from error
+
+    await together(map(ask, sorted(state.files.former_holders(name))))
+
+
+async def serve(
+    databases: OpenDatabases, state: ClusterState, name: str, group_id: str, input: Items | None, raft_index: int
+) -> None:
+    """Return when this node has applied a raft index, and serves no instance that was deleted by then."""
+    await state.wait_for_index(raft_index)
+    records = state.records
+    while (opened := databases.look_up(name.lower())[0]) is not None:
+        if records.has(name) and records.is_here(name) and records.group_id(name) == opened.group_id:
+            return
+        await asyncio.sleep(_POLL_S)
