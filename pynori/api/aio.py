@@ -66,10 +66,12 @@ class AsyncDatabase:
 
     @like(Database.close)
     async def close(self) -> None:
-        with suppress(Overloaded):
-            await self._calls.wait_for_cancelled_writes()
-        await self._calls(self.sync.close)
-        self._calls.close()
+        try:
+            with suppress(Overloaded):
+                await self._calls.wait_for_cancelled_writes()
+        finally:
+            await self._calls(self.sync.close)
+            self._calls.close()
 
     async def __aenter__(self) -> Self:
         return self

@@ -10,6 +10,7 @@ import asyncio
 from typing import Final
 
 from pynori import limits
+from pynori.cluster.model import topology
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError, Unavailable
 from pynori.runtime.net.calls import Items
@@ -33,7 +34,9 @@ async def wait_for_former_instances(state: ClusterState, network: Network, name:
                 "or reconnect it. If it is lost, switch it off, and remove it with `pynori cluster remove`."
             ) from error
 
-    await together(map(ask, sorted(state.files.former_holders(name))))
+    shard_holders = {tag for shard in state.sharded.kept_shards(name) for tag in shard["Members"]}
+    holders = state.files.former_holders(name) | (shard_holders & topology.nodes(state.topology).keys())
+    await together(map(ask, sorted(holders)))
 
 
 async def serve(
