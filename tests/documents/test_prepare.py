@@ -86,6 +86,8 @@ def test_groups_are_prepared_while_others_are_written(monkeypatch: pytest.Monkey
             last_etag = 0
             id_separator = "/"
             neighbours = None
+            read_barrier = None
+            may_become_strong = False
             precedence = database.precedence
 
             def submit(self, batch: object) -> asyncio.Future[object]:

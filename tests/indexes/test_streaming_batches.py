@@ -25,7 +25,7 @@ def test_a_batch_waits_for_another_for_a_bounded_time(
 
     def intervals_until_due(threads: worker.IndexThreads) -> int:
         clock = Mock()
-        waiting = worker.IndexWorker(Mock(), Mock(), threads, clock, Mock(), Mock())
+        waiting = worker.IndexWorker(Mock(feeder=None), Mock(), threads, clock, Mock(), Mock())
         waiting._last_commit_ms = 0
         for count in range(10):
             clock.monotonic_ms.return_value = count * limits.INDEX_BATCH_INTERVAL_LOW_MS
