@@ -2,7 +2,7 @@
 
 Each asyncio class wraps a blocking object, `sync`, and runs its methods through `Calls`. Reads and writes of a server
 run on the event loop, as fibers. Other calls run in threads: those of an embedded database, administration, and
-whatever calls a function or an iterator of the program, which may block. `awaited`, `immediate` and `like` derive an
+whatever calls a function, an iterator or a validator of the program. `awaited`, `immediate` and `like` derive an
 asyncio method, or only its docstring, from the blocking method.
 """
 
@@ -24,6 +24,7 @@ from pynori.api.aio_order import Leftovers, Outcome, SessionLock, running_future
 from pynori.api.cancellation import Cancellation
 from pynori.api.hooks import Hooks
 from pynori.api.long_writes import LongWrite, current_long_write
+from pynori.api.mapping.class_code import runs_own_code
 from pynori.api.watch import Change, Watch
 from pynori.errors import Overloaded
 from pynori.runtime.scheduling.fibers import Fiber
@@ -57,11 +58,15 @@ def awaited(
     @wraps(blocking)
     async def method(self: Any, /, *arguments: P.args, **keywords: P.kwargs) -> T:
         call = partial(getattr(self.sync, blocking.__name__), *arguments, **keywords)
-        has_function = any(map(callable, (*arguments, *keywords.values())))
-        result: T = await self._calls.run(call, kind, in_thread or has_function)
+        has_code = any(map(_has_code, (*arguments, *keywords.values())))
+        result: T = await self._calls.run(call, kind, in_thread or has_code)
         return result
 
     return method
+
+
+def _has_code(argument: object) -> bool:
+    return callable(argument) or runs_own_code(type(argument))
 
 
 def may_block(values: object) -> bool:
@@ -100,7 +105,7 @@ class Calls:
 
     def __init__(self, is_remote: bool = False, timeout_s: float | None = None) -> None:
         self._timeout_s = timeout_s
-        self._is_remote = is_remote
+        self._uses_fibers = is_remote
         self._pool = Pool(limits.ASYNC_THREADS_MAX, "pynori-call")
         # Writes that wait for a transaction may occupy all threads of the first pool.
         self._urgent_pool = Pool(limits.ASYNC_THREADS_MAX, "pynori-call")
@@ -116,6 +121,17 @@ class Calls:
         calls = copy.copy(self)
         calls._session_lock = SessionLock()
         calls._hooks = hooks
+        return calls
+
+    def for_class(self, kind: Any) -> Calls:
+        """Return the calls for objects of a class, which use threads if it has code of its own.
+
+        A session then keeps to threads, since any later call of it may handle those objects.
+        """
+        if not self._uses_fibers or not runs_own_code(kind):
+            return self
+        calls = copy.copy(self) if self._session_lock is None else self
+        calls._uses_fibers = False
         return calls
 
     def __call__(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Coroutine[Any, Any, T]:
@@ -151,7 +167,7 @@ class Calls:
             await self.wait_for_cancelled_writes()
         outcome: Outcome[T] = Outcome()
         outcome.leftovers = leftovers
-        if self._is_remote and kind != "other" and not in_thread:
+        if self._uses_fibers and kind != "other" and not in_thread:
             await self._run_as_fiber(call, kind, outcome)
         else:
             await self._run_in_thread(call, kind, outcome)

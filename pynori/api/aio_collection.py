@@ -80,7 +80,7 @@ class AsyncCollection(Generic[T]):
     def __init__(self, collection: Collection[T], calls: Calls) -> None:
         self.sync = collection
         self.name = collection.name
-        self._calls = calls
+        self._calls = calls.for_class(collection.model.kind)
 
     def __repr__(self) -> str:
         return f"Async{self.sync!r}"

@@ -73,7 +73,7 @@ class AsyncSelection(_Async[Selection[T]]):
 
     @like(Selection.include)
     def include(self, *fields: Field, of: type[Any] | None = None) -> AsyncSelection[T]:
-        return AsyncSelection(self.sync.include(*fields, of=of), self._calls)
+        return AsyncSelection(self.sync.include(*fields, of=of), self._calls.for_class(of))
 
     @like(Selection.claim)
     async def claim(self, values: Mapping[Any, Any] | None = None, /, **fields: Any) -> T | None:

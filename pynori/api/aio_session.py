@@ -9,11 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping
 from decimal import Decimal
+from functools import partial
 from typing import Any, Self, TypeVar, overload
 
 from pynori.api.aio_calls import Calls, immediate, like, may_block
 from pynori.api.aio_collection import AsyncCollection
 from pynori.api.aio_parts import AsyncSelection
+from pynori.api.collection import Collection
 from pynori.api.document import Document
 from pynori.api.models import Key
 from pynori.api.querying.conditions import Condition
@@ -61,6 +63,13 @@ class AsyncSession:
         """The number of requests made so far."""
         return self.sync.requests
 
+    def _use(self, kind: Any) -> Any:
+        """Prepare the calls for a collection, its class or its name, and return that in its blocking form."""
+        blocking = kind.sync if isinstance(kind, AsyncCollection) else kind
+        if not isinstance(blocking, str | None):
+            self._calls = self._calls.for_class(blocking.model.kind if isinstance(blocking, Collection) else blocking)
+        return blocking
+
     def _lazy(self, lazy: Lazy[T]) -> AsyncLazy[T]:
         # Its request also serves other lazy reads, so it must not stop with this task.
         return AsyncLazy(lambda: self._calls.run(lambda: lazy.value, "shared read"))
@@ -71,7 +80,7 @@ class AsyncSession:
     async def get(self, kind: Typed[T], id: Key, *, include: Paths = ()) -> T | None: ...
     @like(Session.get)
     async def get(self, kind: Any, id: Key, *, include: Paths = ()) -> Any:
-        return await self._calls.read(lambda: self.sync.get(_sync(kind), id, include=include))
+        return await self._calls.read(partial(self.sync.get, self._use(kind), id, include=include))
 
     @overload
     async def get_many(self, kind: str, ids: Iterable[Key], *, include: Paths = ()) -> list[Document | None]: ...
@@ -80,7 +89,7 @@ class AsyncSession:
     @like(Session.get_many)
     async def get_many(self, kind: Any, ids: Iterable[Key], *, include: Paths = ()) -> Any:
         return await self._calls.run(
-            lambda: self.sync.get_many(_sync(kind), ids, include=include), "read", may_block(ids)
+            partial(self.sync.get_many, self._use(kind), ids, include=include), "read", may_block(ids)
         )
 
     @overload
@@ -89,7 +98,7 @@ class AsyncSession:
     async def query(self, kind: Typed[T], condition: Condition | str = "", /, **parameters: Any) -> Results[T]: ...
     @like(Session.query)
     async def query(self, kind: Any, condition: Condition | str = "", /, **parameters: Any) -> Any:
-        return await self._calls.read(lambda: self.sync.query(_sync(kind), condition, **parameters))
+        return await self._calls.read(partial(self.sync.query, self._use(kind), condition, **parameters))
 
     @overload
     def where(self, kind: str, /, *conditions: Condition | str, **parameters: Any) -> AsyncSelection[Document]: ...
@@ -97,7 +106,7 @@ class AsyncSession:
     def where(self, kind: Typed[T], /, *conditions: Condition | str, **parameters: Any) -> AsyncSelection[T]: ...
     @like(Session.where)
     def where(self, kind: Any, /, *conditions: Condition | str, **parameters: Any) -> AsyncSelection[Any]:
-        return AsyncSelection(self.sync.where(_sync(kind), *conditions, **parameters), self._calls)
+        return AsyncSelection(self.sync.where(self._use(kind), *conditions, **parameters), self._calls)
 
     @overload
     def lazy_get(self, kind: str, id: Key, *, include: Paths = ()) -> AsyncLazy[Document | None]: ...
@@ -105,7 +114,7 @@ class AsyncSession:
     def lazy_get(self, kind: Typed[T], id: Key, *, include: Paths = ()) -> AsyncLazy[T | None]: ...
     @like(Session.lazy_get)
     def lazy_get(self, kind: Any, id: Key, *, include: Paths = ()) -> AsyncLazy[Any]:
-        return self._lazy(self.sync.lazy_get(_sync(kind), id, include=include))
+        return self._lazy(self.sync.lazy_get(self._use(kind), id, include=include))
 
     @overload
     def lazy_query(
@@ -117,27 +126,28 @@ class AsyncSession:
     ) -> AsyncLazy[Results[T]]: ...
     @like(Session.lazy_query)
     def lazy_query(self, kind: Any, condition: Condition | str = "", /, **parameters: Any) -> AsyncLazy[Any]:
-        return self._lazy(self.sync.lazy_query(_sync(kind), condition, **parameters))
+        return self._lazy(self.sync.lazy_query(self._use(kind), condition, **parameters))
 
     @like(Session.lazy_count)
     def lazy_count(
         self, kind: str | Typed[Any], condition: Condition | str = "", /, **parameters: Any
     ) -> AsyncLazy[int]:
-        return self._lazy(self.sync.lazy_count(_sync(kind), condition, **parameters))
+        return self._lazy(self.sync.lazy_count(self._use(kind), condition, **parameters))
 
     @like(Session.put)
     async def put(self, value: Any, *, id: Key | None = None, collection: str | Typed[Any] | None = None) -> str:
-        return await self._calls.write(lambda: self.sync.put(value, id=id, collection=_sync(collection)))
+        self._use(type(value))
+        return await self._calls.write(partial(self.sync.put, value, id=id, collection=self._use(collection)))
 
     @like(Session.update)
     async def update(
         self, kind: str | Typed[Any], id: Key, values: Mapping[Any, Any] | None = None, /, **fields: Any
     ) -> None:
-        await self._calls.write(lambda: self.sync.update(_sync(kind), id, values, **fields))
+        await self._calls.write(partial(self.sync.update, self._use(kind), id, values, **fields))
 
     @like(Session.increment)
     async def increment(self, kind: str | Typed[Any], id: Key, /, **amounts: int | float | Decimal) -> None:
-        await self._calls.write(lambda: self.sync.increment(_sync(kind), id, **amounts))
+        await self._calls.write(partial(self.sync.increment, self._use(kind), id, **amounts))
 
     @like(Session.refresh)
     async def refresh(self, value: T) -> T:
@@ -150,8 +160,3 @@ class AsyncSession:
     @like(Session.save)
     async def save(self) -> None:
         await self._calls.write(self.sync.save)
-
-
-def _sync(kind: Any) -> Any:
-    """Return the blocking form of an AsyncCollection, and any other value unchanged."""
-    return kind.sync if isinstance(kind, AsyncCollection) else kind

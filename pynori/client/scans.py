@@ -56,13 +56,18 @@ def begin_scan(
     # A query takes some names with an @, and the empty one, for more than a collection.
     is_plain_source = not newest_first and (collection is None or collection[:1] not in ("", "@"))
     is_left_to_server = is_plain_source and (end or skip) < _COUNT_MAX
+    excludes_counters = False
+    if is_left_to_server and collection is None and _HILO_PREFIX.startswith(folded(prefix)[: len(_HILO_PREFIX)]):
+        # The server can leave out the counters only by their ids, which a user's document may resemble.
+        excludes_counters = bool(skip or end is not None) and not _has_documents_among_counters(router, database)
+        is_left_to_server = excludes_counters
     page = None
     if is_left_to_server and (skip or end is not None):
         page = skip, (_COUNT_MAX if end is None else end) - skip
     if newest_first:
         path = database_path(database, "/streams/docs")
     elif collection is None:
-        path = _path_for_prefix(database, prefix, start_after, page)
+        path = _path_for_prefix(database, prefix, start_after, page, excludes_counters)
     else:
         clause = "" if page is None else f" limit {page[0]}, {page[1]}"
         path = database_path(database, "/streams/queries", {"query": f"from {quoted(collection)}{clause}"})
@@ -75,11 +80,18 @@ def begin_scan(
     return _JsonScan(_while_open(router, reply.pieces, texts), Document.from_json)
 
 
-def _path_for_prefix(database: str, prefix: str, start_after: str, page: tuple[int, int] | None) -> str:
+def _has_documents_among_counters(router: Router, database: str) -> bool:
+    with begin_scan(router, database, ID_PREFIX, None, "", 0, None, False) as scan:
+        return next(scan, None) is not None
+
+
+def _path_for_prefix(
+    database: str, prefix: str, start_after: str, page: tuple[int, int] | None, excludes_counters: bool
+) -> str:
     query: dict[str, object] = {"startsWith": prefix, "startAfter": start_after or None}
     if page is not None:
         query["start"], query["pageSize"] = page
-    if _HILO_PREFIX.startswith(folded(prefix)[: len(_HILO_PREFIX)]):
+    if excludes_counters:
         query["exclude"] = f"{ID_PREFIX[len(prefix) :]}*"  # The pattern is for the rest of an id.
     return database_path(database, "/streams/docs", query)
 

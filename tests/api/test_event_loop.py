@@ -11,7 +11,8 @@ import uvloop
 
 import pynori
 from pynori import limits
-from pynori.errors import NodesNotReachable
+from pynori.errors import NodesNotReachable, Overloaded
+from pynori.runtime.net.http_connection import Connection
 
 
 @pytest.fixture(params=[asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
@@ -59,15 +60,21 @@ async def open_relayed(url, **options):
     listener.close()
 
 
-def test_concurrent_calls_run_on_the_loop_and_share_few_connections(url, run):
+def test_concurrent_calls_run_on_the_loop_and_share_few_connections(url, run, monkeypatch):
     reading_threads = set()
 
     @dataclass
     class Note:
         text: str
 
-        def __post_init__(self):
+    ask = Connection.ask
+
+    def noting_ask(connection, method, target, *arguments):
+        if "docs" in target or "streams" in target:
             reading_threads.add(threading.current_thread())
+        return ask(connection, method, target, *arguments)
+
+    monkeypatch.setattr(Connection, "ask", noting_ask)
 
     async def main():
         async with open_relayed(url) as (db, relay):
@@ -229,3 +236,61 @@ def test_functions_and_iterators_of_the_program_run_in_threads(url):
     asyncio.run(main())
     assert len(threads) == 5
     assert threading.current_thread() not in threads
+
+
+@dataclass
+class Checked:
+    text: str
+
+    def __post_init__(self):
+        asyncio.run(asyncio.sleep(0))  # Like Django's ORM, this refuses to run on an event loop.
+
+
+@dataclass
+class Letter:
+    parts: list[Checked]
+
+
+def test_the_validators_of_a_class_may_block(url):
+    letter = Letter([Checked("a")])
+
+    async def main():
+        async with pynori.aopen(url) as db:
+            letters = db.collection(Letter)
+            id = await letters.put(letter)
+            await db.put(id, letter)
+            assert await letters.get(id) == await letters.where().first() == letter
+            assert [scanned async for scanned in letters] == [letter]
+            for kind in (Letter, letters):
+                assert await db.session().get(kind, id) == letter
+                assert await db.session().lazy_get(kind, id) == letter
+                assert await db.session().where(kind).first() == letter
+            async with db.session() as session:
+                await session.put(letter, id="letters/copy")
+            assert await letters.count() == 2
+
+    asyncio.run(main())
+
+
+def test_a_write_behind_a_cancelled_one_that_hangs_is_refused():
+    has_begun = threading.Event()
+    may_end = threading.Event()
+
+    def change(note):
+        has_begun.set()
+        may_end.wait()
+
+    async def main():
+        async with pynori.aopen("mem://", timeout=1) as db:
+            await db.put("notes/1", {})
+            hanging = asyncio.create_task(db.update("notes/1", change))
+            await asyncio.to_thread(has_begun.wait)
+            hanging.cancel()
+            try:
+                with pytest.raises(Overloaded, match="nothing was written"):
+                    await db.put("notes/2", {})
+            finally:
+                may_end.set()
+            assert await db.get("notes/2") is None
+
+    asyncio.run(main())

@@ -122,3 +122,11 @@ def test_a_scan_keeps_its_connection_unless_a_part_of_its_response_is_outstandin
             next(scan)
         assert db.get(ids[3]).id == ids[3]
         assert len(dialled) == 1
+
+
+def test_a_scan_shows_a_document_whose_id_resembles_a_counter(url: str) -> None:
+    with pynori.open(url) as db:
+        ids = ["Raven/Hilo/z", db.collection("Rooks").put({})]
+        db.put(ids[0], {}, collection="Mine")
+        for limit in (None, 1, 2):
+            assert [document.id for document in db.scan(limit=limit)] == ids[:limit]
