@@ -2,10 +2,13 @@
 
 import asyncio
 
+import pytest
+
 from pynori.strong.output_route import AgreedRoute
 from tests.sharding.databases import Refused
 from tests.strong.clusters import STRONG
 from tests.strong.conversions import assert_members_equal, convert
+from tests.strong.operations import record_of
 from tests.waiting import wait_until
 
 INDEX = {
@@ -15,10 +18,6 @@ INDEX = {
     "OutputReduceToCollection": "Sizes",
     "PatternForOutputReduceToCollectionReferences": "size/{size}",
 }
-
-
-def record_of(db):
-    return db.server.ask("GET", "/admin/databases", name=db.name)
 
 
 def index_things(db, **changes):
@@ -81,6 +80,8 @@ def test_a_user_replaces_and_deletes_output_that_gets_revisions(cluster, db):
     for node in cluster.nodes:
         revisions = db.through(node).ask("GET", "/revisions", id=output[0]["@id"])["Results"]
         assert [revision["n"] for revision in revisions] == [99, 1]
+        assert db.through(node).load(output[0]["@id"])["n"] == 99
+        assert db.through(node).load(output[1]["@id"]) is None
     assert_members_equal(db)
 
 
@@ -174,7 +175,9 @@ def test_an_unknown_outcome_closes_the_route(run):
         has_failed = asyncio.Event()
         route = AgreedRoute(node.member, 0, has_failed.set)
         node.is_cut_off = True
-        await asyncio.to_thread(route.take_over)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(node.sequences, "timeout_s", 1)
+            await asyncio.to_thread(route.take_over)
         assert route.is_closed and has_failed.is_set()
         node.connect()
 

@@ -39,3 +39,27 @@ def test_deletions_whose_revisions_exceed_a_commit_are_split(tmp_path, expires):
             await database.close()
 
     asyncio.run(steps())
+
+
+def test_a_document_that_is_too_large_to_expire_holds_up_no_other(tmp_path, monkeypatch):
+    async def steps():
+        database = await Database.create(tmp_path / "db", "db", DatabaseOptions())
+        for day, id in enumerate(IDS[:2], start=1):
+            await database.put(id, json.dumps({"@metadata": {"@expires": f"2001-01-0{day}"}}).encode())
+        submit = database.submit
+        refusals = [LimitExceeded("too large")]
+
+        def refusing_submit(batch, skips_validation=False):
+            if skips_validation and refusals:
+                raise refusals.pop()
+            return submit(batch, skips_validation)
+
+        monkeypatch.setattr(database, "submit", refusing_submit)
+        monkeypatch.setattr("pynori.limits.TIME_RULE_DOCUMENTS_STEP", 1)
+        try:
+            assert await Sweeper(database, EXPIRATION).sweep(datetime.now(UTC), 100) == 1
+            assert list(filter(database.head, IDS)) == IDS[:1]
+        finally:
+            await database.close()
+
+    asyncio.run(steps())

@@ -19,6 +19,7 @@ from pynori.sharding.shards import Instance, Network, together
 
 CALL: Final = "close former instance"
 _POLL_S: Final = 0.02
+_POLLS_MAX: Final = 500  # The caller has given up by then.
 
 
 async def wait_for_former_instances(state: ClusterState, network: Network, name: str) -> None:
@@ -45,7 +46,11 @@ async def serve(
     """Return when this node has applied a raft index, and serves no instance that was deleted by then."""
     await state.wait_for_index(raft_index)
     records = state.records
-    while (opened := databases.look_up(name.lower())[0]) is not None:
+    for _ in range(_POLLS_MAX):
+        opened = databases.look_up(name.lower())[0]
+        if opened is None:
+            return
         if records.has(name) and records.is_here(name) and records.group_id(name) == opened.group_id:
             return
         await asyncio.sleep(_POLL_S)
+    raise Unavailable(f"the deleted instance of '{name}' is still open")
