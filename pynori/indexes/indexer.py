@@ -297,6 +297,8 @@ class Indexer:
         previous: BatchOutcome | Index = self._sealed or index
         # What a batch stores elsewhere would outlast it in a crash, and no longer agree with the index.
         publishes = publishes and index.references is None and not has_output(index.definition)
+        # A lost batch is built again, and the user would pay the model for its texts twice.
+        publishes = publishes and not index.definition.may_embed
         try:
             outcome = run_batch(
                 self._database,

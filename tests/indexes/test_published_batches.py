@@ -99,6 +99,16 @@ def test_a_put_and_a_waiting_query_cost_a_folder_one_sync(db: pynori.Database, s
     assert syncs_of(index) == index_syncs
 
 
+@pytest.mark.usefixtures("slow_workers")
+def test_embedded_texts_are_durable_before_a_query_sees_them(tmp_path: Path) -> None:
+    with pynori.open(tmp_path / "notes", embed=lambda texts: [[1.0, len(text)] for text in texts]) as db:
+        for number in range(PAIRS):
+            db.put(f"notes/{number}", {"text": "tea"}, collection="Notes")
+            result = db.query("from Notes where vector.search(embedding.text(text), 'tea')")
+            assert len(result) == number + 1
+            assert db.backend.loaded_queries().indexes.find(result.index).durable_progress is None
+
+
 def test_a_put_and_a_waiting_query_cost_one_sync_after_an_idle_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
