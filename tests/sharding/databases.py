@@ -140,7 +140,7 @@ class Cluster:
             shards = {str(number): {"Members": self._tags_from(number, factor)} for number in range(shard_count)}
             record["Sharding"] = {"Shards": shards}
         else:
-            record["Topology"] = {"Members": self._tags_from(0, factor)}
+            record.setdefault("Topology", {"Members": self._tags_from(0, factor)})
         database = Db(self.nodes[0].url, name)
         database.server.ask(
             "PUT", "/admin/databases", {"DatabaseName": name, **record}, name=name, replicationFactor=factor

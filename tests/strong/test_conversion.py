@@ -175,7 +175,9 @@ def test_a_sequence_does_not_begin_on_the_files_of_a_minority(tuned):
 def test_a_node_that_has_missed_the_conversion_takes_no_eventual_write(own_cluster, tmp_path):
     last = own_cluster.nodes[2]
     shrunk, whole = (own_cluster.create(0, 3) for _ in range(2))
-    whole.through(last).store({"things/1": {"version": 1}})
+    lone = own_cluster.create(0, 1, Topology={"Members": ["C"]})
+    for database in (whole, lone):
+        database.through(last).store({"things/1": {"version": 1}})
     last.kill()
     shutil.copytree(last.directory, tmp_path / "image")
     removal = {"DatabaseNames": [shrunk.name], "FromNodes": ["C"], "HardDelete": True}
@@ -185,15 +187,18 @@ def test_a_node_that_has_missed_the_conversion_takes_no_eventual_write(own_clust
     last.start()
     wait_for_mode(shrunk, "Strong")
 
-    convert(whole, "Strong")
-    whole.store({"things/1": {"version": 2}})
+    lone.server.ask("PUT", "/admin/databases/node", name=lone.name, node="A")
+    for database in (whole, lone):
+        convert(database, "Strong")
+        database.store({"things/1": {"version": 2}})
     last.kill()
     shutil.rmtree(last.directory)
     (tmp_path / "image").rename(last.directory)
     last.start()
 
-    def serves():
-        assert whole.through(last).load("things/1")["version"] == 2
+    def serves(database):
+        assert database.through(last).load("things/1")["version"] == 2
         return True
 
-    wait_until(serves, ignore=(Refused,))
+    wait_until(lambda: serves(lone), ignore=(Refused,))
+    wait_until(lambda: serves(whole), ignore=(Refused,))

@@ -94,6 +94,12 @@ class StateRecovery:
             driver.guard.begin_for_old_files()
             log.warn("cluster", "this node was started from a copy of its files, and does not vote until it catches up")
 
+    @property
+    def may_be_old(self) -> bool:
+        """Whether the state may be that of an old image, which no leader has brought up to date yet."""
+        driver = self._node.driver
+        return driver.guard.is_active or (self._age is not FileAge.CURRENT and not driver.leader_id)
+
     # ------------------------------------------------------------ evidence for the next start
 
     def record_guard_change(self) -> None:

@@ -10,7 +10,7 @@ import asyncio
 from typing import Final
 
 from pynori import limits
-from pynori.cluster.model import topology
+from pynori.cluster.model import sharding, topology
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError, Unavailable
 from pynori.runtime.net.calls import Items
@@ -35,8 +35,9 @@ async def wait_for_former_instances(state: ClusterState, network: Network, name:
                 "or reconnect it. If it is lost, switch it off, and remove it with `pynori cluster remove`."
             ) from error
 
-    shard_holders = {tag for shard in state.sharded.kept_shards(name) for tag in shard["Members"]}
-    holders = state.files.former_holders(name) | (shard_holders & topology.nodes(state.topology).keys())
+    holders = state.files.former_holders(name)
+    if sharding.KEPT_SHARDS + name.lower() in state.tables["cluster"]:
+        holders.update(topology.nodes(state.topology))  # Any later database of the name erases where the shards were.
     await together(map(ask, sorted(holders)))
 
 

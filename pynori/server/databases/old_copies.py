@@ -204,6 +204,8 @@ class OldCopies:
 
     async def _find_reason_for_new_id(self, database: Database, path: Path, record: Record, is_new: bool) -> str:
         """Return why the receivers of an instance may know more of its id than it does, or "" if they cannot."""
+        if not is_new:
+            await self._receivers.check_mode(database, record)
         if not self._receivers.of_record(record):
             return ""
         group = group_id(record)

@@ -19,17 +19,18 @@ from pynori_core.base import EngineError
 
 from pynori import limits
 from pynori.cluster.model.records import Record, group_id, instances
-from pynori.cluster.model.strong import is_strong
+from pynori.cluster.model.strong import is_strong, sequence_of
 from pynori.cluster.recovery.file_age import FileAge
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
-from pynori.errors import PynoriError
+from pynori.errors import PynoriError, Unavailable
 from pynori.replication import forks
 from pynori.replication.lineage import counts_of, tell_position
-from pynori.replication.outgoing import Destination, ask_position
+from pynori.replication.outgoing import INTERNAL, Destination, ask_position
 from pynori.runtime.net.channel import Channel
-from pynori.server.parts.replication import HAS_BECOME_STRONG
 from pynori.server.tasks import external_replication
+
+HAS_BECOME_STRONG = "the database has become strong since the record that the sender has"
 
 
 class OutdatedRecord(Exception):
@@ -67,11 +68,30 @@ class Receivers:
         """Answer another node's question on behalf of an instance that is itself still asking, or return None.
 
         Without this, two instances that start together would wait for each other.
+        Raises Unavailable if that node is about to serve a strong database as an eventually consistent one.
         """
+        record_index = hello.get("record")
+        if hello.get("kind") == INTERNAL and isinstance(record_index, int):
+            sequence = sequence_of(self._state.tables["records"].get(hello["database"].lower(), {}))
+            if sequence is not None and sequence.epoch > record_index:
+                raise Unavailable(HAS_BECOME_STRONG)
         database = self._asking.get(str(hello.get("group")))
         if database is None or not hello.get("asks"):
             return None
         return tell_position(database, hello)
+
+    async def check_mode(self, database: Database, record: Record) -> None:
+        """Raise OutdatedRecord if this node's state may be old, and a node knows that the database has become strong.
+
+        Only the nodes without an instance are asked here, because `compare` asks the others.
+        """
+        if is_strong(record) or not self._state.recovery.may_be_old:
+            return
+        urls = self._state.node_urls("")
+        others = (Destination(tag, database.name, (url,)) for tag, url in urls.items() if tag not in instances(record))
+        await self._ask_once(
+            database, record, [node for node in others if self._is_worth_asking(node, FileAge.CURRENT)]
+        )
 
     async def compare(self, database: Database, record: Record, age: FileAge) -> Comparison:
         """Ask the receivers of an instance whose files have this age, until enough is known or the wait is over."""

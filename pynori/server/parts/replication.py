@@ -26,7 +26,7 @@ from pynori.cluster.model import topology
 from pynori.cluster.model.database_topology import ALL_NODES, Topology
 from pynori.cluster.model.records import Record, group_id
 from pynori.cluster.model.sharding import REPLACED, State, state_of
-from pynori.cluster.model.strong import Stage, conversion_of, is_strong, sequence_of
+from pynori.cluster.model.strong import Stage, conversion_of, is_strong
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.replica import PASSIVE_TAG
@@ -58,7 +58,6 @@ from pynori.server.tasks.responsible import responsible_node
 from pynori.strong.member import EPOCH_POSITION
 
 NOT_IN_GROUP = "the sender is not an instance of the database, as far as the receiver knows"
-HAS_BECOME_STRONG = "the database has become strong since the record that the sender has"
 _FENCED = "the consistency of the database is being converted"
 
 
@@ -238,7 +237,6 @@ class DatabaseReplication(Replication, Part):
         elif "shard" in hello:
             self._check_group({**hello, "group": hello["shard"]})
         if hello.get("asks"):
-            self._check_mode(hello)
             return tell_position(self._database, hello)
         if hello.get("kind") == INTERNAL:
             self._check_node(hello)
@@ -247,14 +245,6 @@ class DatabaseReplication(Replication, Part):
             self._check_forks(hello)
             self._check_deletions(hello)
         return super().accept(hello)
-
-    def _check_mode(self, hello: Mapping[str, Any]) -> None:
-        """Raise Unavailable if another instance is about to serve a strong database as an eventually consistent one."""
-        record_index = hello.get("record")
-        if hello.get("kind") == INTERNAL and isinstance(record_index, int):
-            sequence = sequence_of(self._state.records.shared(self._database.name))
-            if sequence is not None and sequence.epoch > record_index:
-                raise Unavailable(HAS_BECOME_STRONG)
 
     def _check_group(self, hello: Mapping[str, Any]) -> None:
         """Raise Forbidden if the caller means another database that has the same name."""
