@@ -80,6 +80,9 @@ def _describe(status: Status) -> list[str]:
     if not status["HasMajority"]:
         lines.append("it has no majority, and refuses requests")
     lines.append(f"leader: {name_of(status['Leader']) if status['Leader'] else 'none'}")
+    lines.append(f"voters: {', '.join(map(name_of, status['Voters']))}")
+    if status["Joining"]:
+        lines.append(f"not voting yet: {', '.join(map(name_of, status['Joining']))}")
     if status["Witness"]:
         lines.append(f"witness: {name_of(status['Witness'])}")
     rows = (

@@ -299,6 +299,18 @@ class Host:
         leader = self._node.hint(shard).leader
         return leader if self._node.is_up(leader) else 0
 
+    def voters_of(self, shard: int) -> frozenset[int]:
+        """Return the voters of a shard as of `applied_index`. Without a replica here, there are none."""
+        return self._control.replicas.membership(shard).voters
+
+    def applied_index(self, shard: int) -> int:
+        group = self._node.groups.get(shard)
+        return self._control.replicas.applied(shard) if group is None else group.applied
+
+    def watch_voters(self, callback: Callable[[int], object]) -> None:
+        """Call back with a shard whenever its voters may have changed."""
+        self._control.moves.on_look = callback
+
     def status(self) -> list[ShardStatus]:
         """Return the status of each replica on this node that has been used."""
         node, control = self._node, self._control

@@ -13,7 +13,7 @@ Leadership returns to a shard's *preferred* node, the first in its placement, un
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import msgspec
@@ -50,9 +50,11 @@ class Moves:
         self._changes: dict[int, tuple[int, int]] = {}  # by shard, term and index of the last change proposed here
         self.pinned: dict[int, tuple[int, tuple[int, ...]]] = {}  # by shard: the term, and the replicas then
         self._unsynced: dict[int, list[frozenset[int]]] = {}  # by shard, the voters before each change not yet synced
+        self.on_look: Callable[[int], object] = lambda shard: None
 
     def look(self, shard: int) -> None:
         """Check again whether a shard is unsettled, because its membership or its placement has changed."""
+        self.on_look(shard)
         membership, wanted = self._replicas.membership(shard), self._node.placement.replicas[shard]
         is_settled = not membership.learners and membership.voters == set(wanted) and self._node.id in wanted
         if is_settled or not wanted or not membership.voters:

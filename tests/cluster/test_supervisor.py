@@ -415,3 +415,13 @@ def test_a_shard_with_one_copy_does_not_return_to_the_node_that_it_has_left(
     changes = decide({name: topology}, nodes, NOW, PERIODS)
     after = changes[0].topology if changes else topology
     assert after.members == members
+
+
+@pytest.mark.parametrize("silent_s", [0.1, 61])
+def test_an_instance_becomes_a_member_only_if_its_node_votes(silent_s: float) -> None:
+    topologies = {"db": group("A", "", "B")}
+    nodes = {"A": node(silent_s, vector=A3), "B": node(vector=A3)}
+    [waiting] = decide(topologies, nodes, NOW, PERIODS, lacks_vote=lambda name, tag: tag == "B")
+    assert "B" not in waiting.topology.members
+    [promoted] = decide(topologies, nodes, NOW, PERIODS)
+    assert "B" in promoted.topology.members

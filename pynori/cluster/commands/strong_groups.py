@@ -26,7 +26,7 @@ from pynori.errors import LimitExceeded, OperationFailed, RaftConcurrency
 
 def begin_sequence(view: View, record: Record, sources: Sequence[str], index: int) -> None:
     """Store a record with a new sequence, which starts on the files of the instances with the ids `sources`."""
-    voters = strong.voter_ids(Topology.of_record(record), view.get(*topology.KEY))
+    voters = strong.wanted_voter_ids(Topology.of_record(record), view.get(*topology.KEY))
     number = _free_group_of(view, voters)
     record = _with_fixed_order(record, index)
     _begin_in_group(view, record, _found_group(view, voters, index) if number is None else number, sources, index)
@@ -55,7 +55,9 @@ def _begin_in_group(view: View, record: Record, number: int, sources: Sequence[s
 def _free_group_of(view: View, voters: list[int]) -> int | None:
     for number in range(view.get("cluster", strong.GROUP_COUNT) or 0):
         group = view.get("cluster", strong.group_key(number))
-        if group is not None and not group["epoch"] and set(group["voters"]) == set(voters):
+        if group is None or group["epoch"]:
+            continue
+        if set(group["voters"]) == set(strong.joined_ids(group)) == set(voters):
             return number
     return None
 
@@ -69,6 +71,15 @@ def _found_group(view: View, founders: list[int], index: int) -> int:
     return count
 
 
+def note_voters(view: View, fields: Fields, index: int) -> None:
+    """Store the voters that logs have. fields: reports, each with a group, its voters, and an index of its log."""
+    for report in fields["reports"]:
+        key = strong.group_key(report["group"])
+        group = view.get("cluster", key)
+        if group is not None and report["index"] > group.get("joined_at", 0):
+            view.put("cluster", key, {**group, "joined": report["voters"], "joined_at": report["index"]})
+
+
 def end_sequence(view: View, record: Record) -> None:
     """Note that a database no longer uses its group, if it has one. The caller changes or deletes the record."""
     if (sequence := strong.sequence_of(record)) is None:
@@ -77,7 +88,7 @@ def end_sequence(view: View, record: Record) -> None:
     if "survivor" in view.get("cluster", key):
         view.delete("cluster", key)
         return
-    voters = strong.voter_ids(Topology.of_record(record), view.get(*topology.KEY))
+    voters = strong.wanted_voter_ids(Topology.of_record(record), view.get(*topology.KEY))
     view.put("cluster", key, {**view.get("cluster", key), "database": "", "voters": voters})
 
 
@@ -163,7 +174,8 @@ def restart(view: View, fields: Fields, index: int) -> None:
     view.delete("cluster", key)
     record = view.record(fields["name"])
     group = database_topology.promote(Topology.of_record(record), fields["node"])
-    group = database_topology.with_members(group, database_topology.ordered(group.members, [fields["node"]]))
+    for tag in [tag for tag in group.members if tag != fields["node"]]:
+        group = database_topology.demote(group, tag, f"the database was recovered from node {fields['node']}")
     record = database_topology.in_record(record, database_topology.stamped(group, index))
     _begin_in_group(view, record, _found_group(view, [node_id], index), [fields["source"]], index)
 

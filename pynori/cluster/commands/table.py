@@ -168,6 +168,7 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("strong.release", 1, strong_groups.release_name),
         Command("strong.restart", 1, strong_groups.restart),
         Command("strong.stage", 1, conversions.set_stage),
+        Command("strong.voters", 1, strong_groups.note_voters),
         Command("subscription.acknowledge", 1, subscriptions.acknowledge),
         Command("subscription.create", 1, subscriptions.create),
         Command("subscription.delete", 1, subscriptions.delete),

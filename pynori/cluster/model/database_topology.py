@@ -43,8 +43,15 @@ UNDRAINED = "its node was drained"  # why an instance is a Rehab, until it has c
 ALL_NODES = "*"
 NOT_OPEN = "DatabaseNotLoaded"
 NO_MENTOR = "WaitingForMentor"
+NO_VOTE = "WaitingForVote"
 # The .NET client reads a status into an enumeration, and fails on a name that it lacks. These are its nearest names.
-_CLIENT_STATUSES = {NOT_OPEN: "WaitingForResponse", NO_MENTOR: "WaitingForResponse", RETIRED: "Ok", DRAINED: "Ok"}
+_CLIENT_STATUSES = {
+    NOT_OPEN: "WaitingForResponse",
+    NO_MENTOR: "WaitingForResponse",
+    NO_VOTE: "WaitingForResponse",
+    RETIRED: "Ok",
+    DRAINED: "Ok",
+}
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ commands write. Each Raft group has an entry in the table `cluster`. TABLES.md h
 from __future__ import annotations
 
 import zlib
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Final
@@ -156,11 +156,40 @@ def witness_of(group: Topology, cluster: Mapping[str, Any]) -> str:
     return max(others, key=lambda tag: zlib.crc32(f"{tag}/{group.group_id}".encode()), default="")
 
 
-def voter_tags(group: Topology, cluster: Mapping[str, Any]) -> list[str]:
+def wanted_voter_tags(group: Topology, cluster: Mapping[str, Any]) -> list[str]:
     """Return the nodes that should vote on the commits of a database, in the order in which they should lead."""
     tags = [*staying_instances(group), witness_of(group, cluster)]
     return [tag for tag in tags if tag in topology.nodes(cluster)]
 
 
-def voter_ids(group: Topology, cluster: Mapping[str, Any]) -> list[int]:
-    return [topology.nodes(cluster)[tag]["id"] for tag in voter_tags(group, cluster)]
+def wanted_voter_ids(group: Topology, cluster: Mapping[str, Any]) -> list[int]:
+    return [topology.nodes(cluster)[tag]["id"] for tag in wanted_voter_tags(group, cluster)]
+
+
+def joined_ids(entry: Mapping[str, Any]) -> list[int]:
+    """Return the voters of a group's log, as its replicas have last reported them."""
+    return list(entry.get("joined", entry["founders"]))
+
+
+@dataclass(frozen=True, slots=True)
+class Voters:
+    """The nodes that vote on the commits of a database. They can differ from the wanted ones while a node is down."""
+
+    tags: list[str]  # sorted. Voters that were removed from the cluster by force have no tag, and are not listed.
+    quorum: int
+    joining: list[str]  # the wanted voters that do not vote yet
+
+    def has_majority_without(self, away: Collection[str]) -> bool:
+        return sum(tag not in away for tag in self.tags) >= self.quorum
+
+
+def voters_of(record: Mapping[str, Any], entries: Mapping[str, Any]) -> Voters | None:
+    """Return the voters of a strong database, or None for any other. `entries` is the table `cluster`."""
+    if (sequence := sequence_of(record)) is None:
+        return None
+    _, topology_key = topology.KEY
+    cluster = entries[topology_key]
+    ids = joined_ids(entries[group_key(sequence.group_number)])
+    tags = sorted(tag for tag, node in topology.nodes(cluster).items() if node["id"] in ids)
+    joining = sorted(set(wanted_voter_tags(Topology.of_record(record), cluster)).difference(tags))
+    return Voters(tags, topology.quorum(len(ids)), joining)

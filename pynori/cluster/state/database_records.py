@@ -110,6 +110,11 @@ class DatabaseRecords:
         """Return the id of a database's group, which tells it from an earlier or later database of the same name."""
         return records.group_id(self._replica.record(name))
 
+    def voters(self, name: str) -> strong.Voters | None:
+        """Return the voters of a strong database, or None if no strong database has this name."""
+        tables = self._replica.tables
+        return strong.voters_of(tables["records"].get(name.lower(), {}), tables["cluster"])
+
     def topologies(self) -> dict[str, Topology]:
         """The topologies of all groups that are neither disabled nor retired, by lower-case name; not to be changed."""
         return {

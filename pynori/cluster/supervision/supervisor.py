@@ -29,6 +29,8 @@ date, a *Promotable* is new, and a *Rehab* is a former Member. The last two catc
 9. A Member that was not heard of for the takeover period is listed as silent, so the others run its tasks. It gets them
    back when it has what they had.
 
+No rule makes an instance of a strong database a Member before its node votes.
+
 When other nodes take a node to have failed, that does not shorten its period: the periods are how long a restart may
 take. The reason of a later decision tells what the others have said.
 
@@ -42,14 +44,14 @@ to lead before any period has passed, and what it has proposed holds only in its
 from __future__ import annotations
 
 import math
-from collections.abc import Container, Mapping
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field
 
 from pynori import limits
 from pynori.cluster.membership.swim_types import Liveness, Sight
 from pynori.cluster.model import change_vectors
 from pynori.cluster.model import database_topology as groups
-from pynori.cluster.model.database_topology import NO_MENTOR, NOT_OPEN, Topology
+from pynori.cluster.model.database_topology import NO_MENTOR, NO_VOTE, NOT_OPEN, Topology
 from pynori.cluster.model.sharding import SEPARATOR
 from pynori.cluster.supervision.reports import FAILED, FULL, OPEN, Instance, NodeHealth
 from pynori.errors import InvalidArgument
@@ -61,6 +63,7 @@ _SENTENCES = {
     NOT_SEEN: "its node does not respond",
     NOT_OPEN: "the database is not open there",
     NO_MENTOR: "its mentor does not respond",
+    NO_VOTE: "its node does not vote on the commits yet",
     BEHIND: "it has not caught up with its mentor yet",
     INDEXING: "it has the documents, but its indexes are still stale",
 }
@@ -109,6 +112,7 @@ def decide(
     periods: Periods,
     can_retire_promotables: bool = True,
     settled: Container[str] = (),
+    lacks_vote: Callable[[str, str], bool] = lambda name, tag: False,
 ) -> list[Change]:
     """Return the changes that are due now.
 
@@ -116,12 +120,13 @@ def decide(
     Nodes of version 0.2.0 ignore the retirement of a Promotable. Beside them `can_retire_promotables` must be false,
     and a surplus Promotable is retired only after it has become a Member.
     `settled` names groups for which `is_settled` is known to hold.
+    `lacks_vote` says whether a database is strong, and a node is not among its voters.
     """
     changes = []
     for name, topology in topologies.items():
         if name in settled:
             continue
-        group = _Group(name, topology, nodes, now_ms, periods, topologies, can_retire_promotables)
+        group = _Group(name, topology, nodes, now_ms, periods, topologies, can_retire_promotables, lacks_vote)
         group.run()
         if group.change.decisions:
             changes.append(group.change)
@@ -192,7 +197,7 @@ class _Group:
 
     def __init__(
         self, name: str, topology: Topology, nodes: Mapping[str, NodeHealth], now_ms: float, periods: Periods,
-        topologies: Mapping[str, Topology], can_retire_promotables: bool,
+        topologies: Mapping[str, Topology], can_retire_promotables: bool, lacks_vote: Callable[[str, str], bool],
     ) -> None:  # fmt: skip
         self.name = name
         self.topology = topology
@@ -201,6 +206,7 @@ class _Group:
         self.periods = periods
         self.topologies = topologies
         self.can_retire_promotables = can_retire_promotables
+        self.lacks_vote = lacks_vote
         self.change = Change(name, topology.stamp, topology)
 
     def run(self) -> None:
@@ -292,6 +298,8 @@ class _Group:
         mentor_instance = None if mentor is None or not self.can_send(mentor) else self.instance(mentor)
         if mentor is None or mentor_instance is None:
             return NO_MENTOR
+        if self.lacks_vote(self.name, tag):
+            return NO_VOTE
         wanted = _read(self.nodes[mentor].earlier_vector(mentor_instance, 2))
         mine = _read(self.nodes[tag].earlier_vector(instance, 1))
         if wanted is None or mine is None or not change_vectors.covers(mine, wanted):
@@ -322,7 +330,7 @@ class _Group:
         """Apply rule 1: promote a Rehab when all Members are lost."""
         if any(self.loss(tag) is None for tag in self.topology.members):
             return
-        candidates = [tag for tag in self.topology.rehabs if self.is_fresh(tag)]
+        candidates = [tag for tag in self.topology.rehabs if self.is_fresh(tag) and not self.lacks_vote(self.name, tag)]
         if SEPARATOR in self.name and self.topology.replication_factor == 1:
             # A shard with one copy has no conflicts, and the instance that it has moved from lacks its latest writes.
             candidates = [tag for tag in candidates if not self.is_retired(tag)]

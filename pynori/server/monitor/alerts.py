@@ -39,7 +39,7 @@ _CLUSTER_WIDE_KINDS = frozenset(
 )  # fmt: skip
 # Every node of a cluster has these for a moment after its start.
 _START_UP_KINDS = frozenset(
-    ("majority", "seeds", "shards-quorum", "shards-upgrade", "shards-replicas", "strong-majority")
+    ("majority", "seeds", "shards-quorum", "shards-upgrade", "shards-replicas", "strong-majority", "strong-voters")
 )
 
 # What to do about a problem whose source gives no advice of its own, by its kind.

@@ -74,11 +74,12 @@ def of_cluster(monitor: Monitor, backups: Backups) -> Facts:
         record = state.records.shared(key)
         name = record["DatabaseName"]
         nodes = group.instances
+        database_voters = state.records.voters(key)
         databases.append(
             {
                 "Name": name,
                 "Nodes": nodes,
-                "Voters": strong.voter_tags(group, state.topology) if strong.is_strong(record) else None,
+                "Voters": None if database_voters is None else database_voters.tags,
                 "IsConverting": strong.is_converting(record),
                 "Backup": _backup_state(plain_name(name) in scheduled, plain_name(name) in failing),
             }

@@ -258,11 +258,21 @@ class Supervision(Service):
         now_ms = self._clock.monotonic_ms()
         self._note_settled_groups(now_ms)
         changes = decide(
-            topologies, self._nodes, now_ms, periods, can_retire_promotables=is_upgraded, settled=self._settled_keys
+            topologies,
+            self._nodes,
+            now_ms,
+            periods,
+            can_retire_promotables=is_upgraded,
+            settled=self._settled_keys,
+            lacks_vote=self._lacks_vote,
         )
         for start in range(0, len(changes), limits.DECISIONS_STEP):
             step = changes[start : start + limits.DECISIONS_STEP]
             await asyncio.gather(*(self._propose(change, self._term) for change in step))
+
+    def _lacks_vote(self, key: str, tag: str) -> bool:
+        voters = self._state.records.voters(key)
+        return voters is not None and tag not in voters.tags
 
     def _note_settled_groups(self, now_ms: float) -> None:
         fresh_tags = {tag for tag, node in self._nodes.items() if node.is_fresh(now_ms)}

@@ -283,7 +283,7 @@ class Conversion:
     async def _prepare_end(self) -> None:
         """Enter the stage that cannot be cancelled, if as many instances are current as a commit needs."""
         cluster = self._state.topology
-        majority = topology.quorum(len(strong.voter_tags(self._group, cluster)))
+        majority = topology.quorum(len(strong.wanted_voter_tags(self._group, cluster)))
         witness_count = int(bool(strong.witness_of(self._group, cluster)))
         await self._ask_some(Steps.catch_up, majority - witness_count)
         await self._set_stage(Stage.ENDING)

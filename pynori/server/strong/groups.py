@@ -18,6 +18,7 @@ class GroupTable:
         self.entries: dict[int, dict[str, Any]] = {}  # by number
         self.voters: dict[int, tuple[int, ...]] = {}  # that each should have, the preferred leader first
         self.survivors: dict[int, int] = {}  # of the frozen groups, the node from which each database continues
+        self.unsettled: set[int] = set()  # the groups whose logs have other voters than they should
         self.follow({("cluster", key) for key in state.tables["cluster"]})
 
     def follow(self, changed: Changed) -> bool:
@@ -36,17 +37,20 @@ class GroupTable:
         state = self._state
         before = self.entries.pop(number, None), self.voters.pop(number, None)
         self.survivors.pop(number, None)
+        self.unsettled.discard(number)
         if (entry := state.tables["cluster"].get(strong.group_key(number))) is None:
             return True
         if "survivor" in entry:
             self.survivors[number] = entry["survivor"]
             voters = []
         elif state.records.has(entry["database"]):
-            voters = strong.voter_ids(state.records.topology(entry["database"]), state.topology)
+            voters = strong.wanted_voter_ids(state.records.topology(entry["database"]), state.topology)
         else:
             voters = [node_id for node_id in entry["voters"] if topology.tag_of(state.topology, node_id)]
         self.entries[number] = entry
         self.voters[number] = tuple(voters)
+        if set(voters) != set(strong.joined_ids(entry)):
+            self.unsettled.add(number)
         return before != (entry, self.voters[number])
 
     def placement(self) -> Placement:

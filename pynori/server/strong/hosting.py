@@ -24,10 +24,12 @@ from pynori.keyvalue.host import Host
 from pynori.keyvalue.links import Links
 from pynori.keyvalue.types import HostOptions
 from pynori.runtime.files.folders import sync_directory
+from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.keyvalue.files import folder_of, open_disk
 from pynori.server.keyvalue.recovery import ShardRecovery, open_and_assess
 from pynori.server.process.data_directory import SYSTEM
 from pynori.server.strong.surroundings import OPERATION, Surroundings
+from pynori.server.strong.voter_reports import VoterReports
 
 _LOGS_SIZE_BYTES: Final = 64 * limits.MIB  # The state machine keeps what an instance lacks, so logs can be short.
 
@@ -65,6 +67,8 @@ class Hosting:
         self._failed: set[int] = set()
         self._table = around.table
         self._dropped: set[int] = set()
+        self._voter_reports = VoterReports(self.host, around.table, state)
+        self._tasks = Tasks()
         self._stop_lost_groups()
 
     @classmethod
@@ -92,16 +96,19 @@ class Hosting:
             raise
         hosting.recovery.start(age, around.started_ms)
         hosting.follow_nodes()
+        hosting._tasks.start("voters of the strong databases", hosting._voter_reports.run())
         return hosting
 
     async def close(self) -> None:
         self.host.close()
+        await self._tasks.cancel()
         await self.links.close()
         await self._disk.close()
         await self.recovery.close()
 
     def follow_groups(self) -> None:
         self.host.place(self._table.placement())
+        self._voter_reports.check(self._table.entries)
         self._stop_lost_groups()
 
     def _stop_lost_groups(self) -> None:

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 from pynori.cluster.model import topology
 from pynori.cluster.state import ClusterState
-from pynori.keyvalue.types import ShardStatus
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.server.strong.groups import GroupTable
 
@@ -20,12 +19,7 @@ def problems_of_logs(host: Host, table: GroupTable, state: ClusterState) -> list
         text = f"the logs of this node's strong databases cannot be written: {host.failure}"
         return [Problem("strong-logs", text, severity=Severity.CRITICAL)]
     summary = host.summary()
-    away = set(state.away())
     by_group: dict[int, Problem] = {}
-    for status in host.status() if away else ():
-        if _has_too_few_voters(status, table):
-            text = "its commits are stored on too few nodes, because most of its voters have not joined yet"
-            by_group[status.shard] = Problem("strong-logs", text, "Start, remove or replace the nodes that are down.")
     for number in summary.in_doubt:
         text = "this node's log may be old or lost, so it does not vote until it has heard from all other voters"
         by_group[number] = Problem("strong-logs", text, "Start them.")
@@ -42,7 +36,3 @@ def problems_of_logs(host: Host, table: GroupTable, state: ClusterState) -> list
         by_group[number] = Problem("strong-logs", text, "Make sure that the database is open there.")
     names = {number: table.entries.get(number, {}).get("database") for number in by_group}
     return [by_group[number].of(name) for number, name in names.items() if name]
-
-
-def _has_too_few_voters(status: ShardStatus, table: GroupTable) -> bool:
-    return status.is_leader and len(status.voters) < topology.quorum(len(table.voters.get(status.shard, ())))

@@ -18,7 +18,7 @@ from pynori_core.base import EngineError
 
 from pynori import limits
 from pynori.cluster.consensus.store import Changed
-from pynori.cluster.model import strong, topology
+from pynori.cluster.model import strong
 from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError, RequestTimeout, Unavailable
 from pynori.runtime.reporting import log
@@ -87,22 +87,20 @@ class StrongRecovery(Service):
                     await asyncio.sleep(_LOOK_S)
         except TimeoutError:
             raise RequestTimeout(f"the recovery of database '{name}' has begun, and goes on by itself") from None
-        with suppress(TimeoutError):  # A node that cannot vote must not fail the recovery.
+        with suppress(TimeoutError):  # A node that cannot join must not fail the recovery.
             async with asyncio.timeout(limits.STRONG_TIMEOUT_MS / 1_000):
-                while await self._lacks_voters(name):
+                while self._awaits_running_nodes(name):
                     await asyncio.sleep(_LOOK_S)
         return loss
 
-    async def _lacks_voters(self, name: str) -> bool:
-        """Return whether a running node has yet to join the new group, which the survivor has founded alone."""
-        state = self._state
-        if (sequence := strong.sequence_of(state.records.shared(name))) is None:
+    def _awaits_running_nodes(self, name: str) -> bool:
+        """Return whether a running node has yet to vote in the survivor's new group, or to become a member again."""
+        records = self._state.records
+        if (voters := records.voters(name)) is None:
             return False
-        wanted = set(strong.voter_tags(state.records.topology(name), state.topology)) - set(state.away())
-        if wanted <= {state.node_tag}:
-            return False
-        members = await self._service.ask_members(sequence.group_number)
-        return members is None or not wanted <= {topology.tag_of(state.topology, id) for id in members.voters}
+        group = records.topology(name)
+        copying = {tag for tag in strong.staying_instances(group) if not group.is_drained(tag)} - set(group.members)
+        return bool(copying.union(voters.joining).difference(self._state.away()))
 
     def _has_left(self, name: str, sequence: strong.Sequence) -> bool:
         """Return whether a database is open here, and no longer follows a sequence."""

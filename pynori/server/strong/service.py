@@ -100,12 +100,12 @@ class StrongService(Service):
     def request_copy(self, name: str) -> None:
         self._fetch_copy(name)
 
-    async def ask_members(self, group_number: int) -> Members | None:
+    async def ask_members(self, group_number: int, timeout_ms: float = 0) -> Members | None:
         """Return the members of a group as a majority confirms them, or None if none does."""
         if self.host is None:
             return None
         response: asyncio.Future[Members | PynoriError] = asyncio.get_running_loop().create_future()
-        self.host.members(group_number, response.set_result, limits.STRONG_TIMEOUT_MS)
+        self.host.members(group_number, response.set_result, timeout_ms or limits.STRONG_TIMEOUT_MS)
         members = await asyncio.shield(response)
         return members if isinstance(members, Members) else None
 

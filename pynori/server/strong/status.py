@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from pynori.cluster.model import strong, topology
+from pynori.cluster.model import strong
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
 from pynori.runtime.net.calls import Items
@@ -20,11 +20,13 @@ from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.strong.mode import obstacle_of
 from pynori.server.sharding.calls import ShardCalls
+from pynori.server.strong.service import StrongService
 from pynori.server.strong.steps import find_instance
 from pynori.sharding.shards import Instance, Network, together
 
 _CALL: Final = "consistency"
 _RESPONSE_S_MAX: Final = 2.0
+_CONFIRMATION_MS_MAX: Final = 5_000  # long enough for an election
 _GAUGES: Final = {
     "leader": "1 if this node leads the strong database, else 0.",
     "majority": "1 if this node is connected to a majority of the strong database's voters, else 0.",
@@ -73,9 +75,12 @@ def describe_local_members(databases: Databases) -> dict[str, dict[str, Any]]:
 
 
 class ConsistencyStatus(Service):
-    def __init__(self, databases: Databases, state: ClusterState, network: Network, calls: ShardCalls) -> None:
+    def __init__(
+        self, databases: Databases, state: ClusterState, service: StrongService, network: Network, calls: ShardCalls
+    ) -> None:
         self._databases = databases
         self._state = state
+        self._service = service
         self._network = network
         calls.register_for_node(_CALL, self._serve)
 
@@ -90,6 +95,8 @@ class ConsistencyStatus(Service):
 
     async def describe(self, name: str) -> dict[str, Any]:
         """Ask the instances of a database, and return its status as docs/strong-conversion.md describes it."""
+        is_silent = await self._is_silent(name)
+        voters = self._state.records.voters(name)
         record = self._state.records.shared(name)
         group = self._state.records.topology(name)
         is_strong = strong.is_strong(record)
@@ -104,8 +111,8 @@ class ConsistencyStatus(Service):
             state = report.state if report.consistency in (mode, None) else "Converting"
             members.append({"NodeTag": tag, "State": state, "Position": position, "Lag": lag})
         conversion = strong.conversion_of(record)
-        voters = strong.voter_tags(group, self._state.topology)
-        has_majority = _is_majority_left(voters, self._state.away())
+        has_majority = voters is not None and not is_silent and voters.has_majority_without(self._state.away())
+        witnesses = [] if voters is None else [tag for tag in voters.tags if tag not in group.instances]
         leaders = [report.leader for report in reports if report.leader]
         return {
             "Name": record["DatabaseName"],
@@ -114,12 +121,24 @@ class ConsistencyStatus(Service):
             "IsConverting": strong.is_converting(record) or any(member["State"] == "Converting" for member in members),
             "Stage": conversion.stage,
             "WaitsFor": obstacle_of(record, self._state) or None,
-            "Leader": max(leaders, key=leaders.count, default=None) if is_strong and has_majority else None,
-            "Witness": (is_strong and strong.witness_of(group, self._state.topology)) or None,
+            "Leader": max(leaders, key=leaders.count, default=None) if has_majority else None,
+            "Witness": next(iter(witnesses), None),
+            "Voters": None if voters is None else voters.tags,
+            "Joining": None if voters is None else voters.joining,
             "HasMajority": has_majority if is_strong else None,
             "LastCommit": last_number if is_strong else None,
             "Members": members,
         }
+
+    async def _is_silent(self, name: str) -> bool:
+        """Return whether enough voters run, and yet no majority confirms a leader, as after a loss of their logs."""
+        sequence = strong.sequence_of(self._state.records.shared(name))
+        voters = self._state.records.voters(name)
+        if sequence is None or voters is None or self._service.host is None:
+            return False
+        if not voters.has_majority_without(self._state.away()):
+            return False
+        return await self._service.ask_members(sequence.group_number, _CONFIRMATION_MS_MAX) is None
 
     def _reported_positions(self, name: str) -> dict[str, int]:
         """Return what the instances last told the sequence, which stands in for those that do not respond."""
@@ -127,31 +146,28 @@ class ConsistencyStatus(Service):
         head = None if opened is None or opened.strong is None else opened.strong.head()
         return {} if head is None else head.positions
 
-    def _strong_databases(self) -> Iterator[tuple[OpenDatabase, list[str]]]:
+    def _strong_databases(self) -> Iterator[tuple[OpenDatabase, strong.Voters]]:
         """Yield each open strong database with its voters."""
-        state = self._state
         for opened in self._databases.open_databases():
-            if opened.strong is not None and state.records.has(opened.name):
-                yield opened, strong.voter_tags(state.records.topology(opened.name), state.topology)
+            if opened.strong is not None and (voters := self._state.records.voters(opened.name)) is not None:
+                yield opened, voters
 
     def is_ready(self) -> bool:
         """Return False if this node is cut off from the cluster, and a strong database refuses requests for that.
 
         The nodes with the cluster's majority stay ready, so that one database cannot take them all out of service.
         """
-        return not (self._state.driver.is_cut_off and self.problems())
+        if not self._state.driver.is_cut_off:
+            return True
+        away = self._state.away()
+        return all(voters.has_majority_without(away) for _, voters in self._strong_databases())
 
     def problems(self) -> list[Problem]:
-        if not (away := self._state.away()):
+        away = self._state.away()
+        if not away and not self._service.table.unsettled:
             return []
-        problems = []
-        for opened, voters in self._strong_databases():
-            if not _is_majority_left(voters, away):
-                absent = ", ".join(sorted(set(voters).intersection(away)))
-                text = f"it is strong, and refuses requests because it has no majority without node {absent}"
-                advice = "Start or reconnect those nodes."
-                problems.append(Problem("strong-majority", text, advice, database=opened.name))
-        return problems
+        problems = ((opened.name, _problem_of(voters, away)) for opened, voters in self._strong_databases())
+        return [problem.of(name) for name, problem in problems if problem is not None]
 
     def families(self) -> Iterator[Metric]:
         gauges = {
@@ -164,11 +180,22 @@ class ConsistencyStatus(Service):
                 report = _report_of(opened)
                 position = report.position or 0
                 gauges["leader"].add_metric([opened.name], report.leader == self._state.node_tag)
-                gauges["majority"].add_metric([opened.name], _is_majority_left(voters, away))
+                gauges["majority"].add_metric([opened.name], voters.has_majority_without(away))
                 gauges["position"].add_metric([opened.name], position)
                 gauges["lag_commits"].add_metric([opened.name], report.last_number - position)
         yield from gauges.values()
 
 
-def _is_majority_left(voters: list[str], away: list[str]) -> bool:
-    return len(set(voters).difference(away)) >= topology.quorum(len(voters))
+def _problem_of(voters: strong.Voters, away: list[str]) -> Problem | None:
+    if not voters.has_majority_without(()):
+        text = "it is strong, and refuses requests because too many of its voters have left the cluster"
+        return Problem("strong-majority", text, "Run: pynori database recover")
+    if not voters.has_majority_without(away):
+        absent = ", ".join(tag for tag in voters.tags if tag in away)
+        text = f"it is strong, and refuses requests because it has no majority without node {absent}"
+        return Problem("strong-majority", text, "Start or reconnect those nodes.")
+    if absent := ", ".join(tag for tag in voters.joining if tag in away):
+        needed = f"{voters.quorum} of the nodes {', '.join(voters.tags)}"
+        text = f"node {absent} is down, and has not become a voter. Until it has, the database needs {needed}"
+        return Problem("strong-voters", text, "Start, remove or replace that node before you stop another.")
+    return None

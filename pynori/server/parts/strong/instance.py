@@ -141,9 +141,12 @@ class StrongInstance(Part, MemberHost):
 
     def _explain_silence(self) -> str:
         state = self._state
-        voters = strong.voter_tags(self._topology, state.topology)
-        text = f"no majority of the nodes {', '.join(sorted(voters))} responds to node {state.node_tag}"
-        return f"{text}, which the strong database '{self._database.name}' needs. See /health of those nodes."
+        name = self._database.name
+        if (voters := state.records.voters(name)) is None:
+            return f"database '{name}' was deleted or converted before a majority responded"
+        silence = f"no majority of the nodes {', '.join(voters.tags)} responds to node {state.node_tag}"
+        joining = f" Node {', '.join(voters.joining)} does not vote yet." if voters.joining else ""
+        return f"{silence}, which the strong database '{name}' needs. See /health of those nodes.{joining}"
 
     # ---- for the member
 
@@ -179,7 +182,7 @@ class StrongInstance(Part, MemberHost):
         instances = strong.staying_instances(self._topology)
         if tag not in instances or (head.positions.get(tag) == position and head.positions.keys() == set(instances)):
             return
-        majority = topology.quorum(len(strong.voter_tags(self._topology, self._state.topology)))
+        majority = topology.quorum(len(strong.wanted_voter_tags(self._topology, self._state.topology)))
         copies_min = min(majority, len(instances))
         report = Report(head.epoch, tag, position, instances, copies_min, limits.STRONG_BACKLOG_SIZE_BYTES_MAX)
         self._is_reporting = True

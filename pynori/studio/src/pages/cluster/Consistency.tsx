@@ -16,6 +16,8 @@ interface Status {
   WaitsFor: string | null;
   Leader: string | null;
   Witness: string | null;
+  Voters: string[] | null;
+  Joining: string[] | null;
   HasMajority: boolean | null;
   Members: { NodeTag: string; State: string; Lag: number | null }[];
 }
@@ -78,6 +80,12 @@ export function Consistency({ database }: { database: string }) {
         {status.Witness && ` Node ${status.Witness} is the witness: it votes, but has no documents.`}
         {status.Witness && status.Witness === status.Leader && " It leads at present."}
       </p>
+      {!!status.Joining?.length && (
+        <p class="note">
+          Node {status.Joining.join(", ")} does not vote yet, so the database needs a majority of{" "}
+          {status.Voters?.join(", ")}.
+        </p>
+      )}
       {status.HasMajority === false && <p class="error">The database has no majority, and refuses requests.</p>}
       {status.IsConverting && (
         <p class="note">

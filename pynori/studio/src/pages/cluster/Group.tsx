@@ -24,6 +24,7 @@ const WAITS: Record<string, string> = {
   WaitingForFirstPromotion: "it is being prepared",
   DatabaseNotLoaded: "the database is not open there",
   WaitingForMentor: "its mentor does not respond",
+  WaitingForVote: "its node does not vote on the commits yet",
   ChangeVectorNotMerged: "it is catching up",
   IndexNotUpToDate: "its indexes are catching up",
 };
