@@ -6,8 +6,14 @@ from pynori.errors import PynoriError
 from tests.strong.test_partitions import NAME, advance_until, cluster, create, cut_off, reconnect, simulated_logs  # noqa: F401
 
 
+def run_on(cluster, node, work):  # noqa: F811
+    task = node.run("test", work)
+    advance_until(cluster, task.done)
+    return task.result()
+
+
 def status_on(cluster, node):  # noqa: F811
-    status = cluster.run(node.server.consistency.describe(NAME))
+    status = run_on(cluster, node, node.server.consistency.describe(NAME))
     return "".join(status["Voters"]), "".join(status["Joining"]), status["Witness"], status["HasMajority"]
 
 
@@ -39,7 +45,7 @@ def test_a_witness_that_was_down_while_the_database_grew_is_not_counted(cluster)
     assert status_on(cluster, second) == ("AB", "C", None, False)
     assert problems_on(second) == ["strong-majority"]
     with pytest.raises(PynoriError, match=r"no majority of the nodes A, B responds.*Node C does not vote yet"):
-        cluster.run(read_on(second))
+        run_on(cluster, second, read_on(second))
 
     reconnect(cluster)
     advance_until(cluster, lambda: not third.server.state.records.voters(NAME).joining)
