@@ -33,7 +33,7 @@ NODE = click.option(
 )
 JSON_FILE = click.File("rb")
 # the statuses of an instance whose copy makes no progress
-_STALLED = ("NotResponding", "DatabaseNotLoaded", "WaitingForMentor", "Retired")
+_STALLED = ("NotResponding", "DatabaseNotLoaded", "WaitingForMentor", "WaitingForVote", "Retired")
 
 
 @click.command()

@@ -303,7 +303,7 @@ class Server:
             guard_against_downgrade(self.state, self.data_directory)
         self.conversions = Conversions(self.databases, self.state, self.sharding.network, self.sharding.calls)
         self.consistency = ConsistencyStatus(
-            self.databases, self.state, self.strong, self.sharding.network, self.sharding.calls
+            self.databases, self.state, self.strong, self.sharding.network, self.sharding.calls, self.clock
         )
         self.strong_copies = strong_copies.StrongCopies(self.databases, self.state, self.clock, self.rand)
         self.strong_recovery = StrongRecovery(self.databases, self.state, self.strong)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from pynori.cluster.model.database_topology import promote
 from pynori.errors import PynoriError
 from tests.strong.test_partitions import NAME, advance_until, cluster, create, cut_off, reconnect, simulated_logs  # noqa: F401
 
@@ -62,6 +63,8 @@ def test_after_a_recovery_each_member_votes(cluster):  # noqa: F811
     cut_off(cluster, third)
     cluster.run(state.driver.propose("strong.freeze", {"name": NAME, "epoch": epoch, "node": "A"}))
     advance_until(cluster, lambda: state.records.voters(NAME).joining == ["C"] and members_on(first) == "AB")
+    with pytest.raises(PynoriError, match="node C does not vote"):
+        cluster.run(state.records.change_topology(NAME, lambda group: promote(group, "C")))
     reconnect(cluster)
     advance_until(cluster, lambda: members_on(first) == "ABC")
     assert not members_without_vote

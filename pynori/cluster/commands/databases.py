@@ -143,7 +143,9 @@ def change_topology(view: View, fields: Fields, index: int) -> None:
             f"the topology of database '{fields['name']}' has index {stamp}, "
             f"but the change was made from index {fields['expected_index']}"
         )
-    put_topology(view, record, Topology(fields["topology"]), index)
+    changed = Topology(fields["topology"])
+    strong_groups.refuse_members_without_vote(view, record, changed)
+    put_topology(view, record, changed, index)
 
 
 def put_topology(view: View, record: Record, changed: Topology, index: int) -> None:

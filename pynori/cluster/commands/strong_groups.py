@@ -80,6 +80,20 @@ def note_voters(view: View, fields: Fields, index: int) -> None:
             view.put("cluster", key, {**group, "joined": report["voters"], "joined_at": report["index"]})
 
 
+def refuse_members_without_vote(view: View, record: Record, changed: Topology) -> None:
+    """Raise OperationFailed if a new topology makes a node a member of a strong database on which it does not vote."""
+    if (sequence := strong.sequence_of(record)) is None:
+        return
+    cluster = view.get(*topology.KEY)
+    ids = strong.joined_ids(view.get("cluster", strong.group_key(sequence.group_number)))
+    voters = {topology.tag_of(cluster, node_id) for node_id in ids}
+    if tags := set(changed.members).difference(voters, Topology.of_record(record).members):
+        raise OperationFailed(
+            f"node {', '.join(sorted(tags))} does not vote on the strong database '{record['DatabaseName']}' yet. "
+            "It becomes a member by itself when it runs and has caught up."
+        )
+
+
 def end_sequence(view: View, record: Record) -> None:
     """Note that a database no longer uses its group, if it has one. The caller changes or deletes the record."""
     if (sequence := strong.sequence_of(record)) is None:

@@ -31,7 +31,7 @@ async def wait_for_former_instances(state: ClusterState, network: Network, name:
                 await network.send(Instance(tag, name, ""), CALL, (state.raft_index,))
         except (PynoriError, TimeoutError) as error:
             raise Unavailable(
-                f"node {tag} does not respond, and may still take writes for its deleted instance of '{name}'. Start "
+                f"node {tag} does not respond, and may still take writes for a deleted instance of '{name}'. Start "
                 "or reconnect it. If it is lost, switch it off, and remove it with `pynori cluster remove`."
             ) from error
 

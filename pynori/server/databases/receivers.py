@@ -18,6 +18,7 @@ from typing import Any
 from pynori_core.base import EngineError
 
 from pynori import limits
+from pynori.cluster.consensus.vote_guard import Cause
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.model.strong import is_strong, sequence_of
 from pynori.cluster.recovery.file_age import FileAge
@@ -89,9 +90,8 @@ class Receivers:
             return
         urls = self._state.node_urls("")
         others = (Destination(tag, database.name, (url,)) for tag, url in urls.items() if tag not in instances(record))
-        await self._ask_once(
-            database, record, [node for node in others if self._is_worth_asking(node, FileAge.CURRENT)]
-        )
+        age = FileAge.OLD if self._state.driver.guard.cause is Cause.OLD_FILES else FileAge.CURRENT
+        await self._ask_once(database, record, [node for node in others if self._is_worth_asking(node, age)])
 
     async def compare(self, database: Database, record: Record, age: FileAge) -> Comparison:
         """Ask the receivers of an instance whose files have this age, until enough is known or the wait is over."""

@@ -15,6 +15,7 @@ from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
 from pynori.runtime.net.calls import Items
 from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.time.clock import Clock
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
@@ -27,6 +28,7 @@ from pynori.sharding.shards import Instance, Network, together
 _CALL: Final = "consistency"
 _RESPONSE_S_MAX: Final = 2.0
 _CONFIRMATION_MS_MAX: Final = 5_000  # long enough for an election
+_JOINING_EXPECTED_MS: Final = 60_000  # after which a running node that has not become a voter is reported
 _GAUGES: Final = {
     "leader": "1 if this node leads the strong database, else 0.",
     "majority": "1 if this node is connected to a majority of the strong database's voters, else 0.",
@@ -76,12 +78,20 @@ def describe_local_members(databases: Databases) -> dict[str, dict[str, Any]]:
 
 class ConsistencyStatus(Service):
     def __init__(
-        self, databases: Databases, state: ClusterState, service: StrongService, network: Network, calls: ShardCalls
+        self,
+        databases: Databases,
+        state: ClusterState,
+        service: StrongService,
+        network: Network,
+        calls: ShardCalls,
+        clock: Clock,
     ) -> None:
         self._databases = databases
         self._state = state
         self._service = service
         self._network = network
+        self._clock = clock
+        self._unsettled_since_ms: dict[int, float] = {}  # by group, as far as `problems` has seen
         calls.register_for_node(_CALL, self._serve)
 
     async def _serve(self, name: str, group_id: str, input: Items | None) -> _Report:
@@ -95,13 +105,15 @@ class ConsistencyStatus(Service):
 
     async def describe(self, name: str) -> dict[str, Any]:
         """Ask the instances of a database, and return its status as docs/strong-conversion.md describes it."""
-        is_silent = await self._is_silent(name)
         voters = self._state.records.voters(name)
         record = self._state.records.shared(name)
         group = self._state.records.topology(name)
         is_strong = strong.is_strong(record)
         mode = strong.STRONG if is_strong else strong.EVENTUAL
-        reports = await together(self._ask(Instance(tag, name, group.group_id)) for tag in group.instances)
+        instances = [Instance(tag, name, group.group_id) for tag in group.instances]
+        reports, has_majority = await asyncio.gather(
+            together(map(self._ask, instances)), self._has_majority(strong.sequence_of(record), voters)
+        )
         last_number = max(report.last_number for report in reports)
         reported_positions = self._reported_positions(name)
         members = []
@@ -111,7 +123,6 @@ class ConsistencyStatus(Service):
             state = report.state if report.consistency in (mode, None) else "Converting"
             members.append({"NodeTag": tag, "State": state, "Position": position, "Lag": lag})
         conversion = strong.conversion_of(record)
-        has_majority = voters is not None and not is_silent and voters.has_majority_without(self._state.away())
         witnesses = [] if voters is None else [tag for tag in voters.tags if tag not in group.instances]
         leaders = [report.leader for report in reports if report.leader]
         return {
@@ -130,15 +141,16 @@ class ConsistencyStatus(Service):
             "Members": members,
         }
 
-    async def _is_silent(self, name: str) -> bool:
-        """Return whether enough voters run, and yet no majority confirms a leader, as after a loss of their logs."""
-        sequence = strong.sequence_of(self._state.records.shared(name))
-        voters = self._state.records.voters(name)
-        if sequence is None or voters is None or self._service.host is None:
+    async def _has_majority(self, sequence: strong.Sequence | None, voters: strong.Voters | None) -> bool:
+        """Return whether a majority confirms a leader. That voters run is not enough, since their logs may be lost."""
+        if sequence is None or voters is None:
             return False
-        if not voters.has_majority_without(self._state.away()):
+        away = self._state.away()
+        if self._service.host is None:  # This node can neither vote nor ask.
+            return voters.has_majority_without([*away, self._state.node_tag])
+        if not voters.has_majority_without(away):
             return False
-        return await self._service.ask_members(sequence.group_number, _CONFIRMATION_MS_MAX) is None
+        return await self._service.ask_members(sequence.group_number, _CONFIRMATION_MS_MAX) is not None
 
     def _reported_positions(self, name: str) -> dict[str, int]:
         """Return what the instances last told the sequence, which stands in for those that do not respond."""
@@ -164,10 +176,21 @@ class ConsistencyStatus(Service):
 
     def problems(self) -> list[Problem]:
         away = self._state.away()
-        if not away and not self._service.table.unsettled:
+        now_ms = self._clock.monotonic_ms()
+        table = self._service.table
+        self._unsettled_since_ms = {number: self._unsettled_since_ms.get(number, now_ms) for number in table.unsettled}
+        if not away and not table.unsettled:
             return []
-        problems = ((opened.name, _problem_of(voters, away)) for opened, voters in self._strong_databases())
-        return [problem.of(name) for name, problem in problems if problem is not None]
+        overdue_names = {
+            table.entries[number]["database"]
+            for number, since_ms in self._unsettled_since_ms.items()
+            if now_ms - since_ms > _JOINING_EXPECTED_MS
+        }
+        problems = []
+        for opened, voters in self._strong_databases():
+            if problem := _problem_of(voters, away, is_overdue=opened.name.lower() in overdue_names):
+                problems.append(problem.of(opened.name))
+        return problems
 
     def families(self) -> Iterator[Metric]:
         gauges = {
@@ -186,7 +209,7 @@ class ConsistencyStatus(Service):
         yield from gauges.values()
 
 
-def _problem_of(voters: strong.Voters, away: list[str]) -> Problem | None:
+def _problem_of(voters: strong.Voters, away: list[str], is_overdue: bool) -> Problem | None:
     if not voters.has_majority_without(()):
         text = "it is strong, and refuses requests because too many of its voters have left the cluster"
         return Problem("strong-majority", text, "Run: pynori database recover")
@@ -194,8 +217,8 @@ def _problem_of(voters: strong.Voters, away: list[str]) -> Problem | None:
         absent = ", ".join(tag for tag in voters.tags if tag in away)
         text = f"it is strong, and refuses requests because it has no majority without node {absent}"
         return Problem("strong-majority", text, "Start or reconnect those nodes.")
-    if absent := ", ".join(tag for tag in voters.joining if tag in away):
+    if absent := ", ".join(tag for tag in voters.joining if is_overdue or tag in away):
         needed = f"{voters.quorum} of the nodes {', '.join(voters.tags)}"
-        text = f"node {absent} is down, and has not become a voter. Until it has, the database needs {needed}"
-        return Problem("strong-voters", text, "Start, remove or replace that node before you stop another.")
+        text = f"node {absent} has not become a voter. Until it has, the database needs {needed}"
+        return Problem("strong-voters", text, "Start, repair or replace that node before you stop another.")
     return None
