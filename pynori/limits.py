@@ -438,7 +438,7 @@ INDEX_IDLE_MS: Final = 30 * 60_000  # without a query, after which an automatic 
 INDEX_SUPERSEDED_KEPT_MS: Final = 15_000
 INDEX_IDLE_KEPT_MS: Final = 72 * 3_600_000  # after which an idle index is deleted
 INDEX_WAKE_MS: Final = 1  # from a commit to the indexes' look at it, which covers all commits until then
-INDEX_REST_MS: Final = 10  # from a look that has found nothing to index to the next one
+INDEX_REST_MS: Final = 10  # from a look that has woken no worker to the next one
 INDEX_HOUSEKEEPING_MS: Final = 60_000  # between two looks for idle indexes and for tombstones that none needs
 
 # ---- patches; scripts run first, then one transaction writes the results of a group

@@ -307,7 +307,8 @@ def divided_condition(documents: Documents[Any], condition: object) -> tuple[str
     if isinstance(condition, str):
         return documents.translated(over(documents.name, condition).strip(), {}), None
     from pynori.api.querying.conditions import as_condition
-    from pynori.api.querying.matching import Matching, Row
+    from pynori.api.querying.matching import Matching
+    from pynori.api.querying.rows import Row
 
     expression = as_condition(condition)._under(documents.root)
     if expression._rql_parts():

@@ -619,10 +619,10 @@ class Indexes:
         if etag == self._seen_etag:
             return
         self._seen_etag = etag
-        for index, worker in self._workers.items():
-            if worker.is_idle and index.has_work():
-                worker.wake()
-        if all(worker.is_idle for worker in self._workers.values()):
+        needed = [worker for index, worker in self._workers.items() if worker.is_idle and index.has_work()]
+        for worker in needed:
+            worker.wake()
+        if not needed:  # A worker that is awake finds later commits by itself.
             self._rests_until_s = asyncio.get_running_loop().time() + limits.INDEX_REST_MS / 1_000
 
     def _wake_all(self) -> None:

@@ -95,8 +95,8 @@ class Job(pydantic.BaseModel):
 def reads(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
     """The documents that selections have received."""
     rows: list[Any] = []
-    init = matching.Row.__init__
-    monkeypatch.setattr(matching.Row, "__init__", lambda row, *more: (rows.append(row), init(row, *more))[1])
+    create = matching.Row
+    monkeypatch.setattr(matching, "Row", lambda *arguments: (rows.append(row := create(*arguments)), row)[1])
     return rows
 
 

@@ -49,13 +49,13 @@ def fill(db, kind=dict, count=300):
 def rows_read(monkeypatch):
     """A list with an entry for each document that a read by condition has received."""
     texts = []
-    create = matching.Row.__init__
+    create = matching.Row
 
-    def note(row, documents, text):
+    def note(documents, text):
         texts.append(text)
-        create(row, documents, text)
+        return create(documents, text)
 
-    monkeypatch.setattr(matching.Row, "__init__", note)
+    monkeypatch.setattr(matching, "Row", note)
     return texts
 
 

@@ -30,8 +30,10 @@ from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import Any
 from uuid import UUID
+
+import msgspec
 
 from pynori.api.mapping.codec import MISFITS
 from pynori.api.names import NAMES_CACHED
@@ -46,6 +48,7 @@ from pynori.api.querying.conditions import (
     FieldTest,
     IdAmong,
     Not,
+    OpenRange,
     Range,
     Rql,
     StartsWith,
@@ -67,7 +70,7 @@ _MAY_BE_PART_OF_TIME = re.compile(r"[\d:.+TZtz-]*").fullmatch
 _LOOKS_LIKE_OTHER = re.compile(r"(?is)-?\d[\d.e+-]*|true|false|[{\[].*").fullmatch
 
 
-class Bounds(NamedTuple):
+class Bounds(msgspec.Struct, frozen=True):
     upper: Clause
     lower: Clause
     # False if code of the class may overrule the lower bound. Its documents must then be read before they are counted.
@@ -82,6 +85,8 @@ def bounds_of(condition: Condition) -> Bounds:
     """Return the bounds of a condition. A negation swaps the bounds of its operand, and negates them."""
     if type(condition) is Among and len(condition.operands) == 1 and _is_short(condition.operands[0]):
         return _of_short_value(condition.path, condition.operands[0])
+    if isinstance(condition, Range):
+        return _of_ordinary_range(condition) or _of_test(condition)
     if isinstance(condition, FieldTest):
         return _of_test(condition)
     if isinstance(condition, Rql):
@@ -96,12 +101,17 @@ def bounds_of(condition: Condition) -> Bounds:
     assert isinstance(condition, AllOf | AnyOf)
     is_all = isinstance(condition, AllOf)
     operands = condition.operands if is_all else _merge_equality_tests(condition.operands)
-    parts = [bounds_of(operand) for operand in operands]
+    uppers = []
+    lowers = []
+    is_exact = is_reliable = True
+    for part in map(bounds_of, operands):
+        uppers.append(part.upper)
+        lowers.append(part.lower)
+        is_exact &= part.upper is part.lower
+        is_reliable &= part.is_reliable
     join = all_of if is_all else any_of
-    upper = join(*(part.upper for part in parts))
-    is_exact = all(part.upper is part.lower for part in parts)
-    lower = upper if is_exact else join(*(part.lower for part in parts))
-    return _within_limits(upper, lower, all(part.is_reliable for part in parts))
+    upper = join(*uppers)
+    return _within_limits(upper, upper if is_exact else join(*lowers), is_reliable)
 
 
 def _within_limits(upper: Clause, lower: Clause, is_reliable: bool) -> Bounds:
@@ -150,43 +160,79 @@ def _is_short(value: object) -> bool:
     return len(value) <= EXACT_TEXT_LENGTH if type(value) is str else type(value) in (int, bool)
 
 
-@lru_cache(NAMES_CACHED, typed=True)
+class _Pattern(msgspec.Struct, frozen=True):
+    """The bounds of a test with sample values, which hold for any *ordinary* value: one that no rule singles out."""
+
+    bounds: Bounds
+    special_values: frozenset[Any] = frozenset()
+
+    def filled(self, values: dict[Any, Any]) -> Bounds:
+        """Return the bounds with other values, which are given by the samples that they replace."""
+        bounds = self.bounds
+        upper = _with_values(bounds.upper, values)
+        lower = upper if bounds.lower is bounds.upper else _with_values(bounds.lower, values)
+        return Bounds(upper, lower, bounds.is_reliable)
+
+
+def _with_values(clause: Clause, values: dict[Any, Any]) -> Clause:
+    text, samples, depth = clause
+    return Clause(text, tuple(map(values.get, samples, samples)), depth) if samples else clause
+
+
 def _of_short_value(path: FieldPath, value: str | int) -> Bounds:
-    """Return the bounds of an equality. Programs repeat those of states and flags all the time."""
-    sample = _SAMPLE_TEXT if type(value) is str else _SAMPLE_NUMBER
-    if not _is_ordinary(path, value) or (pattern := _of_sample(path, sample)) is None:
-        return _of_test(Among(path, [value]))
-    upper = _with_value(pattern.upper, value)
-    lower = upper if pattern.lower is pattern.upper else _with_value(pattern.lower, value)
-    return Bounds(upper, lower, pattern.is_reliable)
-
-
-def _is_ordinary(path: FieldPath, value: str | int) -> bool:
-    """Return whether no rule for equality tells a value from others of its type, so that it has the same clauses."""
-    if path.is_id or path.has_enum_values or path.is_address:
-        return False
-    for defaults in path.fallbacks:
-        if not isinstance(defaults, Unforeseen):
-            for default in defaults:
-                if default is not None and (type(default) not in (str, int, float, bool) or default == value):
-                    return False
+    """Return the bounds of an equality, without deriving them again."""
+    sample: str | int
     if isinstance(value, str):
-        is_plain = value.isascii() and not _LOOKS_LIKE_OTHER(value) and not _LOOKS_LIKE_TIME(value)
-        return is_plain and path.form in (Form.TEXT, Form.MIXED)
-    return value not in (0, 1) and path.form in (Form.NUMBER, Form.MIXED) and _is_exact(path, value)
+        sample = _SAMPLE_TEXT
+        is_ordinary = value.isascii() and not _LOOKS_LIKE_OTHER(value) and not _LOOKS_LIKE_TIME(value)
+    else:
+        sample = _SAMPLE_NUMBER
+        is_ordinary = _is_exact(path, value)
+    pattern = _equality_pattern(path, sample) if is_ordinary else None
+    if pattern is None or value in pattern.special_values:
+        return _of_special_value(path, value)
+    return pattern.filled({sample: value})
+
+
+@lru_cache(NAMES_CACHED, typed=True)
+def _of_special_value(path: FieldPath, value: str | int) -> Bounds:
+    return _of_test(Among(path, [value]))
+
+
+def _known_defaults(path: FieldPath) -> list[Any]:
+    """Return the defaults of a field, except None and those that cannot be foreseen."""
+    known = (values for values in path.fallbacks if not isinstance(values, Unforeseen))
+    return [value for values in known for value in values if value is not None]
 
 
 @lru_cache(NAMES_CACHED)
-def _of_sample(path: FieldPath, sample: str | int) -> Bounds | None:
-    """Return the bounds for equality with an ordinary value, or None unless that value is their only parameter."""
-    if not _is_ordinary(path, sample):
+def _equality_pattern(path: FieldPath, sample: str | int) -> _Pattern | None:
+    """Return the pattern for equality with a value of the sample's type, or None if the field has none."""
+    form = Form.TEXT if isinstance(sample, str) else Form.NUMBER
+    if path.is_id or path.has_enum_values or path.is_address or path.form not in (form, Form.MIXED):
         return None
-    bounds = _of_test(Among(path, [sample]))
-    return bounds if all(value is sample for value in bounds.upper.values + bounds.lower.values) else None
+    defaults = _known_defaults(path)
+    if any(type(default) not in (str, int, float, bool) or default == sample for default in defaults):
+        return None
+    return _Pattern(_of_test(Among(path, [sample])), frozenset((0, 1, *defaults)))
 
 
-def _with_value(clause: Clause, value: str | int) -> Clause:
-    return Clause(clause.text, (value,) * len(clause.values), clause.depth) if clause.values else clause
+def _of_ordinary_range(test: Range) -> Bounds | None:
+    """Return the bounds of a range from a pattern, or None unless its ends are numbers that the index has exactly."""
+    low, high = test.operands
+    for end in test.operands:
+        if end is not None and not (type(end) in (int, float) and _is_exact(test.path, end)):
+            return None
+    pattern = _range_pattern(test.path, test.includes_ends, low is not None, high is not None)
+    return None if pattern is None else pattern.filled({-_SAMPLE_NUMBER: low, _SAMPLE_NUMBER: high})
+
+
+@lru_cache(NAMES_CACHED)
+def _range_pattern(path: FieldPath, includes_ends: bool, has_low: bool, has_high: bool) -> _Pattern | None:
+    if path.is_address or _known_defaults(path):
+        return None
+    ends = (-_SAMPLE_NUMBER if has_low else None, _SAMPLE_NUMBER if has_high else None)
+    return _Pattern(_of_test((Range if includes_ends else OpenRange)(path, ends)))
 
 
 def _of_test(test: FieldTest) -> Bounds:
@@ -248,7 +294,7 @@ def _with_missing(test: FieldTest, upper: Clause, lower: Clause) -> _UpperAndLow
         return widened, lower
     # Every default matches, so the documents without the field belong to the lower bound too.
     if path.form is Form.MIXED:  # an empty list has no value in the index either
-        return widened, any_of(lower, all_of(absent, negated(_has_length(path))))
+        return widened, any_of(lower, all_of(absent, negated(has_length(path))))
     return widened, widened if upper is lower else any_of(lower, absent)
 
 
@@ -266,7 +312,7 @@ def _of_stored_values(test: FieldTest) -> _UpperAndLower:
         is_plain = not isinstance(test, Contains) and not path.is_list and not path.is_fanned_out
         has_strings = any(isinstance(operand, str | date) for operand in test.operands)
         has_numbers = any(isinstance(operand, int | float) for operand in test.operands)
-        misleading = containers(path) if has_strings and not has_numbers else _has_length(path)
+        misleading = containers(path) if has_strings and not has_numbers else has_length(path)
         lower = all_of(lower, negated(misleading)) if is_plain else NEVER
     if path.is_lax or path.form is Form.TIME:
         upper = any_of(upper, other_forms(path))
@@ -369,7 +415,7 @@ def empty_containers(path: FieldPath) -> Clause:
     return Clause(f"({path.text}.Count = 0 and exact({path.text} != ''))")
 
 
-def _has_length(path: FieldPath) -> Clause:
+def has_length(path: FieldPath) -> Clause:
     """Match the documents in which the field is a string, a list or an object."""
     return Clause(f"exists({path.text}.Count)")
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import operator
 from abc import abstractmethod
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from datetime import UTC, date, datetime
 from enum import Enum
 from itertools import repeat
@@ -56,6 +56,10 @@ class Condition:
 
     @abstractmethod
     def _holds(self, record: Any, confirmed: Confirmed) -> bool: ...
+
+    def _holds_for_each(self, records: Sequence[Any]) -> Iterable[bool]:
+        """Test some objects against a condition without RQL."""
+        return map(self._holds, records, repeat(()))
 
     @abstractmethod
     def _under(self, root: FieldPath) -> Condition:
@@ -206,6 +210,10 @@ class FieldTest(Condition):
     def _holds(self, record: Any, confirmed: Confirmed) -> bool:
         return any(map(self.accepts, self.path.values_of(record)))
 
+    def _holds_for_each(self, records: Sequence[Any]) -> Iterable[bool]:
+        values = self.path.column_of(records)
+        return super()._holds_for_each(records) if values is None else map(self.accepts, values)
+
     def _under(self, root: FieldPath) -> Self:
         if (path := self.path.under(root)) is self.path:
             return self
@@ -253,6 +261,7 @@ class IdAmong(Among):
     """The document has one of these ids or short keys, in any case. A dict's own key `id` takes precedence."""
 
     __slots__ = ("ids",)
+    _holds_for_each = Condition._holds_for_each
 
     def __init__(self, path: FieldPath, operands: Sequence[Any]) -> None:
         super().__init__(path, operands)

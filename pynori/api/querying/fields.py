@@ -8,7 +8,6 @@ values are checked against the collection's class at once, when the expression i
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from functools import lru_cache
 from types import MethodType
 from typing import Any, NoReturn, TypeVar, cast
 
@@ -16,7 +15,6 @@ from pynori.api.computed import Applied, Computed
 from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.origins import Origin, Source, item_sources
 from pynori.api.mapping.shapes import is_a, shape_of
-from pynori.api.names import NAMES_CACHED
 from pynori.api.querying.conditions import (
     Among,
     AnyItem,
@@ -35,12 +33,11 @@ from pynori.api.querying.conditions import (
 from pynori.api.querying.operands import NUMBERS, OWN_TYPES, item_for, operand_for
 from pynori.api.querying.paths import LISTS, FieldPath
 from pynori.api.querying.rql import Clause
+from pynori.api.querying.shared_paths import shared_child, shared_root
 from pynori.errors import InvalidArgument, UnknownField
 
 __all__ = ["Condition", "Field", "Fields"]
 Method = TypeVar("Method", bound=Callable[..., Any])
-# What has been worked out about a field is kept with its path object, so each use of a name has to get the same one.
-_child_of = lru_cache(4 * NAMES_CACHED, typed=True)(FieldPath.child)
 
 
 class Fields:
@@ -51,7 +48,7 @@ class Fields:
     """
 
     def __init__(self, path: FieldPath) -> None:
-        self._path = path
+        self._path = shared_root(path)
 
     def __getattr__(self, name: str) -> Field:
         if name.startswith("__") or name == "_path":
@@ -64,8 +61,7 @@ class Fields:
             name = str(name)
         if not isinstance(name, str):
             raise TypeError(f"a field name must be a string, got {name!r:.60}")
-        is_fixed = self._path.kind is Any  # The fields of a class change with its subclasses.
-        return Field(_child_of(self._path, name) if is_fixed else self._path.child(name))
+        return Field(shared_child(self._path, name))
 
     def __dir__(self) -> list[str]:
         shape = shape_of(shapes.sole(self._path.kind))

@@ -16,8 +16,9 @@ import msgspec
 from pynori import limits
 from pynori.api.documents import Documents
 from pynori.api.names import folded
-from pynori.api.querying.matching import Matching, Row
+from pynori.api.querying.matching import Matching
 from pynori.api.querying.paths import FieldPath, items_of
+from pynori.api.querying.rows import Row
 from pynori.api.results import received
 
 _MISSING = msgspec.Raw(b"null")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 
@@ -22,7 +22,7 @@ FILTER_FUNCTION: Final = "pynori.holds"  # queries/match/field_filter.py
 _FILTER: Final = f" filter {FILTER_FUNCTION}($plan)"
 
 
-class Lookup(NamedTuple):
+class Lookup(msgspec.Struct, frozen=True):
     clause: Clause
     order: str = ""  # the `order by` clause
     results: str = ""  # `select` and `include`
@@ -35,7 +35,7 @@ class Lookup(NamedTuple):
         filter_clause = "" if self.filter is None else _FILTER
         values = self.clause.values
         text, names = _query_text(collection, self.clause.text, len(values), self.order + filter_clause + self.results)
-        parameters = dict(zip(names, values, strict=False))
+        parameters = dict(zip(names, values))  # noqa: B905 (the keyword doubles its time)
         if self.filter is not None:
             parameters["plan"] = msgspec.json.encode(self.filter).decode()
         build = queries.request if checks_values else queries.unchecked_request

@@ -19,10 +19,12 @@ import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
-from itertools import chain, islice
+from itertools import chain, compress, islice, repeat
+from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from pynori import limits
 from pynori.api import queries
@@ -38,11 +40,12 @@ from pynori.api.querying.conditions import AllOf, Condition, Rql
 from pynori.api.querying.edit_plans import filter_plan
 from pynori.api.querying.lookups import EVERYTHING, FILTER_FUNCTION, SELECT_IDS, Lookup
 from pynori.api.querying.one_moment import OneMoment
+from pynori.api.querying.rows import Row, read_records
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped, name_in_rql, negated
-from pynori.api.records import ReceivedDocument, metadata_of
+from pynori.api.records import metadata_of
 from pynori.api.results import Answer, fresh_answer, read_answer
 from pynori.documents.edits import FilterPlan
-from pynori.errors import DocumentDoesNotFit, InvalidQuery, RouteNotFound
+from pynori.errors import InvalidQuery, RouteNotFound
 from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.time.clock import SystemClock, wire_time
 
@@ -54,36 +57,10 @@ _ALL_DOCUMENTS = "@all_docs"  # in a query, it stands for every collection
 _LOOP_ROWS_MAX = 512  # The asyncio API decodes and tests more rows in a thread.
 _PAGE_GROWTH = 8
 _EXPIRY_MARGIN = timedelta(milliseconds=250)  # within which a read usually gets its snapshot
+_NO_QUERY = Query(b"")
 _NO_ANSWER = Answer([])
-_UNREAD: Any = object()
-
-
-class Row(Generic[T]):
-    """One version of a candidate document. Its object is decoded at the first use."""
-
-    __slots__ = ("_documents", "_record", "fits", "stored", "text")
-
-    def __init__(self, documents: Documents[T], text: msgspec.Raw) -> None:
-        self._documents = documents
-        self._record = _UNREAD
-        self.text = text
-        self.stored = ReceivedDocument.of(text)
-        self.fits = False  # whether `record` has read it as an object
-
-    @property
-    def record(self) -> Any:
-        """The document's object or, if it does not fit the class, a dict of the fields that it has."""
-        if self._record is _UNREAD:
-            try:
-                self._record = self._documents.model.read(self.stored)
-                self.fits = True
-            except DocumentDoesNotFit:
-                self._record = self._documents.model.salvage(self.stored)
-        return self._record
-
-    def is_valid(self) -> bool:
-        """Whether it fits the class. Unlike `fits`, this reads the object if nothing has yet."""
-        return self.record is not None and self.fits
+_NO_DELAY = timedelta()
+_is_present = attrgetter("is_present")
 
 
 class _Known(msgspec.Struct):
@@ -116,23 +93,25 @@ class Matching(Generic[T]):
     ) -> None:
         is_for_write = is_for_write or guards is not None
         self.guards = guards
-        self._last_query = Query(b"")
+        self._last_query = _NO_QUERY
         self.documents = documents
         self.condition = condition
-        self.upper, self._lower, self._is_reliable = bounds_of(condition)
+        bounds = bounds_of(condition)
+        self.upper = bounds.upper
+        self._lower = bounds.lower
+        self._is_reliable = bounds.is_reliable
         self.included: dict[str, msgspec.Raw] = {}
         self.answer = _NO_ANSWER
         self.has_rejected = False  # Whether some candidate has turned out not to match.
         self.wants_total = False  # If set, the request for a page also asks what `count` will need.
+        self.wants_objects = False  # If set, candidates are read at once, which spares most a test of their class.
         self.skips_invalid = False  # If set, a document that does not fit the class never matches.
-        self._options = (
-            msgspec.structs.replace(options, allow_stale=False) if is_for_write and options.allow_stale else options
-        )
+        self._options = replace(options, allow_stale=False) if is_for_write and options.allow_stale else options
         self._is_for_write = is_for_write
         self._includes = includes
         self._rql_parts = condition._rql_parts()
         self._moment: OneMoment | None = None  # during `at_one_moment`
-        self._delay = timedelta()  # as `Connected.snapshot_delay`, of this read
+        self._delay = _NO_DELAY  # as `Connected.snapshot_delay`, of this read
         self._has_lost_filter = False  # The database has refused one.
         self._known = _Known()  # is empty outside `at_one_moment`
 
@@ -187,7 +166,7 @@ class Matching(Generic[T]):
             if FILTER_FUNCTION in error.message:  # Version 0.3.0 does not know it.
                 self.documents.database.backend.takes_filters = False
         self._has_lost_filter = True
-        return self.ask(lookup._replace(filter=None))
+        return self.ask(replace(lookup, filter=None))
 
     def ask_ahead(self, *lookups: Lookup) -> None:
         """Send the queries that a read is about to ask in one request, where that saves time."""
@@ -248,8 +227,7 @@ class Matching(Generic[T]):
         self.included |= answer.includes
         if lookup.clause is self.upper and lookup.filter is None and self._moment is not None:
             self._known.page = self._last_query, answer
-        rows = (Row(self.documents, text) for text in answer.results)
-        return run_blocking(lambda: list(rows)) if len(answer.results) > _LOOP_ROWS_MAX else list(rows)
+        return list(map(Row, repeat(self.documents), answer.results))
 
     def load(self, ids: Sequence[str]) -> list[Row[T]]:
         """Load some documents, and return those that match, in the order of `ids`."""
@@ -303,18 +281,16 @@ class Matching(Generic[T]):
         return self._test_rows(rows, unconfirmed)
 
     def _test_rows(self, rows: list[Row[T]], unconfirmed: Sequence[Rql] | None) -> list[Row[T]]:
+        if self.wants_objects:
+            read_records(rows)
         if self._rql_parts:
             matches = self._confirmed_among(rows, unconfirmed)
-        elif type(self.condition) is AllOf and not self.condition.operands:
-            matches = list(rows)
         else:
-            holds = self.condition._holds
-            matches = [row for row in rows if holds(row.record, ())]
-        name = self.documents.name
-        for row in matches:
-            if not row.fits or row.stored.collection != name or row.stored.json.find(b'"@expires"') >= 0:
-                matches = self._present_among(matches)
-                break
+            matches = list(rows)
+            for required in self.condition.operands if type(self.condition) is AllOf else (self.condition,):
+                matches = list(compress(matches, required._holds_for_each(read_records(matches))))
+        if not all(map(_is_present, matches)):
+            matches = self._present_among(matches)
         if self.skips_invalid:
             matches = list(filter(_is_valid_or_reported, matches))
         self.has_rejected |= len(matches) < len(rows)
@@ -398,7 +374,7 @@ class Matching(Generic[T]):
         seen_ids = {row.stored.id for row in first_rows}
         while page.take < EVERYTHING:
             take = min(max(page.take * _PAGE_GROWTH, LOAD_DOCUMENTS_MIN), EVERYTHING) if is_short else EVERYTHING
-            page = page._replace(results=SELECT_IDS, take=take, filter=page.filter or self.useful_filter())
+            page = replace(page, results=SELECT_IDS, take=take, filter=page.filter or self.useful_filter())
             answer = self.ask(page)
             ids = _ids_of(answer)
             yield from self.loaded(id for id in ids if id not in seen_ids)
@@ -418,11 +394,11 @@ class Matching(Generic[T]):
                 uncertain = negated(certain)
             if page.filter is not None:
                 counted = self.upper if certain is NEVER else certain
-        either = any_of(unusual, uncertain)
-        self.ask_ahead(self._probe_for(either), page, Lookup(counted, take=0))
+        probe = self._probe_for(any_of(unusual, uncertain))
+        self.ask_ahead(probe, page, Lookup(counted, take=0))
         if unusual is NEVER:
             return True
-        if self.has_candidate_in(either):
+        if self.ask(probe).total_results:
             return uncertain is not NEVER and not self.has_candidate_in(unusual)
         self._known.are_all_certain = uncertain is not NEVER
         return True
@@ -497,7 +473,7 @@ class Matching(Generic[T]):
             return self.count_in(certain)
         if self.guards is not None:  # A new candidate that does not match would change the result of the probe below.
             return self._count_beside(certain) + self.count_in(certain)
-        if certain is not NEVER and not self._known.responses:
+        if certain is not NEVER and not self._known.responses and self.documents.database.backend.is_remote:
             self.ask_ahead(self._probe_for(negated(certain)), Lookup(certain, take=0))
         if not self.is_settled():
             return self._count_beside(certain) + self.count_in(certain)
@@ -509,8 +485,8 @@ class Matching(Generic[T]):
         """Return the number of the matches that are not certain."""
         within = negated(certain)
         if (plan := self.filter_for(self.condition)) is not None:
-            undecided = self.first_page(within)._replace(filter=msgspec.structs.replace(plan, passes_matches=False))
-            matches = Lookup(undecided.clause, take=0, filter=msgspec.structs.replace(plan, passes_undecided=False))
+            undecided = replace(self.first_page(within), filter=replace(plan, passes_matches=False))
+            matches = Lookup(undecided.clause, take=0, filter=replace(plan, passes_undecided=False))
             self.ask_ahead(matches, undecided, Lookup(certain, take=0))
             count = self._total_of(matches) + sum(1 for _ in self.stream_from(undecided, is_short=False))
             if not self._has_lost_filter:

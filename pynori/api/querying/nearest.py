@@ -14,8 +14,9 @@ from typing import Any, TypeVar
 from pynori.api.mapping import shapes
 from pynori.api.mapping.vector import vector_text
 from pynori.api.querying.lookups import EVERYTHING
-from pynori.api.querying.matching import Matching, Row
+from pynori.api.querying.matching import Matching
 from pynori.api.querying.paths import FieldPath
+from pynori.api.querying.rows import Row
 from pynori.api.querying.rql import Clause, all_of, negated
 from pynori.errors import InvalidArgument
 

@@ -11,13 +11,16 @@ no later document can belong to the page. Together they are the *contenders* for
 from __future__ import annotations
 
 import sys
+import weakref
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache, partial
-from itertools import islice, repeat
+from itertools import chain, islice, repeat, takewhile
 from typing import Any, NamedTuple, TypeVar
+
+from msgspec.structs import replace
 
 from pynori import limits
 from pynori.api.names import NAMES_CACHED, folded
@@ -25,15 +28,19 @@ from pynori.api.querying import bounds
 from pynori.api.querying.bounds import EXACT_NUMBER_MAX, EXACT_TEXT_LENGTH
 from pynori.api.querying.conditions import AllOf, OpenRange, Range, comparable
 from pynori.api.querying.lookups import EVERYTHING, Lookup
-from pynori.api.querying.matching import Matching, Row
+from pynori.api.querying.matching import Matching
 from pynori.api.querying.paths import LISTS, FieldPath, Form, Reading, has_own_order
+from pynori.api.querying.rows import Row, read_records
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, negated
 from pynori.api.values import moment_of
 from pynori.errors import InvalidQuery
+from pynori.runtime.threadsafe.cache import LruCache
 
 T = TypeVar("T")
 # Two timestamps that are further apart than this sort the same way as strings and as times, whatever their zones.
 _SPELLING_MARGIN = timedelta(days=3)
+# By database and sort keys: whether earlier pages suggest that the untyped keys are numbers. No result depends on it.
+_has_numeric_keys: LruCache[tuple[object, tuple[SortKey, ...]], bool] = LruCache(NAMES_CACHED)
 
 
 class SortKey(NamedTuple):
@@ -52,10 +59,29 @@ class SortKey(NamedTuple):
         ranks = map(rank_of, values, repeat(self.ignores_case))
         return (max if self.is_descending else min)(ranks, default=(0,))
 
+    def sort(self, rows: list[Row[T]]) -> list[Row[T]]:
+        """Return some rows in the order of this key. Numbers alone, or strings alone, need no ranks."""
+        values = self.path.column_of(read_records(rows)) or [None]
+        kinds = set(map(type, values))
+        if not (kinds <= {int, float} or (kinds == {str} and not self.ignores_case)):
+            return sorted(rows, key=self.of, reverse=self.is_descending)
+        positions = sorted(range(len(rows)), key=values.__getitem__, reverse=self.is_descending)
+        return [rows[position] for position in positions]
+
 
 class IndexOrder(NamedTuple):
     text: str  # the `order by` clause
     doubts: Clause  # for the documents that it may not sort as Python does
+
+
+class _Exceptions(NamedTuple):
+    """The `order by` clause for some keys, and clauses for the documents that it may misplace."""
+
+    order: str
+    irregular: Clause
+    timestamps: Clause  # The first key is a string that the index sorts as a time.
+    unusual: Clause  # either of these
+    not_numeric: Clause  # It covers `unusual`, and costs less. It is NEVER if the keys have no such clause.
 
 
 class _Other:
@@ -118,7 +144,8 @@ def page(matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: int
     if end is None:
         return list(islice(_every_match(matching), offset, None))
     first_page = matching.first_page(wanted=end)
-    matching.probe_with_page(first_page)
+    if matching.wants_total:
+        matching.probe_with_page(first_page)
     return list(islice(matching.stream_from(first_page, is_short=True), offset, end))
 
 
@@ -134,9 +161,10 @@ def _sort_and_take(rows: Iterable[Row[T]], keys: Sequence[SortKey], count: int |
     chunk_size = None if count is None else max(count, limits.BY_QUERY_BATCH)
     best: list[Row[T]] = []
     while part := list(islice(remaining, chunk_size)):
-        best = list({row.stored.id: row for row in (*best, *part)}.values())  # a write may move a row between runs
+        read_records(part)
+        best = list({row.id: row for row in (*best, *part)}.values())  # a write may move a row between runs
         for key in reversed(keys):
-            best.sort(key=key.of, reverse=key.is_descending)
+            best = key.sort(best)
         best = best[:count]
     return best
 
@@ -177,10 +205,11 @@ def _has_strings(key: SortKey) -> bool:
     return key.path.form in (Form.TEXT, Form.MIXED)
 
 
-def _irregular(key: SortKey) -> Clause:
+def _irregular(key: SortKey, expects_numbers: bool = False) -> Clause:
     """Return a clause for the documents that the index does not sort by the value that their objects have.
 
-    It does not cover strings that look like timestamps, which the callers treat separately.
+    It does not cover strings that look like timestamps, which the callers treat separately. With
+    `expects_numbers`, it covers every string of an untyped field, which is much cheaper to look for.
     """
     path = key.path
     is_one_value = not (path.is_list or path.is_fanned_out or path.is_id)
@@ -193,6 +222,8 @@ def _irregular(key: SortKey) -> Clause:
     parts = [bounds.other_forms(path), bounds.under_other_names(path)]
     if any(not isinstance(values, list) or any(value is not None for value in values) for values in path.fallbacks):
         parts.append(bounds.missing(path))
+    if expects_numbers and path.form is Form.MIXED:
+        return any_of(*parts, bounds.has_length(path), bounds.booleans(path), bounds.containers(path))
     if _has_strings(key):
         parts.append(bounds.durations(path))
     if path.form is Form.MIXED:
@@ -205,21 +236,43 @@ def _irregular(key: SortKey) -> Clause:
 
 
 def _contenders(matching: Matching[T], keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
-    """Yield a set of matches that is certain to contain the first `count` in the order of the keys."""
+    """Iterate over a set of matches that is certain to contain the first `count` in the order of the keys."""
     first_key = keys[0]
     if first_key.path.is_id and first_key.path.root is not Any:
         ids = sorted(matching.candidate_ids(), key=folded if first_key.ignores_case else None)
-        yield from islice(matching.loaded(reversed(ids) if first_key.is_descending else ids), count)
-        return
-    order, irregular, timestamps = _exceptions_to(tuple(keys))
-    if irregular is ALWAYS:
-        yield from matching.stream()
-        return
-    unusual = any_of(irregular, timestamps)
-    first_page = matching.first_page(ALWAYS, order, count + 1)
-    if matching.probe_with_page(first_page, unusual):
-        yield from _run(matching.stream_from(first_page, is_short=True), keys, count)
-        return
+        return islice(matching.loaded(reversed(ids) if first_key.is_descending else ids), count)
+    keys = tuple(keys)
+    exceptions = _exceptions_to(keys)
+    if exceptions.irregular is ALWAYS:
+        return matching.stream()
+    rows = _regular_rows(matching, keys, matching.first_page(ALWAYS, exceptions.order, count + 1))
+    return _separate_runs(matching, keys, count) if rows is None else _run(rows, keys, count)
+
+
+def _regular_rows(matching: Matching[T], keys: tuple[SortKey, ...], first_page: Lookup) -> Iterator[Row[T]] | None:
+    """Iterate over the matches in the order of the index, or return None if it may misplace a candidate."""
+    exceptions = _exceptions_to(keys)
+    hint_key = weakref.ref(matching.documents.database), keys
+    # In a transaction, the wider probe would cause needless conflicts.
+    may_widen = exceptions.not_numeric is not NEVER and matching.guards is None
+    expects_numbers = _has_numeric_keys.get(hint_key) if may_widen else False
+    if expects_numbers:
+        if matching.probe_with_page(first_page, exceptions.not_numeric):
+            return matching.stream_from(first_page, is_short=True)
+        _has_numeric_keys.put(hint_key, False)
+    if not matching.probe_with_page(first_page, exceptions.unusual):
+        return None
+    rows = matching.stream_from(first_page, is_short=True)
+    if expects_numbers is None and (first := next(rows, None)) is not None:
+        values = (key.path.value_of(first.record) for key in keys if key.path.form is Form.MIXED)
+        _has_numeric_keys.put(hint_key, all(type(value) in (int, float) for value in values))
+        return chain([first], rows)
+    return rows
+
+
+def _separate_runs(matching: Matching[T], keys: tuple[SortKey, ...], count: int) -> Iterator[Row[T]]:
+    """Yield the contenders among the usual documents, then among the timestamps, and then all irregular ones."""
+    order, irregular, timestamps, unusual, _ = _exceptions_to(keys)
     usual_page = matching.first_page(negated(unusual), order, count + 1)
     timestamps_page = matching.first_page(all_of(timestamps, negated(irregular)), order, count + 1)
     irregular_page = matching.first_page(irregular)
@@ -230,23 +283,23 @@ def _contenders(matching: Matching[T], keys: Sequence[SortKey], count: int) -> I
 
 
 @lru_cache(NAMES_CACHED)
-def _exceptions_to(keys: tuple[SortKey, ...]) -> tuple[str, Clause, Clause]:
-    """Return the `order by` for some keys, a clause for the irregular documents, and one for those whose first key is
-    a string that the index sorts as a time.
-    """
+def _exceptions_to(keys: tuple[SortKey, ...]) -> _Exceptions:
     irregular = any_of(*map(_irregular, keys), *(bounds.timestamps(key.path) for key in keys[1:] if _has_strings(key)))
-    return _order_by(keys), irregular, bounds.timestamps(keys[0].path) if _has_strings(keys[0]) else NEVER
+    timestamps = bounds.timestamps(keys[0].path) if _has_strings(keys[0]) else NEVER
+    forms = {key.path.form for key in keys}
+    not_numeric = NEVER
+    if Form.MIXED in forms and Form.TEXT not in forms:
+        not_numeric = any_of(*(_irregular(key, expects_numbers=True) for key in keys))
+    return _Exceptions(_order_by(keys), irregular, timestamps, any_of(irregular, timestamps), not_numeric)
 
 
 def _run(rows: Iterator[Row[T]], keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
-    """Yield the first `count` rows, and then those that the index cannot tell apart from the last of them."""
+    """Iterate over the first `count` rows, and then those that the index cannot tell apart from the last of them."""
     head = list(islice(rows, count))
-    yield from head
-    if len(head) == count and (tie := _tie_of(head[-1], keys)) is not None:
-        for row in rows:
-            if [_as_indexed(key, row)[0] for key in keys[: len(tie)]] != tie:
-                return
-            yield row
+    if len(head) < count or (tie := _tie_of(head[-1], keys)) is None:
+        return iter(head)
+    tied_keys = keys[: len(tie)]
+    return chain(head, takewhile(lambda row: [_as_indexed(key, row)[0] for key in tied_keys] == tie, rows))
 
 
 def _tie_of(row: Row[Any], keys: Sequence[SortKey]) -> list[Any] | None:
@@ -270,7 +323,9 @@ def _as_indexed(key: SortKey, row: Row[Any]) -> tuple[Any, bool]:
         return value[:EXACT_TEXT_LENGTH], len(value) < EXACT_TEXT_LENGTH and key.path.reading is Reading.PLAIN
     if rank[0] == 1:  # a number; see `rank_of`
         is_exact = Decimal not in key.path.stored_types and abs(value) < EXACT_NUMBER_MAX
-        return max(-sys.float_info.max, min(float(Decimal(value)), sys.float_info.max)), is_exact
+        if is_exact:
+            return float(value), True
+        return max(-sys.float_info.max, min(float(Decimal(value)), sys.float_info.max)), False
     return rank, True
 
 
@@ -285,11 +340,11 @@ def _run_of_timestamps(matching: Matching[T], page: Lookup, keys: Sequence[SortK
     if len(head) < count:
         return
     values = [key.path.value_of(row.record) for row in head]
-    rivals = page._replace(clause=all_of(page.clause, _not_far_after(key, values[-1])), take=limits.BY_QUERY_BATCH)
+    rivals = replace(page, clause=all_of(page.clause, _not_far_after(key, values[-1])), take=limits.BY_QUERY_BATCH)
     if not key.ignores_case and all(type(value) is str for value in values):
         ends = [min(values), None] if key.is_descending else [None, max(values)]
         precedes = (Range if len(keys) > 1 else OpenRange)(key.path, ends)  # A further key may decide a tie.
-        rivals = rivals._replace(filter=matching.filter_for(AllOf.of(precedes, matching.condition)))
+        rivals = replace(rivals, filter=matching.filter_for(AllOf.of(precedes, matching.condition)))
     yield from matching.stream_from(rivals, is_short=False)
 
 

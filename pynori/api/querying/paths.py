@@ -239,6 +239,24 @@ class FieldPath:
             values = _members(values, step)
         return values
 
+    def column_of(self, records: Sequence[Any]) -> list[Any] | None:
+        """Return the value of a top-level field in each object, or None if some object needs `values_of`."""
+        name = self._attribute
+        if name is None or self.is_id:
+            return None
+        root = self.root
+        unset = msgspec.UNSET
+        values = []
+        for record in records:
+            if type(record) is Document:
+                value = record.get(name, unset)
+            else:
+                value = getattr(record, name, None) if type(record) is root else unset
+            if value is unset:
+                return None
+            values.append(value)
+        return values
+
     def as_held(self, value: Any) -> Any:
         """Return an enumeration's member as its value if the class stores values, so that both forms compare equal.
 

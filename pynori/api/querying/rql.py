@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from itertools import chain
 from typing import Any, NamedTuple
 
 from pynori.api.names import quoted
@@ -47,16 +46,19 @@ def negated(clause: Clause) -> Clause:
 
 def _joined(operator: str, clauses: Iterable[Clause], neutral: Clause, decisive: Clause) -> Clause:
     """Join clauses with an operator. A `neutral` operand is dropped, and a `decisive` one is the whole result."""
-    operands = []
+    texts = []
+    values: list[Any] = []
+    depth = 0
+    last = neutral
     for clause in clauses:
         if clause is decisive:
             return decisive
         if clause is not neutral:
-            operands.append(clause)
-    if len(operands) < 2:
-        return operands[0] if operands else neutral
-    texts, values, depths = zip(*operands, strict=True)
-    return Clause(f"({operator.join(texts)})", tuple(chain.from_iterable(values)), max(depths) + 1)
+            last = clause
+            texts.append(clause.text)
+            values += clause.values
+            depth = max(depth, clause.depth)
+    return last if len(texts) < 2 else Clause(f"({operator.join(texts)})", tuple(values), depth + 1)
 
 
 def escaped(text: str) -> str:

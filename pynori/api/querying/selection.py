@@ -43,11 +43,12 @@ from pynori.api.querying.includes import Include, included_for, without_expired
 from pynori.api.querying.late_count import LateCount
 from pynori.api.querying.list_guard import unambiguous
 from pynori.api.querying.lookups import ALIAS, EVERYTHING, Lookup
-from pynori.api.querying.matching import Matching, Row
+from pynori.api.querying.matching import Matching
 from pynori.api.querying.nearest import nearest_rows, vector_path
 from pynori.api.querying.order_guard import refuse_doubtful_order
 from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.paths import FieldPath, Reading
+from pynori.api.querying.rows import Row, read_records
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped
 from pynori.api.records import Stored, metadata_of
 from pynori.api.results import Answer, Results, prefix_of
@@ -285,7 +286,7 @@ class Selection(Generic[T]):
 
     def _objects_of(self, rows: list[Row[T]]) -> list[T]:
         if self._scope is None and not running_transactions.get() and builtins.all(map(_fits, rows)):
-            return [row.record for row in rows]
+            return read_records(rows)
         return list(map(self._object, rows))
 
     def _object(self, row: Row[T]) -> T:
@@ -303,14 +304,9 @@ class Selection(Generic[T]):
         """Return the matching objects."""
         matching, model = self._matching(), self._documents.model
         matching.wants_total = True
-
-        def read() -> tuple[list[Row[T]], Answer, dict[str, msgspec.Raw], _Total]:
-            rows = self._page(matching)
-            return rows, matching.answer, self._included(matching, rows), self._total(matching, len(rows))
-
         query = self._query
         if query.order or query.is_paged or not matching.needs_one_query:
-            rows, last_response, included, total = matching.at_one_moment(read)
+            rows, last_response, included, total = matching.at_one_moment(partial(self._read_page, matching))
         else:
             rows = matching.all_matches()
             last_response = matching.answer
@@ -331,6 +327,10 @@ class Selection(Generic[T]):
             results.read_related = self._scope.related
         total.set_in(results, matching)
         return results
+
+    def _read_page(self, matching: Matching[T]) -> tuple[list[Row[T]], Answer, dict[str, msgspec.Raw], _Total]:
+        rows = self._page(matching)
+        return rows, matching.answer, self._included(matching, rows), self._total(matching, len(rows))
 
     def _total(self, matching: Matching[T], page_count: int) -> _Total:
         """Return the total of a page: from the page itself if it is the last one, or by counting if that is cheap."""
@@ -474,8 +474,10 @@ class Selection(Generic[T]):
         if self._query.is_paged or self._query.order or _validate_count("k", k) == 0:
             raise InvalidArgument("nearest() needs k of at least 1, and takes no order_by, limit or offset")
         matching = self._matching()
+        matching.wants_objects = self._scope is None
         rows = matching.at_one_moment(partial(nearest_rows, matching, path, to, int(k)))
-        return [Match(self._object(row), metadata_of(row.text).score, row.stored.id) for row in rows]
+        pairs = zip(self._objects_of(rows), (metadata_of(row.text) for row in rows), strict=True)
+        return [Match(record, metadata.score, metadata.id or "") for record, metadata in pairs]
 
     # ---- writes
 

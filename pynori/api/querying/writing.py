@@ -21,8 +21,9 @@ from pynori.api.documents import Documents
 from pynori.api.mapping.codec import CLASS
 from pynori.api.querying import ordering
 from pynori.api.querying.assignments import Assignments
-from pynori.api.querying.matching import LOAD_DOCUMENTS_MIN, Matching, Row, next_count
+from pynori.api.querying.matching import LOAD_DOCUMENTS_MIN, Matching, next_count
 from pynori.api.querying.ordering import SortKey
+from pynori.api.querying.rows import Row
 from pynori.api.records import ReceivedDocument, Stored, Written
 from pynori.errors import ConcurrencyError
 from pynori.runtime.scheduling.threads import sleep

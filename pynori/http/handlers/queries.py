@@ -152,7 +152,11 @@ def run_query(request: Request, body: bytes, flags: Flags, form: str) -> Reply:
         outcome: Finished | Call | asyncio.Future[Finished] | None = pipelines.read_call(body, flags)
     else:
         cached_etag = request.fields.get(b"if-none-match") if form == RESULTS else None
-        outcome = pipelines.try_run(body, flags, server.query_threads.workers, cached_etag)
+        workers = server.query_threads.workers
+        # The earlier queries of a multi-get make the loop seem busy. Suspending it pays only for a slow query.
+        outcome = pipelines.try_run(body, flags, None if request.is_inner else workers, cached_etag)
+        if request.is_inner and isinstance(outcome, Call) and outcome.entry.is_slow and not outcome.needs_thread:
+            outcome = pipelines.try_run(body, flags, workers, cached_etag)
     if isinstance(outcome, Finished):
         return finished_response(request, pipelines, form, outcome)
     if outcome is None:

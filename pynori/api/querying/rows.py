@@ -1,0 +1,69 @@
+"""`Row`, a document in the response to a query, which is decoded only as far as it is used."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Generic, TypeVar
+
+import msgspec
+
+from pynori.api.document import Document
+from pynori.api.documents import Documents
+from pynori.api.models import DICTS
+from pynori.api.records import ReceivedDocument
+from pynori.errors import DocumentDoesNotFit
+
+T = TypeVar("T")
+_UNREAD: Any = object()
+
+
+class Row(msgspec.Struct, Generic[T], eq=False):
+    """One version of a candidate document."""
+
+    _documents: Documents[T]
+    text: msgspec.Raw
+    _stored: ReceivedDocument | None = None
+    _record: Any = _UNREAD
+    # These are set when the record is read.
+    id: str = ""
+    fits: bool = False  # It has been read as an object.
+    is_present: bool = False  # It fits, is in the collection, and has no time of expiration.
+
+    @property
+    def stored(self) -> ReceivedDocument:
+        if self._stored is None:
+            self._stored = ReceivedDocument.of(self.text)
+        return self._stored
+
+    @property
+    def record(self) -> Any:
+        """The document's object or, if it does not fit the class, a dict of the fields that it has."""
+        return self._read() if self._record is _UNREAD else self._record
+
+    def _read(self) -> Any:
+        documents = self._documents
+        if documents.model is DICTS:  # A dict has its metadata, so its JSON is decoded only once.
+            self._record = document = Document.from_json(self.text)
+            self.id = document.id
+            self.fits = True
+            self.is_present = document.collection == documents.name and "@expires" not in document.metadata
+            return document
+        self._stored = stored = self._stored or ReceivedDocument.of(self.text)
+        self.id = stored.id
+        try:
+            self._record = documents.model.read(stored)
+        except DocumentDoesNotFit:
+            self._record = documents.model.salvage(stored)
+        else:
+            self.fits = True
+            self.is_present = stored.collection == documents.name and stored.json.find(b'"@expires"') < 0
+        return self._record
+
+    def is_valid(self) -> bool:
+        """Whether it fits the class. Unlike `fits`, this reads the object if nothing has yet."""
+        return self.record is not None and self.fits
+
+
+def read_records(rows: Iterable[Row[Any]]) -> list[Any]:
+    """Return the `record` of each row."""
+    return [row._read() if row._record is _UNREAD else row._record for row in rows]
