@@ -411,8 +411,16 @@ def containers(path: FieldPath) -> Clause:
 
 
 def empty_containers(path: FieldPath) -> Clause:
-    """Match the documents in which the field is an empty list or an empty object."""
-    return Clause(f"({path.text}.Count = 0 and exact({path.text} != ''))")
+    """Match the lists and objects that `containers` misses, because they hold nothing or only empty lists."""
+    without_values = Clause(f"(exists({path.text}.Count) and not exists({path.text}))", (), 3)
+    # If the path leads through a list, another item may have a value.
+    beside_values = Clause(f"({path.text}.Count = 0 and exact({path.text} != ''))") if path.is_ambiguous else NEVER
+    return any_of(without_values, beside_values, objects(path))
+
+
+def objects(path: FieldPath) -> Clause:
+    """Match the documents in which the field is an object, or a string that begins like one."""
+    return Clause(f"exact(startsWith({path.text}, {{}}))", ("{",))
 
 
 def has_length(path: FieldPath) -> Clause:

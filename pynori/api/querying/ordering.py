@@ -223,7 +223,9 @@ def _irregular(key: SortKey, expects_numbers: bool = False) -> Clause:
     if any(not isinstance(values, list) or any(value is not None for value in values) for values in path.fallbacks):
         parts.append(bounds.missing(path))
     if expects_numbers and path.form is Form.MIXED:
-        return any_of(*parts, bounds.has_length(path), bounds.booleans(path), bounds.containers(path))
+        return any_of(
+            *parts, bounds.has_length(path), bounds.booleans(path), bounds.containers(path), bounds.objects(path)
+        )
     if _has_strings(key):
         parts.append(bounds.durations(path))
     if path.form is Form.MIXED:
