@@ -17,13 +17,15 @@ from statistics import median
 
 import uvloop
 
+from bench.headline import help_desk, rows
 from bench.headline.measuring import Figures, measure, wait_for_rest
-from bench.headline.rows import ROWS, SCAN_MAX, Nearest, Sizes
+from bench.headline.rows import SCAN_MAX, Nearest, Sizes
 from bench.headline.store import Store, Style, Table
 from bench.headline.with_pynori import Pynori
 from bench.headline.with_sqlite import Sqlite
 from pynori.embed.steps import result_of
 
+ROWS = rows.ROWS | help_desk.ROWS
 PRODUCTS = ("server", "postgresql", "mongodb", "folder", "sqlite")
 PAIRS = (("server", "postgresql"), ("server", "mongodb"), ("folder", "sqlite"))
 # The blocking styles come first, since a product without asyncio misses the writes of the others.
