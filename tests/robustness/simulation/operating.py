@@ -50,7 +50,7 @@ class Operator:
         self._chance = chance
         self._membership_requests = 0  # that have begun
         self._membership_changed_until = 0.0  # an earlier request may change the membership until then
-        self._is_tidying = False
+        self.is_tidying = False
         acts: dict[str, Callable[[Node, str], Awaitable[Any]]] = {
             "remove instance": lambda node, db: self._remove_instance(node, self._any_tag()),
             "remove instances at once": lambda node, db: self._at_every_node(self._remove_own_instance),
@@ -295,14 +295,14 @@ class Operator:
 
     def tidy_up(self) -> None:
         """Undo one thing that keeps the cluster from being in order."""
-        if not self._is_tidying and (task := next(self._left_to_do(), None)) is not None:
-            self._is_tidying = True
+        if not self.is_tidying and (task := next(self._left_to_do(), None)) is not None:
+            self.is_tidying = True
             with self._world.stories.loop.running():
                 self._tidying = self._world.stories.loop.create_task(self._tidy(task[1]), name="operator")
 
     async def _tidy(self, command: Callable[[], Awaitable[Any]]) -> None:
         await command()
-        self._is_tidying = False
+        self.is_tidying = False
 
     def problems(self) -> Iterator[str]:
         """Yield a message if the first document is gone, which no sequence of commands may cause."""

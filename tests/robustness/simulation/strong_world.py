@@ -243,6 +243,8 @@ class StrongWorld(World):
 
     def _unfinished(self) -> Iterator[str]:
         group = self._record["Topology"]
+        if self.operator.is_tidying:  # Half-way through a replacement, the group looks complete.
+            yield "a command of the operator has not ended"
         if strong.is_strong(self._record) != (strong.setting_of(self._record) == strong.STRONG):
             yield f"the conversion to {strong.setting_of(self._record)} has not ended"
         if group["Promotables"] or group["Rehabs"]:
