@@ -178,8 +178,11 @@ class SequenceMachine:
         known = {**head.positions, report.tag: report.position}
         head.positions = {tag: known.get(tag, 0) for tag in report.instances}
         positions = sorted(head.positions.values(), reverse=True)
-        is_backlog_full = head.size_bytes > report.backlog_bytes_max
-        trimmed = min(positions[report.copies_min - 1] if is_backlog_full else positions[-1], head.last_number)
+        trimmed = min(positions[-1], head.last_number)
+        if head.size_bytes > report.backlog_bytes_max:
+            # As many of the latest commits stay as fit, or an instance that is only slightly behind would need a copy.
+            kept_count = (head.last_number - head.trimmed) * report.backlog_bytes_max // head.size_bytes
+            trimmed = max(trimmed, min(positions[report.copies_min - 1], head.last_number - kept_count))
         if trimmed <= head.trimmed:
             return
         for prefix in (_COMMITS, _PARTS):

@@ -27,6 +27,7 @@ from pynori.strong.turns import Turns, patience_ms
 ANNOUNCE_INTERVAL_S: Final = 30.0
 EPOCH_POSITION: Final = STRONG_EPOCH  # the position that names the sequence of which the files are a prefix
 _PAUSE_MS_MAX: Final = 5_000  # Writers must not time out.
+_LAST_VERDICT_WAIT_S: Final = 3.0  # at closing, after which a write has an unknown outcome
 _PAUSE_LOSS_COUNT: Final = 1 << 30  # more than any member has
 
 
@@ -65,6 +66,7 @@ class Member:
         self.turns = Turns(database.id)
         self._tickets = count(1)
         self._terms: dict[int, _Terms] = {}  # by ticket
+        self._deciding: asyncio.Task[None] | None = None  # the latest offer
         self._offered: Entry | None = None  # while its verdict is awaited
         self._confirmed_number: int | None = None  # the last number at some time since the present batches came
         self._announced_etag = database.last_etag  # up to which the other members' vectors count this instance
@@ -76,12 +78,16 @@ class Member:
         database.claim_turn = self.claim_turn
 
     async def close(self) -> None:
-        """Fail the writes that wait, and all later ones."""
-        self._database.read_barrier = None
-        self._database.claim_turn = None
-        self.sequence.unlisten()
+        """Finish the write that the members are deciding. Fail those that wait, and all later ones."""
         self._loop.remove_reader(self._gate.fileno())
-        self._gate.close()
+        try:
+            if self._deciding is not None and not self._deciding.done():
+                await asyncio.wait([self._deciding], timeout=_LAST_VERDICT_WAIT_S)
+        finally:
+            self._database.read_barrier = None
+            self._database.claim_turn = None
+            self.sequence.unlisten()
+            self._gate.close()
         await self._tasks.cancel()
         await self.follower.close()
 
@@ -190,7 +196,7 @@ class Member:
 
     def _take_offer(self) -> None:
         if (offer := self._gate.take()) is not None:
-            self._tasks.start("decide an offer", self._decide(offer))
+            self._deciding = self._tasks.start("decide an offer", self._decide(offer))
 
     async def _decide(self, offer: Offer) -> None:
         """Give exactly one verdict, also after a bug or a cancellation."""

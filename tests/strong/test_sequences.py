@@ -127,6 +127,39 @@ def test_a_slow_batch_gets_its_turn_beside_a_busy_leader(run):
     run(steps)
 
 
+def test_a_member_that_closes_gives_the_write_under_way_its_outcome(run):
+    async def steps(group):
+        node = group[0]
+        append = node.sequence.append
+        closings = []
+
+        async def close_and_append(*arguments):
+            closings.append(asyncio.create_task(node.member.close()))
+            return await append(*arguments)
+
+        node.sequence.append = close_and_append
+        await node.database.put("users/1", b"{}")
+        await asyncio.gather(*closings)
+        await group[1].member.read_barrier()
+        assert group[1].database.get("users/1")
+
+    run(steps, compares=False)
+
+
+def test_a_full_backlog_keeps_its_latest_commits_for_a_member_that_is_slightly_behind(run):
+    async def steps(group):
+        for _ in range(10):
+            await group[0].database.put("users/", b"{}")
+        await assert_equal(group)
+        sequence = group[0].sequence
+        size_bytes = sum(len(entry.body) for entry in (await sequence.read_after(0)).entries)
+        for tag in "AB":
+            await sequence.apply(Report(1, tag, 10, list("ABC"), 2, size_bytes - 1))
+        assert (await sequence.read_after(0)).trimmed == 1
+
+    run(steps)
+
+
 def test_commits_are_kept_for_an_absent_member_until_the_backlog_is_full(run):
     async def write_without(group, absent, backlog_bytes_max):
         await absent.stop()
