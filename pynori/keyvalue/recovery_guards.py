@@ -290,7 +290,10 @@ class RecoveryGuards:
         """Return this node and those that have a replica of the shard, or should have one."""
         node, placement = self._node, self._node.placement
         members = {*node.groups[shard].membership.members(), *placement.replicas[shard]}
-        members.update(placement.moving_from.get(shard, ()))
+        earlier_voters = placement.moving_from.get(shard, ())
+        if self._replaces_lost_shards:  # New replicas cannot vouch for the log of a voter that has left the cluster.
+            return placement.nodes & members | {node.id, *earlier_voters}
+        members.update(earlier_voters)
         return placement.nodes & members | {node.id}
 
     def _forgotten_term(self, group: Group, guard: VoteGuard, now_s: int) -> int:

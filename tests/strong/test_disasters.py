@@ -11,6 +11,7 @@ import pynori
 from tests.servers import RestartableServer, stop_all
 from tests.sharding.databases import Endpoint, Refused, put
 from tests.strong.clusters import STRONG
+from tests.strong.conversions import status_of
 from tests.strong.operations import documents_of, recover, save_when_served, wait_for_members
 from tests.waiting import wait_until
 
@@ -127,6 +128,27 @@ def test_a_majority_without_its_logs_waits_for_a_recovery_that_keeps_all_writes(
     first.kill()
     save_when_served(database.through(others[0]), "things/3")
     first.start()
+
+
+def test_new_nodes_do_not_stand_in_for_a_lost_log(own_cluster):
+    first, second, _ = own_cluster.nodes
+    database = own_cluster.create(0, 1, Settings=STRONG)
+    database.save(put("things/1", {}))
+    first.kill()
+    shutil.rmtree(first.directory / "StrongLogs")
+    first.start()
+    wait_until(lambda: "most voters have lost their logs" in health_of(first))
+    for tag in "BC":
+        database.server.ask("PUT", "/admin/databases/node", name=database.name, node=tag)
+
+    wait_until(lambda: b"needs a copy" in database.through(second).send("GET", "/docs", id="things/1").body)
+    with pytest.raises(Refused, match=r"later commits|no complete copy"):
+        recover(database, "B")
+    status = status_of(database)
+    assert (status["Voters"], status["HasMajority"]) == (["A"], False)
+    recover(database, "A")
+    wait_for_members(database, "ABC")
+    assert documents_of(database.through(second)).keys() == {"things/1"}
 
 
 def test_a_reformed_or_detached_node_writes_the_commits_that_only_its_log_has(own_cluster, tmp_path):

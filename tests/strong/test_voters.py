@@ -53,6 +53,18 @@ def test_a_witness_that_was_down_while_the_database_grew_is_not_counted(cluster)
     assert status_on(cluster, third) == ("ABC", "", "C", True)
 
 
+def test_adding_a_node_that_is_down_does_not_make_an_only_instance_need_a_witness(cluster):  # noqa: F811
+    first, _, third = cluster.nodes
+    create(cluster, "A")
+    cut_off(cluster, third)
+    cluster.run(first.server.databases.add_instance(NAME, "C", None))
+    cluster.wait(10)
+    assert status_on(cluster, first) == ("A", "C", None, True)
+    reconnect(cluster)
+    advance_until(cluster, lambda: members_on(first) == "AC")
+    assert status_on(cluster, first) == ("ABC", "", "B", True)
+
+
 def test_after_a_recovery_each_member_votes(cluster):  # noqa: F811
     first, _, third = cluster.nodes
     state = first.server.state

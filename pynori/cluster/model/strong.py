@@ -171,6 +171,19 @@ def joined_ids(entry: Mapping[str, Any]) -> list[int]:
     return list(entry.get("joined", entry["founders"]))
 
 
+def next_voter_ids(group: Topology, cluster: Mapping[str, Any], joined: Collection[int]) -> list[int]:
+    """Return the wanted voters, but a new witness only when all instances vote.
+
+    Beside an instance that cannot join, the witness would raise the quorum without allowing another failure.
+    """
+    wanted = wanted_voter_ids(group, cluster)
+    missing = [node_id for node_id in wanted if node_id not in joined]
+    only_grows = set(joined) <= set(wanted)  # Otherwise a voter would leave before the witness has replaced it.
+    if only_grows and len(missing) > 1 and missing[-1] == wanted[-1] and witness_of(group, cluster):
+        return wanted[:-1]
+    return wanted
+
+
 @dataclass(frozen=True, slots=True)
 class Voters:
     """The nodes that vote on the commits of a database. They can differ from the wanted ones while a node is down."""
@@ -191,5 +204,6 @@ def voters_of(record: Mapping[str, Any], entries: Mapping[str, Any]) -> Voters |
     cluster = entries[topology_key]
     ids = joined_ids(entries[group_key(sequence.group_number)])
     tags = sorted(tag for tag, node in topology.nodes(cluster).items() if node["id"] in ids)
-    joining = sorted(set(wanted_voter_tags(Topology.of_record(record), cluster)).difference(tags))
+    missing_ids = set(next_voter_ids(Topology.of_record(record), cluster, ids)).difference(ids)
+    joining = sorted(topology.tag_of(cluster, node_id) for node_id in missing_ids)
     return Voters(tags, topology.quorum(len(ids)), joining)

@@ -282,10 +282,10 @@ class Conversion:
 
     async def _prepare_end(self) -> None:
         """Enter the stage that cannot be cancelled, if as many instances are current as a commit needs."""
-        cluster = self._state.topology
-        majority = topology.quorum(len(strong.wanted_voter_tags(self._group, cluster)))
-        witness_count = int(bool(strong.witness_of(self._group, cluster)))
-        await self._ask_some(Steps.catch_up, majority - witness_count)
+        voters = self._state.records.voters(self._name)
+        assert voters is not None
+        witnesses = set(voters.tags).difference(strong.staying_instances(self._group))
+        await self._ask_some(Steps.catch_up, max(1, voters.quorum - len(witnesses)))
         await self._set_stage(Stage.ENDING)
 
     async def _end_sequence(self) -> None:

@@ -44,7 +44,8 @@ class GroupTable:
             self.survivors[number] = entry["survivor"]
             voters = []
         elif state.records.has(entry["database"]):
-            voters = strong.wanted_voter_ids(state.records.topology(entry["database"]), state.topology)
+            group = state.records.topology(entry["database"])
+            voters = strong.next_voter_ids(group, state.topology, strong.joined_ids(entry))
         else:
             voters = [node_id for node_id in entry["voters"] if topology.tag_of(state.topology, node_id)]
         self.entries[number] = entry
@@ -60,7 +61,9 @@ class GroupTable:
             founders[number] = () if number in self.survivors else tuple(entry["founders"])
             replicas[number] = self.voters[number]
         nodes = frozenset(node["id"] for node in topology.nodes(self._state.topology).values())
-        return Placement(founders, replicas, nodes)
+        moving = self.unsettled - self.survivors.keys()
+        moving_from = {number: tuple(strong.joined_ids(self.entries[number])) for number in moving}
+        return Placement(founders, replicas, nodes, moving_from=moving_from)
 
     def abandoned(self) -> set[int]:
         """Return the numbers of the groups that have existed, and whose replicas are to be deleted."""

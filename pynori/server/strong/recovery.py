@@ -26,7 +26,7 @@ from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.strong.instance import StrongInstance
-from pynori.server.parts.strong.standing import is_of_sequence, source_name
+from pynori.server.parts.strong.standing import comparable_vector, is_of_sequence, source_name
 from pynori.server.strong.service import StrongService
 from pynori.strong.follower import Follower
 from pynori.strong.host import NeedsCopy
@@ -114,8 +114,12 @@ class StrongRecovery(Service):
         if self._service.host is None:
             raise Unavailable(f"the logs of node {tag} are not open: {self._service.sequences.obstacle}")
         is_served_here = await _passes_barrier(instance)
+        own_vector = comparable_vector(opened.database, instance.sequence)
         survey = await self._databases.removal.reports.survey(name)
-        if is_served_here or any(report.is_confirmed for report in survey.reports.values()):
+        confirmed = [other for other, report in survey.reports.items() if report.is_confirmed]
+        if force:  # A majority that lacks commits of this node was set back, and may be overruled.
+            confirmed = [other for other in confirmed if survey.has_all(other, own_vector)]
+        if is_served_here or confirmed:
             raise OperationFailed(f"database '{name}' has its majority, so there is nothing to recover")
         ahead = [other for other in survey.topology.instances if not survey.has_all(tag, survey.vector(other) or "")]
         if ahead and not force:
@@ -123,8 +127,7 @@ class StrongRecovery(Service):
                 f"node {', '.join(ahead)} has later commits of database '{name}' than node {tag}. "
                 "Recover it from there. To give them up, add --force."
             )
-        follower = instance.member.follower
-        if survey.vector(tag) and (follower.is_forked or not follower.needs_copy):
+        if survey.vector(tag) and _has_complete_copy(instance):
             position = instance.member.position
             return f"any writes to database '{name}' after commit {position} that have not reached node {tag}"
         if not force:
@@ -191,6 +194,18 @@ class StrongRecovery(Service):
                 await follower.catch_up()
         finally:
             await follower.close()
+
+
+def _has_complete_copy(instance: StrongInstance) -> bool:
+    """Return whether the files and the log of this node are known to hold the database as it once was."""
+    follower = instance.member.follower
+    if follower.is_forked:
+        return True
+    if follower.needs_copy:
+        return False
+    if (head := instance.head()) is not None:
+        return follower.position >= head.trimmed
+    return bool(follower.position or instance.sequence.sources)  # Otherwise it is empty, and has never seen the log.
 
 
 async def _passes_barrier(instance: StrongInstance) -> bool:

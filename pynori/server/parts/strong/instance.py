@@ -66,7 +66,9 @@ class StrongInstance(Part, MemberHost):
         self._has_new_record = asyncio.Event()
         self._tasks = Tasks()
         self._is_reporting = False
-        self._is_source = is_source(database, sequence) and has_seal_of(database, sequence)
+        # An added instance takes a copy. Empty files would pass for the start of a sequence whose log is lost or old.
+        is_added = not sequence.sources and state.node_tag in self._topology.promotables
+        self._is_source = not is_added and is_source(database, sequence) and has_seal_of(database, sequence)
         commits = CommitSequence(node.sequences, sequence.group_number, sequence.epoch, self._explain_silence)
         self.member = Member(database, commits, self)
         database.contents.share(is_swept_here=False)
