@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
@@ -243,7 +243,10 @@ class WriteAdmission:
         future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
         queue = self._accepted_queue if is_accepted else self._own_queue
         try:
-            with self._beyond_size_limit() if is_accepted else nullcontext():
+            if is_accepted:
+                with self._beyond_size_limit():
+                    queue.submit(batch, future, self._dispatcher, False, True, timestamp)
+            else:
                 queue.submit(batch, future, self._dispatcher, False, True, timestamp)
         except EngineError as error:
             raise from_engine(error) from error

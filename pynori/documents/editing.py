@@ -10,7 +10,7 @@ import struct
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Final, NoReturn
 
 import msgspec
 from pynori_core.base import EngineError
@@ -143,20 +143,30 @@ class Editor(ABC):
 
     async def _edit(self, collection: str, plan: bytes, ids: list[str]) -> Sequence[CommandResult]:
         """Return the result with the summary, and then that of the last match."""
-        if not ids:
-            raise NothingMatched("the edit has no candidate")
-        if len(ids) > CANDIDATES_MAX or len(plan) > PLAN_SIZE_BYTES_MAX:
-            raise EditDeclined("the edit is too large for one transaction")
-        try:
-            batch = edit_batch(plan, collection, ids)
-        except (EngineError, UnicodeError) as error:
-            raise EditDeclined(f"the edit has an invalid id or value: {error}") from error
+        batch = build_batch(collection, plan, ids)
         try:
             return await self._write(batch)
         except InvalidArgument as error:
-            if (refusal := _REFUSALS.get(refusal_name(error.__cause__))) is None:
-                raise
-            raise refusal(error.message) from error
+            raise_refusal(error)
+
+
+def build_batch(collection: str, plan: bytes, ids: list[str]) -> Batch:
+    """Return the batch that edits these candidates. Raises NothingMatched or EditDeclined."""
+    if not ids:
+        raise NothingMatched("the edit has no candidate")
+    if len(ids) > CANDIDATES_MAX or len(plan) > PLAN_SIZE_BYTES_MAX:
+        raise EditDeclined("the edit is too large for one transaction")
+    try:
+        return edit_batch(plan, collection, ids)
+    except (EngineError, UnicodeError) as error:
+        raise EditDeclined(f"the edit has an invalid id or value: {error}") from error
+
+
+def raise_refusal(error: BaseException) -> NoReturn:
+    """Raise the writer's error for an edit, with its own class if it is a refusal."""
+    if isinstance(error, InvalidArgument) and (refusal := _REFUSALS.get(refusal_name(error.__cause__))):
+        raise refusal(error.message) from error
+    raise error
 
 
 def outcome_of(results: Sequence[CommandResult]) -> Outcome:

@@ -14,9 +14,9 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
 
 import msgspec
+from msgspec.structs import replace
 from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, StoredDocument
 from pynori_core.tools import backup_records
 from pynori_core.writer import add_receipts, result_count
@@ -37,7 +37,6 @@ _BY_NAME, _BY_ETAG, _TOTALS = b"receipt/", b"receipts/", b"receipts"
 # The count that marks receipts from another instance: the writer's RECEIPTS_ARRIVED.
 _ARRIVED = struct.pack("<I", 0x7FFF_FFFF)
 _FORM = re.compile(r"([A-Za-z0-9]{1,4})\.([\w-]{22})\.([0-9a-f]{48})", re.ASCII)
-_IN_URL = str.maketrans("+/", "-_")
 _COUNT, _ENTRY = struct.Struct("<I"), struct.Struct("<24sI")
 _HEAD = struct.Struct("<QII")  # digest of the request, number of results, size of the outline
 # The fields of the engine's ResultHeader: its size, the sizes of id and collection, the entries of the vector.
@@ -45,18 +44,22 @@ _RESULT = struct.Struct("<IxxHHH28x")
 _VECTOR_ENTRY_SIZE_BYTES, _VECTOR_ENTRIES_MAX = 28, 255
 
 
+def _in_url(database_id: str) -> str:
+    return database_id.replace("+", "-").replace("/", "_")
+
+
 def ticket(node_tag: str, database_id: str, last_etag: int) -> str:
     """Return the prefix of request ids for an instance. A client completes it with 32 random hexadecimal digits."""
-    return f"{node_tag}.{database_id.translate(_IN_URL)}.{last_etag:016x}"
+    return f"{node_tag}.{_in_url(database_id)}.{last_etag:016x}"
 
 
-@dataclass(frozen=True, slots=True)
-class RequestId:
+class RequestId(msgspec.Struct, frozen=True):
     """A request id, taken apart."""
 
     node_tag: str
     instance: str
     name: bytes  # The name under which its receipt is stored: the etag, then the random part.
+    etag: int  # The last etag that the named instance had when the id was made.
 
     @classmethod
     def parse(cls, text: str) -> RequestId:
@@ -65,15 +68,11 @@ class RequestId:
             raise InvalidArgument(
                 f"a request id must be the value of {TICKET_FIELD} and 32 hexadecimal digits, got '{text[:100]}'"
             )
-        return cls(parts[1], parts[2], bytes.fromhex(parts[3]))
-
-    @property
-    def etag(self) -> int:
-        """The last etag that the named instance had when the id was made."""
-        return int.from_bytes(self.name[:8], "big")
+        node_tag, instance, digits = parts.groups()
+        return cls(node_tag, instance, bytes.fromhex(digits), int(digits[:16], 16))
 
     def is_for(self, database_id: str) -> bool:
-        return self.instance == database_id.translate(_IN_URL)
+        return self.instance == _in_url(database_id)
 
 
 class _Patched(msgspec.Struct, array_like=True):
@@ -88,8 +87,7 @@ class _Patched(msgspec.Struct, array_like=True):
     written: int | None  # the position of the patch's write among the writer's results; None if it writes nothing
 
 
-@dataclass(frozen=True, slots=True)
-class Receipt:
+class Receipt(msgspec.Struct, frozen=True):
     """The last command of a request, which stores its results.
 
     digest: a hash of the request's body.

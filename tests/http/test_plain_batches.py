@@ -10,7 +10,7 @@ import pytest
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import ConcurrencyError
 from pynori.http.batch import command_list
-from pynori.http.batch.fast_path import plain_answer, plain_batch
+from pynori.http.batch.fast_path import plain_batch
 from pynori.http.batch.planning import BatchKind, classify, plan_commands
 from pynori.runtime.scheduling import gil
 
@@ -43,21 +43,30 @@ async def outcome(database: Database, written: Any) -> Any:
     return results, [(each.kind, each.id, each.etag) for each in results] + [one and one.body for one in stored]
 
 
-def test_both_readers_write_and_answer_the_same(run) -> None:
+def random_checked_body(dice: random.Random) -> bytes:
+    """As the Python client begins the commit of a transaction."""
+    ids = dice.sample(["a", "A", 'é"', "x", "y", "z", "}", ""], dice.choice([0, 1, 1, 1, 2]))
+    vectors = {id: dice.choice([""] * 20 + [None, 1, "A:1-" + "A" * 22]) for id in ids}
+    checks = msgspec.json.encode({"Type": "BatchTrackChanges", "TrackedEntities": vectors})
+    return random_body(dice).replace(b"[", b"[%b," % checks, 1)
+
+
+@pytest.mark.parametrize(("make_body", "count"), [(random_body, 3_000), (random_checked_body, 9_000)])
+def test_both_readers_write_and_answer_the_same(run, make_body, count: int) -> None:
     async def main() -> None:
         dice, compared = random.Random(1), 0
         native, general = [await Database.create(None, name, DatabaseOptions()) for name in "ab"]
-        for body in (random_body(dice) for _ in range(3_000)):
-            if (batch := plain_batch(body)) is None:
+        for body in (make_body(dice) for _ in range(count)):
+            if (plain := plain_batch(body)) is None:
                 continue
             parsed = classify(command_list.parse(body))
             assert parsed.kind is BatchKind.ORDINARY
-            results, done = await outcome(native, native.submit(batch))
+            results, done = await outcome(native, native.submit(plain.batch))
             plan = plan_commands(general, parsed.commands, "/", None)
             written = general.submit(plan.writes)
             assert done == (await outcome(general, written))[1], body
             if results is not None:
-                assert plain_answer(results).body == plan.respond(results).body
+                assert plain.respond(results).body == plan.respond(results).body
                 compared += 1
         await native.close()
         await general.close()

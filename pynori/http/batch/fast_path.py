@@ -10,6 +10,8 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
+import msgspec
+from pynori_core.base import EngineError
 from pynori_core.bulk import Save, ScriptSteps, add_commands, write_results
 
 from pynori.documents.database import Batch, CommandResult
@@ -20,6 +22,9 @@ from pynori.runtime.scheduling.gil import in_steps
 _SPACE = rb"[ \t\r\n]*"
 OPENING = re.compile(rb' \{ "Commands" : (?=\[)'.replace(b" ", _SPACE))
 _CLOSING = re.compile(rb'\] (?:, "TransactionMode" : (?:null|"SingleNode") )?\} '.replace(b" ", _SPACE))
+# The first command of a transaction. Its size is bounded, because it becomes Python objects.
+_CHECKS = re.compile(rb'\[\{"Type":"BatchTrackChanges","TrackedEntities":(\{[^}]{1,1000000}+\})\}(?=,)')
+_decode_checks = msgspec.json.Decoder(dict[str, str]).decode
 
 
 def read_save(body: bytes, separator: str = "/") -> Save | None:
@@ -44,16 +49,41 @@ def _short_steps_of(source: bytes) -> ScriptSteps | None:
     return None if source.isspace() else steps_for_writer(source.decode())
 
 
-def plain_batch(body: bytes, separator: str = "/") -> Batch | None:
-    """The commands of a body of any size; None unless all are plain puts and deletes."""
+class PlainBatch(msgspec.Struct, frozen=True):
+    """A batch that has some checks, or none, and then puts and deletes."""
+
+    batch: Batch
+    check_count: int
+    command_count: int  # with the checks, and without a receipt
+
+    def respond(self, results: list[CommandResult]) -> Response:
+        entries = [b'{"Type":"BatchTrackChanges","Result":%d}' % self.check_count] if self.check_count else []
+        entries += map(write_results, in_steps(results[self.check_count : self.command_count]))
+        return Response(201, b"".join((b'{"Results":[', b",".join(entries), b"]}")))
+
+
+def plain_batch(body: bytes, separator: str = "/", needs_checks: bool = False) -> PlainBatch | None:
+    """The commands of a body of any size; None unless they are plain puts and deletes, perhaps after checks."""
     opening = OPENING.match(body)
     if opening is None:
         return None
+    checks = _CHECKS.match(body, opening.end())
+    if checks is None and needs_checks:
+        return None
     batch = Batch()
     batch.separator = separator
-    return batch if _CLOSING.fullmatch(body, add_commands(batch, body, opening.end())) else None
+    if checks is not None and not _add_checks(batch, checks[1]):
+        return None
+    check_count = len(batch)
+    end = add_commands(batch, body, (checks or opening).end())
+    return PlainBatch(batch, check_count, len(batch)) if _CLOSING.fullmatch(body, end) else None
 
 
-def plain_answer(results: list[CommandResult]) -> Response:
-    inside = b",".join(map(write_results, in_steps(results)))
-    return Response(201, b"".join((b'{"Results":[', inside, b"]}")))
+def _add_checks(batch: Batch, vectors_json: bytes) -> bool:
+    """Add the checks of a JSON object with change vectors by id. Return False if it is empty or invalid."""
+    try:
+        for id, change_vector in _decode_checks(vectors_json).items():
+            batch.check(id, change_vector)
+    except (msgspec.DecodeError, UnicodeError, EngineError):
+        return False
+    return len(batch) > 0

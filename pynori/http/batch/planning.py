@@ -9,7 +9,6 @@ Nothing here writes or waits, so any thread may call it.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from enum import Enum, auto
 from functools import partial
 from typing import Any
@@ -25,7 +24,7 @@ from pynori.documents.wire import CHECKED_MODE
 from pynori.errors import InvalidArgument, LimitExceeded, with_our_errors
 from pynori.http.batch.command_list import CommandList, parse
 from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, GuardReads, Patching, Put, Step
-from pynori.http.batch.fast_path import plain_answer, read_save
+from pynori.http.batch.fast_path import PlainBatch, read_save
 from pynori.http.batch.prefixes import NamedIds, prefix_deletion
 from pynori.http.batch.responses import respond_to_commands, respond_to_save, respond_to_steps
 from pynori.http.core.response import Response
@@ -105,12 +104,11 @@ def plan_save(save: Save, receipt: Receipt | None) -> Plan:
     return Plan(save.batch, partial(respond_to_save, save))
 
 
-def plan_plain(batch: Batch, receipt: Receipt | None) -> Plan:
-    """Return the plan of a long body of puts and deletes that was read natively."""
-    if receipt is None:
-        return Plan(batch, plain_answer)
-    receipt.add(batch)
-    return Plan(batch, lambda results: plain_answer(results[:-1]))
+def plan_plain(plain: PlainBatch, receipt: Receipt | None) -> Plan:
+    """Return the plan of a body of checks, puts and deletes that was read natively."""
+    if receipt is not None:
+        receipt.add(plain.batch)
+    return Plan(plain.batch, plain.respond)
 
 
 def plan_commands(database: Database, commands: Sequence[AnyCommand], separator: str, receipt: Receipt | None) -> Plan:
@@ -137,7 +135,7 @@ def _plan_steps(database: Database, commands: Sequence[AnyCommand], receipt: Rec
     steps = _steps_by_command(database, commands)
     writes = [step for own_steps in steps for step in own_steps]
     if receipt is not None:
-        writes.append(replace(receipt, keeps_documents=any(map(returns_document, commands))))
+        writes.append(msgspec.structs.replace(receipt, keeps_documents=any(map(returns_document, commands))))
     return Plan(writes, partial(respond_to_steps, commands, steps))
 
 

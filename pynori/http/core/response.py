@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from functools import partial
 from http import HTTPStatus
 from typing import Any
 
@@ -22,6 +23,8 @@ from pynori_core.http import Deferred as Deferred
 from pynori_core.http import Response as Response
 from pynori_core.http import etag_field as etag_field
 from pynori_core.http import tagged_response as tagged_response
+
+from pynori.errors import PynoriError
 
 SERVER_VERSION = "7.2.0"
 TEXT = b"text/plain; charset=utf-8"
@@ -64,6 +67,7 @@ class Upgrade:
 
 Answer = Response | StreamResponse | Upgrade
 Reply = Answer | Deferred | Coroutine[Any, Any, Answer]
+Recover = Callable[[BaseException], Coroutine[Any, Any, Answer]]
 
 
 async def settle(reply: Reply) -> Answer:
@@ -85,6 +89,29 @@ async def rendered(deferred: Deferred) -> Answer:
         recovered: Answer = await deferred.recover(error)
         return recovered
     return await settle(deferred.render(result))
+
+
+def with_recovery(run: Callable[[], Reply], recover: Recover) -> Reply:
+    """Return the reply of `run`. If it fails, now or later, `recover` gives the response or raises the error again."""
+    try:
+        reply = run()
+    except PynoriError as error:
+        return recover(error)
+    if type(reply) is not Deferred:
+        return _settle_or_recover(reply, recover)
+    reply.recover = recover if reply.recover is None else partial(_recover_in_turn, reply.recover, recover)
+    return reply
+
+
+async def _recover_in_turn(first: Recover, second: Recover, error: BaseException) -> Answer:
+    return await _settle_or_recover(first(error), second)
+
+
+async def _settle_or_recover(reply: Reply, recover: Recover) -> Answer:
+    try:
+        return await settle(reply)
+    except PynoriError as error:
+        return await recover(error)
 
 
 async def as_async(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> AsyncIterator[bytes]:

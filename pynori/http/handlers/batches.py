@@ -64,6 +64,7 @@ from pynori.http.handlers.transactions import ServerCommitter, outline_of, patie
 from pynori.http.handlers.unique import check_marks
 from pynori.limits import GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
+from pynori.runtime.scheduling.fair_pool import work_for
 
 Recover = Callable[[BaseException], Coroutine[Any, Any, Response]]
 
@@ -89,7 +90,8 @@ async def post_parts(request: Request) -> Answer:
         await _receive_attachments(batch.commands, parts, uploads)
         write = partial(saving.write_parsed, batch)
         if QUERY_KEY in request.query:
-            return await request_ids.once(request, database, write, partial(repeat_response, database, request.body))
+            repeat = partial(repeat_response, database, request.body)
+            return await settle(request_ids.once(request, database, write, repeat))
         return await settle(write(None))
 
 
@@ -139,7 +141,10 @@ class _Saving:
             return self._run_long(receipt)
         save = read_save(request.body, self._separator)
         if save is None:
-            return self.write_parsed(self.parse(), receipt)
+            plain = None if _names_waits(request) else plain_batch(request.body, self._separator, needs_checks=True)
+            if plain is None:
+                return self.write_parsed(self.parse(), receipt)
+            return self._submit(plan_plain(plain, receipt))
         if save.has_patches and self._database.cold_reads.are_likely:
             return self._write_when_fetched(save, receipt)
         return self._write_native(save, receipt)
@@ -311,6 +316,7 @@ class _Saving:
         return written
 
     async def _commit(self, guards: Guards, batch: Batch) -> list[CommandResult]:
+        work_for(self._request.database_name)
         submit = self._database.admission.submit_guarded
         return await ServerCommitter(self._request).commit(guards, batch, lambda add_guards: submit(add_guards(batch)))
 

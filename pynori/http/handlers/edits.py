@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from functools import partial
 from typing import Final
@@ -10,13 +11,13 @@ import msgspec
 from pynori_core.plans import Finished
 
 from pynori.documents.database import Batch, CommandResult, Database
-from pynori.documents.editing import Editor, outcome_of
+from pynori.documents.editing import Editor, build_batch, outcome_of, raise_refusal
 from pynori.documents.edits import CandidatesStale, Edit, EditDeclined, EditResponse, NothingMatched, Outcome
 from pynori.documents.receipts import Receipt
 from pynori.documents.wire import QUERY_KEY
 from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
-from pynori.http.core.response import Answer, Response
+from pynori.http.core.response import Answer, Deferred, Reply, Response, with_recovery
 from pynori.http.handlers import request_ids
 from pynori.http.handlers.queries import pipelines_of, plan_request, with_known_indexes
 from pynori.limits import KIB
@@ -54,10 +55,13 @@ class _ServerEditor(Editor):
         return response
 
     async def _write(self, batch: Batch) -> Sequence[CommandResult]:
+        return await self.submit(batch)
+
+    def submit(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
         admission = self._open().database.admission
         if self._receipt is not None:
             self._receipt.add(batch)
-        return await admission.submit_edit(batch)
+        return admission.submit_edit(batch)
 
     def _database(self) -> Database:
         return self._open().database
@@ -69,35 +73,55 @@ class _ServerEditor(Editor):
         return opened
 
 
-async def post(request: Request) -> Answer:
+def post(request: Request) -> Reply:
     """Update or delete the documents that match a condition, in one transaction, or respond with `IsDeclined`."""
     database = request.open_database().database
-    try:
-        if QUERY_KEY not in request.query:
-            return await _run(request, None)
-        return await request_ids.once(
-            request, database, partial(_run, request), lambda results: _response_to(outcome_of(results))
-        )
-    except NothingMatched:
-        response = EditResponse()
-    except CandidatesStale as error:
-        response = EditResponse(stale_index=error.message)
-    except EditDeclined:
-        response = EditResponse(is_declined=True)
+    if QUERY_KEY in request.query:
+        run = partial(request_ids.once, request, database, partial(_run, request, database), _render)
+    else:
+        run = partial(_run, request, database, None)
+    return with_recovery(run, partial(_respond_to_refusal, request))
+
+
+async def _respond_to_refusal(request: Request, error: BaseException) -> Answer:
+    match error:
+        case NothingMatched():
+            response = EditResponse()
+        case CandidatesStale():
+            response = EditResponse(stale_index=error.message)
+        case EditDeclined():
+            response = EditResponse(is_declined=True)
+        case _:
+            raise error
     return Response(200, msgspec.json.encode(response), request_ids.ticket_field(request))
 
 
-async def _run(request: Request, receipt: Receipt | None) -> Response:
+def _run(request: Request, database: Database, receipt: Receipt | None) -> Reply:
     if len(request.body) > _BODY_SIZE_BYTES_MAX:
         raise EditDeclined("the request is too large")
     try:
         edit = _decode(request.body)
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
         raise InvalidArgument(f"the body must describe an edit: {error}") from None
-    cold_reads = request.open_database().database.cold_reads
+    editor = _ServerEditor(request, receipt)
+    if edit.query or edit.is_claim or database.cold_reads.are_likely:
+        return _read_and_run(editor, database, edit)
+    return Deferred(editor.submit(build_batch(edit.collection, bytes(edit.plan), edit.ids)), _render, _refuse)
+
+
+async def _read_and_run(editor: Editor, database: Database, edit: Edit) -> Response:
+    cold_reads = database.cold_reads
     if cold_reads.are_likely and (fetch := cold_reads.fetch(edit.ids, [])):
         await fetch  # The writer would read them from the disk while all other writes wait.
-    return _response_to(await _ServerEditor(request, receipt).run(edit))
+    return _response_to(await editor.run(edit))
+
+
+async def _refuse(error: BaseException) -> Answer:
+    raise_refusal(error)
+
+
+def _render(results: Sequence[CommandResult]) -> Response:
+    return _response_to(outcome_of(results))
 
 
 def _response_to(outcome: Outcome) -> Response:

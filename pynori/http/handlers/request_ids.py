@@ -31,7 +31,7 @@ from pynori.errors import (
     UnknownOutcome,
 )
 from pynori.http.core.request import Request
-from pynori.http.core.response import Answer, Deferred, Reply, Response, json_response, settle
+from pynori.http.core.response import Answer, Deferred, Recover, Reply, Response, json_response, settle
 from pynori.http.handlers.save_waits import Waits
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, OUTCOME_RELAY_MS
 from pynori.replication.relay import relay
@@ -65,47 +65,115 @@ def _may_apply(request: Request, database: Database, id: RequestId) -> bool:
     return id.is_for(database.id) and id.etag < receipts.SHARED_NUMBER_MIN
 
 
-async def once(
+def once(
     request: Request, database: Database, write: Callable[[Receipt], Reply], render: Callable[[Sequence[Any]], Response]
-) -> Answer:
+) -> Reply:
     """Apply a write that has a request id or, if it was applied before, wait as it did and repeat its response.
 
     `render` builds the response from the stored results. A repeated request is rare, so the receipt is looked up only
-    after the write was refused.
+    after the write was refused. A write that waits only for its commit stays a `Deferred`.
     """
     id = RequestId.parse(request.text(QUERY_KEY))
-    is_long = len(request.body) > LOOP_BODY_SIZE_BYTES_MAX
-    digest = xxh3_64_of(request.body)
-    if request.listener.converted and (mode := request.open_database().mode).is_switching:
-        await mode.wait_for_switch()  # An id is valid in only one mode, and its client may count on that mode.
-    try:
-        if not _may_apply(request, database, id):
-            raise RequestIdExpired(f"the request id is for another instance of the database, on node {id.node_tag}")
+    return _Once(request, database, id, render).run(write)
+
+
+class _Once(msgspec.Struct):
+    """A write with a request id, on its way to the response."""
+
+    request: Request
+    database: Database
+    id: RequestId
+    render_stored: Callable[[Sequence[Any]], Response]
+
+    def run(self, write: Callable[[Receipt], Reply]) -> Reply:
+        request = self.request
+        if request.listener.converted and request.open_database().mode.is_switching:
+            return self._run_after_switch(write)
+        return self._start(write)
+
+    async def _run_after_switch(self, write: Callable[[Receipt], Reply]) -> Answer:
+        """An id is valid in only one mode, and its client may count on that mode."""
+        await self.request.open_database().mode.wait_for_switch()
+        return await settle(self._start(write))
+
+    def _start(self, write: Callable[[Receipt], Reply]) -> Reply:
+        try:
+            reply = self._apply(write)
+        except PynoriError as error:
+            return self._recover(None, error)
+        # A task may wait for long, and must be cancelled when the connection is lost.
+        if type(reply) is not Deferred or type(reply.future) is not asyncio.Future:
+            return self._finish(reply)
+        return Deferred(reply.future, partial(self._render, reply.render), partial(self._recover, reply.recover))
+
+    def _apply(self, write: Callable[[Receipt], Reply]) -> Reply:
+        request = self.request
+        id = self.id
+        digest = xxh3_64_of(request.body)
         attempt = partial(write, Receipt(id.name, digest))
-        shard = request.open_database().shard if database.neighbours is not None else None
         if id.etag >= receipts.SHARED_NUMBER_MIN:
-            response = await request.open_database().mode.run_as_strong(id.name, lambda: settle(attempt()))
-        else:
-            response = await (settle(attempt()) if shard is None else _remembered(shard, (id.name, digest), attempt))
-    except (TimeoutExpired, UnknownOutcome):
-        raise  # this very request is stored, or may be
-    except PynoriError as error:
-        with closing(database.snapshot()) as snapshot:
-            receipt = receipts.find(snapshot, id.name)
-            if receipt == VOID or (receipt is None and receipts.has_expired(snapshot, id.name)):
+            return self._apply_as_strong(attempt)
+        self._check_instance()
+        if self.database.neighbours is None:
+            return attempt()
+        return _remembered(request.open_database().shard, (id.name, digest), attempt)
+
+    async def _apply_as_strong(self, attempt: Callable[[], Reply]) -> Answer:
+        """The id is checked in the same step of the loop in which the write is noted, so no switch comes between."""
+        mode = self.request.open_database().mode
+        if self.request.listener.converted and mode.is_switching:
+            await mode.wait_for_switch()
+        self._check_instance()
+        return await mode.run_as_strong(self.id.name, lambda: settle(attempt()))
+
+    def _check_instance(self) -> None:
+        id = self.id
+        if not _may_apply(self.request, self.database, id):
+            raise RequestIdExpired(f"the request id is for another instance of the database, on node {id.node_tag}")
+
+    def _render(self, render: Callable[[Any], Reply], result: object) -> Reply:
+        try:
+            reply = render(result)
+        except PynoriError as error:
+            return self._recover(None, error)
+        return self._add_ticket(reply) if type(reply) is Response else self._finish(reply)
+
+    async def _finish(self, reply: Reply) -> Answer:
+        try:
+            return self._add_ticket(await settle(reply))
+        except PynoriError as error:
+            return await self._recover(None, error)
+
+    async def _recover(self, recover: Recover | None, error: BaseException) -> Answer:
+        """Handle an error: first with the write's own `recover`, and then by looking for a receipt."""
+        if recover is not None:
+            return await self._finish(recover(error))
+        if not isinstance(error, PynoriError) or isinstance(error, TimeoutExpired | UnknownOutcome):
+            raise error  # this very request is stored, or may be
+        with closing(self.database.snapshot()) as snapshot:
+            receipt = receipts.find(snapshot, self.id.name)
+            if receipt == VOID or (receipt is None and receipts.has_expired(snapshot, self.id.name)):
                 raise RequestIdExpired("the request id has expired, and this request was not applied") from error
         if receipt is None:
-            raise
-        results = await gil.run(is_long, partial(receipts.results_in, receipt, digest, database.get))
+            raise error
+        return self._add_ticket(await self._repeat(receipt))
+
+    async def _repeat(self, receipt: bytes) -> Response:
+        body = self.request.body
+        is_long = len(body) > LOOP_BODY_SIZE_BYTES_MAX
+        results = await gil.run(is_long, partial(receipts.results_in, receipt, xxh3_64_of(body), self.database.get))
         if results is None:
-            raise TimeoutExpired(
-                "the write is stored, but its result was too large to keep, or is on several shards"
-            ) from None
-        await Waits.of(request).run_again(results, id)
-        response = await gil.run(is_long or len(receipt) > LOOP_BODY_SIZE_BYTES_MAX, partial(render, results))
-    with suppress(PynoriError):  # a database that has closed since must not look as if it had refused the write
-        response.fields += ticket_field(request, id)
-    return response
+            raise TimeoutExpired("the write is stored, but its result was too large to keep, or is on several shards")
+        await Waits.of(self.request).run_again(results, self.id)
+        return await gil.run(is_long or len(receipt) > LOOP_BODY_SIZE_BYTES_MAX, partial(self.render_stored, results))
+
+    def _add_ticket(self, response: Answer) -> Answer:
+        try:
+            ticket = ticket_field(self.request, self.id)
+        except PynoriError:  # A database that has closed since must not look as if it had refused the write.
+            return response
+        response.fields += ticket
+        return response
 
 
 async def _remembered(shard: DatabaseShard, key: tuple[bytes, int], attempt: Callable[[], Reply]) -> Response:

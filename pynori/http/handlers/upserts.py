@@ -15,7 +15,7 @@ from pynori.documents.upserting import run_upsert, upserted_by
 from pynori.documents.wire import QUERY_KEY
 from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
-from pynori.http.core.response import Answer, Response
+from pynori.http.core.response import Answer, Response, settle
 from pynori.http.handlers import request_ids
 
 _decode = msgspec.json.Decoder(UpsertRequest).decode
@@ -27,7 +27,7 @@ async def post(request: Request) -> Answer:
     try:
         if QUERY_KEY not in request.query:
             return await _run(request, None)
-        return await request_ids.once(request, database, partial(_run, request), _repeat_response)
+        return await settle(request_ids.once(request, database, partial(_run, request), _repeat_response))
     except EditDeclined:
         return Response(200, msgspec.json.encode(Upserted()), request_ids.ticket_field(request))
 
