@@ -11,12 +11,13 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import copy
+import operator
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial, wraps
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar
 
 from pynori import limits
@@ -85,6 +86,11 @@ def immediate(blocking: Callable[Concatenate[Any, P], T]) -> Callable[Concatenat
         return result
 
     return method
+
+
+def _begin_lazily(begin: Callable[[], Iterator[T]]) -> Iterator[T]:
+    """Return an iterator that calls `begin` at its first step."""
+    return chain.from_iterable(map(operator.call, [begin]))
 
 
 class _FiberSlots(threading.local):
@@ -241,7 +247,7 @@ class Calls:
 
     async def each(self, begin: Callable[[], Iterator[T]], in_thread: bool = False) -> AsyncIterator[T]:
         """Yield the items of the blocking iterator that `begin` returns. They are fetched in chunks."""
-        items = await self.run(begin, "read", in_thread)
+        items = _begin_lazily(begin)
         chunk_length = limits.SCAN_DOCUMENTS_STEP
         while True:
             chunk = await self.run(lambda: list(islice(items, chunk_length)), "read", in_thread)

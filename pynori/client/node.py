@@ -55,6 +55,7 @@ class Call(msgspec.Struct, frozen=True):
     document_id: str = ""  # In a sharded database, the node that has this document is tried first.
     tells_stamp: bool = False  # the response to this query says which documents it has read, if the node can
     is_optional: bool = False  # The caller can do without it, and gets a 403 or a 405 as a response, as it gets a 404.
+    is_load: bool = False  # It reads documents by their ids.
 
 
 class Reply(msgspec.Struct):
@@ -157,7 +158,7 @@ class Node:
         if is_watched and isinstance(body, bytes) and len(body) <= _WATCHED_SIZE_BYTES_MAX:
             status, head = self._ask_watched(connection, call, fields, wait_ms)
         else:
-            connection.set_timeout(wait_ms)
+            connection.timeout_ms = wait_ms
             status, head = connection.ask(call.method, call.path, call.body, fields, None, idle_work.get())
         if call.streams and status == 200:
             return Reply(status, head, b"")
@@ -175,9 +176,9 @@ class Node:
         def keeps_waiting() -> bool:
             return _now_ms() < deadline_ms and not self._is_frozen()
 
-        connection.set_timeout(min(wait_ms, _LATE_MS))
+        connection.timeout_ms = min(wait_ms, _LATE_MS)
         head = connection.ask(call.method, call.path, call.body, fields, keeps_waiting)
-        connection.set_timeout(wait_ms)
+        connection.timeout_ms = wait_ms
         return head
 
     def _is_frozen(self) -> bool:
@@ -210,7 +211,7 @@ class Node:
     def _connection(self, timeout_ms: int) -> Connection:
         """Return an idle connection that is still open, or a new one. Raises NoAnswer if the node cannot be reached."""
         while connection := self._idle.take():
-            if not connection.is_closed_by_server():
+            if not connection.is_readable():  # Otherwise the server has closed it.
                 return connection
             connection.close()
         try:

@@ -92,7 +92,7 @@ class Stories:
             self._payments.append(observation)
             body = msgspec.json.encode(batch)
             head = f"POST /databases/{DATABASE}{path} HTTP/1.1\r\nHost: {address.host}\r\nContent-Length: {len(body)}"
-            connected.sendall(head.encode() + b"\r\n\r\n" + body)
+            connection.send_all(head.encode() + b"\r\n\r\n" + body)
             time.sleep(self._random.choice((0, 0.002, 0.05)))
             # With a linger time of 0, closing the socket resets the connection.
             connected.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))

@@ -12,9 +12,9 @@ Every failure, including a missing end mark, is an OSError, after which the call
 from __future__ import annotations
 
 import re
-import select
 import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import lru_cache
 
 import httptools
 import msgspec
@@ -22,7 +22,7 @@ import msgspec
 from pynori.limits import REQUEST_HEAD_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.sockets import ClientTls
-from pynori.runtime.scheduling.waits import receive, send_all
+from pynori.runtime.scheduling.waits import WaitingSocket
 
 # A request with this header field asks for a mark at the end of the body. The same field of the response names it.
 END_MARK_FIELD = "Pynori-End-Mark"
@@ -31,6 +31,7 @@ MARK_ALWAYS = "always"  # for a body whose format has no end of its own
 
 _MARK_NAME = END_MARK_FIELD.lower()
 _OWN_SERVER_NAMES = ("", "Kestrel")  # Pynori sends no Server field, and RavenDB names its web server
+_FIELD_SETS_CACHED = 64
 _CLOSING_BRACKETS = {b"{": b"}", b"[": b"]"}
 _is_target = re.compile(r"[!-~]+").fullmatch
 _is_value = re.compile(r"[\t -~\x80-\xff]*").fullmatch
@@ -69,11 +70,11 @@ class Incoming:
         self.has_ended = self.status != 0
 
 
-class Connection:
+class Connection(WaitingSocket):
     """Owns a connected socket. One thread may use it at a time. With TLS, each request carries the token of `tls`."""
 
     def __init__(self, connected: socket.socket, address: Address, tls: ClientTls | None = None) -> None:
-        self.socket = connected
+        super().__init__(connected)
         host = f"[{address.host.partition('%')[0]}]" if ":" in address.host else address.host.encode("idna").decode()
         self._own_fields = f"Host: {host}:{address.port}\r\nAccept-Encoding: identity\r\n"
         if tls is not None and tls.token and address.is_secure:
@@ -112,18 +113,6 @@ class Connection:
         """End the wait of the thread that uses the connection. Any thread may call it."""
         socket.socket.shutdown(self.socket, socket.SHUT_RDWR)
 
-    def is_closed_by_server(self) -> bool:
-        """Return, without waiting, whether the server has closed this idle connection, which makes it readable."""
-        readable = select.poll()
-        readable.register(self.socket, select.POLLIN)
-        return bool(readable.poll(0))
-
-    def set_timeout(self, timeout_ms: int) -> None:
-        """Limit each later wait for the socket."""
-        timeout_s = timeout_ms / 1_000
-        if self.socket.gettimeout() != timeout_s:  # Setting it is a system call.
-            self.socket.settimeout(timeout_s)
-
     def ask(
         self,
         method: str,
@@ -140,10 +129,10 @@ class Connection:
 
         Raises ConnectionResetError if the connection is closed before any byte of the response has arrived.
         """
-        if not _is_target(target) or not _is_value("".join(fields.values())):
+        field_lines = _lines_of(*fields.items())
+        if field_lines is None or not _is_target(target):
             raise ConnectionError("the path or a header field has characters that HTTP does not allow")
         self.is_reusable = False
-        field_lines = "".join([f"{name}: {value}\r\n" for name, value in fields.items()])
         if body is None and method in ("PATCH", "POST", "PUT"):
             body = b""
         self._send(f"{method} {target} HTTP/1.1\r\n{self._own_fields}{field_lines}".encode("latin-1"), body)
@@ -180,13 +169,14 @@ class Connection:
         self._send(head.encode("latin-1"), None)
         response = b""
         while b"\r\n\r\n" not in response and len(response) <= REQUEST_HEAD_SIZE_BYTES_MAX:
-            data = receive(self.socket, STREAM_CHUNK_SIZE_BYTES)
+            data = self.receive(STREAM_CHUNK_SIZE_BYTES)
             if not data:
                 raise ConnectionError("the connection was closed")
             response += data
         if not response.startswith(b"HTTP/1.1 101"):
             status_line = response.partition(b"\r\n")[0][:80].decode("latin-1")
             raise ConnectionError(f"the upgrade got '{status_line}'. A proxy must pass on Upgrade and Connection.")
+        self.socket.settimeout(self.timeout_ms / 1_000)
 
     def read_body(self) -> bytes:
         """Return all that `pieces` would yield."""
@@ -254,25 +244,33 @@ class Connection:
     def _send(self, head: bytes, body: bytes | Iterable[bytes] | None) -> None:
         """Finish the head with the body's framing, and send both. An iterable is sent in chunks."""
         if body is None:
-            send_all(self.socket, head + b"\r\n")
-        elif not isinstance(body, bytes | bytearray | memoryview):
-            send_all(self.socket, head + b"Transfer-Encoding: chunked\r\n\r\n")
+            self.send_all(head + b"\r\n")
+        elif not isinstance(body, (bytes, bytearray, memoryview)):
+            self.send_all(head + b"Transfer-Encoding: chunked\r\n\r\n")
             for piece in filter(None, body):
-                send_all(self.socket, b"%x\r\n%b\r\n" % (len(piece), piece))
-            send_all(self.socket, b"0\r\n\r\n")
+                self.send_all(b"%x\r\n%b\r\n" % (len(piece), piece))
+            self.send_all(b"0\r\n\r\n")
         else:
-            send_all(self.socket, head + b"Content-Length: %d\r\n\r\n" % len(body) + body[:STREAM_CHUNK_SIZE_BYTES])
+            self.send_all(head + b"Content-Length: %d\r\n\r\n" % len(body) + body[:STREAM_CHUNK_SIZE_BYTES])
             if len(body) > STREAM_CHUNK_SIZE_BYTES:
-                send_all(self.socket, memoryview(body)[STREAM_CHUNK_SIZE_BYTES:])
+                self.send_all(memoryview(body)[STREAM_CHUNK_SIZE_BYTES:])
 
     def _receive(self) -> int:
         """Parse the next bytes; returns how many, 0 at the end of the connection."""
-        data = receive(self.socket, STREAM_CHUNK_SIZE_BYTES)
+        data = self.receive(STREAM_CHUNK_SIZE_BYTES)
         try:
             self._answer.parser.feed_data(data)
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
             raise ConnectionError(f"the response is not HTTP: {data[:40]!r}") from error
         return len(data)
+
+
+@lru_cache(_FIELD_SETS_CACHED)
+def _lines_of(*fields: tuple[str, str]) -> str | None:
+    """Return the header lines for names and values, or None if HTTP does not allow a value."""
+    if not _is_value("".join([value for _, value in fields])):
+        return None
+    return "".join([f"{name}: {value}\r\n" for name, value in fields])
 
 
 def _lacks_closing_bracket(body: bytes) -> bool:
