@@ -57,6 +57,8 @@ from pynori.runtime.net.address import UPGRADE, Address, is_secure
 
 NOT_OWN_EMBED = "a server embeds strings itself and does not use embed=. Start it with --embedding-url."
 MISSING = b'{"Results":[null]}'
+_BEFORE_DOCUMENT = b'{"Results":['
+_AFTER_DOCUMENT = b'],"Includes":{}}'
 CLUSTER_WIDE_BATCH_SIZE_BYTES = limits.STATE_COMMAND_SIZE_BYTES_MAX // 4  # the rest is for ids and checks
 URL_ID_LENGTH_MAX = 512  # a longer id goes into the body
 
@@ -164,11 +166,11 @@ class ServerBackend(Backend):
                 includes += f"&include={escape(path)}"
             if len(ids) == 1 and 0 < len(ids[0]) <= URL_ID_LENGTH_MAX:
                 target = f"{self._root}/docs?id={escape(ids[0])}{includes}"
-                return Call("GET", target, document_id="" if includes else ids[0])
+                return Call("GET", target, document_id="" if includes else ids[0], is_load=True)
             body = msgspec.json.encode({"Ids": ids})
         except (TypeError, UnicodeEncodeError) as error:
             raise InvalidArgument(f"an id must be a valid string: {error}") from error
-        return Call("POST", f"{self._root}/docs?{includes[1:]}", body)
+        return Call("POST", f"{self._root}/docs?{includes[1:]}", body, is_load=True)
 
     def read(self, id: str) -> ReceivedDocument | None:
         return _document_in(self._cache.read(self._call_for(Load((id,)))))
@@ -503,4 +505,8 @@ def _body_of(reply: Reply) -> bytes:
 
 
 def _document_in(reply: Reply) -> ReceivedDocument | None:
+    """Return the document in the response to the load of one id, which has no includes."""
+    body = reply.body
+    if body.startswith(_BEFORE_DOCUMENT) and body.endswith(b"}" + _AFTER_DOCUMENT):  # This saves one parse.
+        return ReceivedDocument.of(body[len(_BEFORE_DOCUMENT) : -len(_AFTER_DOCUMENT)])
     return next(map(received, read_answer(_body_of(reply)).results), None)

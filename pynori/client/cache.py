@@ -31,6 +31,7 @@ from pynori.runtime.threadsafe.cache import LruCache
 from pynori.runtime.time.clock import SystemClock
 
 ENTRY_SIZE_BYTES = 1_000  # The estimated overhead of an entry, in addition to its path and bodies.
+_CHECKED_LOAD_SIZE_BYTES_MIN = 8 * limits.KIB  # Fewer bytes cost less to send again than to keep and confirm.
 DEFINITIONS_TRUSTED_MS = 1_000
 _STAMP_KEY = STAMP_FIELD.lower()
 _STATIC_INDEX = re.compile(rb'"IndexName":"(?!Auto/|collection/|AllDocs")')
@@ -85,6 +86,8 @@ class Cache:
             reply = _with_stamp_of(reply, entry.reply)
             if self._mode != "aggressive":  # The entry needs no new era, and each use replaces its stamp.
                 return reply
+        if call.is_load and self._mode == "checked" and not entry and len(reply.body) < _CHECKED_LOAD_SIZE_BYTES_MIN:
+            return reply
         if self._mode != "none" and b'"IsStale":true' not in reply.body:
             self._keep(call, reply, era)
         return reply

@@ -163,6 +163,8 @@ def escape(value: object) -> str:
     """Return a value as `urlencode` writes it. Most ids take a faster way."""
     if type(value) is str and _is_plain(value):
         return value.replace("/", "%2F")
+    if type(value) is int:
+        return str(value)
     return quote_plus(value if isinstance(value, bytes) else str(value))
 
 

@@ -64,6 +64,8 @@ from pynori.runtime.time.clock import SystemClock
 BALANCES: dict[str, ReadBalance] = {"None": "none", "RoundRobin": "round_robin", "FastestNode": "fastest"}
 REFUSED = (408, 410, 503)  # the node has changed nothing, and another may do better
 LOST = (502, 504)  # a proxy has got no answer
+_TOPOLOGY_FIELD = "Topology-Etag"
+_CONFIGURATION_FIELD = "Client-Configuration-Etag"
 _TICKET_KEY = TICKET_FIELD.lower()
 _now_ms = SystemClock().monotonic_ms
 
@@ -80,7 +82,8 @@ class Router:
         self.options = options
         self.timeout_ms = options.timeout_ms
         self._balance = options.read_balance
-        self._topology_etag = self._configuration_etag = 0
+        self._topology_etag = 0
+        self._etag_fields = {_TOPOLOGY_FIELD: "0", _CONFIGURATION_FIELD: "0"}  # It is replaced, and never changed.
         self._written: Counts = {}  # the merged change vectors of this client's writes
         self._existing: Counts = {}  # the change vector that a node had when it was last asked
         self._turns = itertools.count()
@@ -125,13 +128,11 @@ class Router:
 
         Raises the server's error, or NodesNotReachable.
         """
-        if not writes:
-            return self._send_to_first(call, is_balanced, is_once, fields, document_id, [])
         in_doubt: list[str] = []
         try:
             return self._send_to_first(call, is_balanced, is_once, fields, document_id, in_doubt)
         except PynoriError as error:
-            if not in_doubt:
+            if not (writes and in_doubt):
                 raise
             raise OutcomeNotKnown(f"the change may or may not be made: {in_doubt[0]}. Then: {error}") from error
 
@@ -147,7 +148,9 @@ class Router:
         """Do what `send` does, and add to `in_doubt` the reason of each failed attempt that may have had an effect."""
         reasons: list[str] = []
         refusal: PynoriError | None = None
-        shard = self.shard_of(call.document_id if isinstance(call, Call) else document_id)
+        shard = None
+        if self._shards is not None:
+            shard = self.shard_of(call.document_id if isinstance(call, Call) else document_id)
         fields = fields or {}
         for node in self._candidates(is_balanced, shard):
             self.check_open()
@@ -203,18 +206,15 @@ class Router:
 
         If the response says that the topology or the client configuration has changed, they are fetched again.
         """
-        etag_fields = {
-            "Topology-Etag": str(self._topology_etag),
-            "Client-Configuration-Etag": str(self._configuration_etag),
-        }
+        fields = {**self._etag_fields, **fields} if fields else self._etag_fields
         if call.tells_stamp:
-            etag_fields[STAMP_FIELD] = "true"
+            fields = {**fields, STAMP_FIELD: "true"}
         is_watched = self.is_strong and len(self.nodes) > 1
         if is_tracing():
             with traced_request(node.url, self._name, _route_of(call)) as trace_fields:
-                reply = node.send(call, self.timeout_ms, {**etag_fields, **trace_fields, **fields}, is_watched)
+                reply = node.send(call, self.timeout_ms, {**trace_fields, **fields}, is_watched)
         else:
-            reply = node.send(call, self.timeout_ms, {**etag_fields, **fields}, is_watched)
+            reply = node.send(call, self.timeout_ms, fields, is_watched)
         if reply.status in LOST or (reply.status in REFUSED and "raven-server-version" not in reply.fields):
             raise NoAnswer(f"{node.url} did not respond: a proxy returned {reply.status}", True, reply.status == 504)
         head = reply.fields
@@ -242,6 +242,7 @@ class Router:
                 nodes.append(known_nodes.get(str(address)) or Node(address, self._discovery.tls))
                 nodes[-1].is_member = listed_node.server_role == "Member"
             self.nodes, self._topology_etag = nodes, topology.etag
+            self._etag_fields = {**self._etag_fields, _TOPOLOGY_FIELD: str(topology.etag)}
             self.is_strong = topology.is_strong
             by_url = {listed.url: node for listed, node in zip(topology.nodes, nodes, strict=True)}
             self._shards = ShardTable(topology.shards, by_url) if topology.shards else None
@@ -255,7 +256,7 @@ class Router:
             wanted = "" if configuration.get("Disabled") else str(configuration.get("ReadBalanceBehavior"))
             with self._lock:
                 self._balance = BALANCES.get(wanted, self.options.read_balance)
-                self._configuration_etag = response_json["Etag"]
+                self._etag_fields = {**self._etag_fields, _CONFIGURATION_FIELD: str(response_json["Etag"])}
 
     # ---- the order of nodes
 
@@ -337,20 +338,21 @@ class Router:
             return
         counts = greatest_counts(vectors)
         with self._lock:
-            self._written = merged(self._written, counts)
-            node.has = merged(node.has, counts)
+            written = merged(self._written, counts)
+            node.has = written if node.has == self._written else merged(node.has, counts)
+            self._written = written
 
-    def known_versions(self) -> Counts:
-        """Return a change vector that covers most versions that exist now, and none that is written later.
+    def known_versions(self) -> tuple[Counts, Counts]:
+        """Return two change vectors that together cover most versions that exist now, and none that is written later.
 
-        After a lost response, it tells which documents are certainly older than the write. Raises the errors of `send`.
+        After a lost response, they tell which documents are certainly older than the write. Raises as `send` does.
         """
         if self.is_strong:  # Any member tells the outcome by the request id.
-            return {}
+            return {}, {}
         if _now_ms() >= self._existing_due_ms and self._shards is None:  # a write must not depend on all shards
             self._existing = _counts_in(self.send(self._statistics)[0])
             self._existing_due_ms = _now_ms() + limits.KNOWN_VECTOR_AGE_MS_MAX
-        return merged(self._existing, self._written)
+        return self._existing, self._written
 
     def ticket_of(self, node: Node, document_id: str = "") -> str:
         """Return the prefix for a node's request ids, asking the node if necessary; "" if it takes no request ids.

@@ -7,7 +7,7 @@ proxy has made of its framing.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from itertools import chain
 
 import msgspec
@@ -32,21 +32,40 @@ def streamed_results(pieces: Iterator[bytes]) -> Iterator[msgspec.Raw]:
 
     Raises NodesNotReachable if the stream is incomplete, and OperationFailed if it ends with an error.
     """
-    framer = ArrayFramer()
-    unread: list[bytes] = []  # what has arrived after the last complete result
+    beginning = _skip_to_results(pieces)
     try:
-        for piece in chain([_skip_to_results(pieces)], pieces):
-            end = framer.scan(piece)
-            if end:
-                elements = b"".join([*unread, piece[:end]]).lstrip(_BEFORE_ELEMENT)
-                unread.clear()
-                yield from _split(b"[%b]" % elements)
-            unread.append(piece[end:])
-        ending = msgspec.json.decode(b'{"Results":[' + b"".join(unread).lstrip(_BEFORE_ELEMENT), type=_Ending)
+        if (results := _split_if_whole(beginning)) is not None:
+            yield from results
+            rest = b"".join([b"]}", *pieces])
+        else:
+            rest = yield from _split_pieces(chain([beginning], pieces))
+        ending = msgspec.json.decode(b'{"Results":[' + rest, type=_Ending)
     except (JsonError, msgspec.DecodeError) as error:
         raise NodesNotReachable(f"the stream was interrupted before its end: {error}") from error
     if ending.error is not None:
         raise OperationFailed(f"the scan was interrupted: {ending.error}")
+
+
+def _split_if_whole(beginning: bytes) -> list[msgspec.Raw] | None:
+    """Return all results if the response has arrived in one piece, which then needs no search for their ends."""
+    try:
+        return _split(memoryview(beginning)[:-1]) if beginning.endswith(b"]}") else None
+    except msgspec.DecodeError:  # Those brackets belong to a document.
+        return None
+
+
+def _split_pieces(pieces: Iterator[bytes]) -> Generator[msgspec.Raw, None, bytes]:
+    """Yield the elements of an array, and return what follows the last one."""
+    framer = ArrayFramer()
+    unread: list[bytes] = []  # what has arrived after the last complete result
+    for piece in pieces:
+        end = framer.scan(piece)
+        if end:
+            elements = b"".join([*unread, piece[:end]]).lstrip(_BEFORE_ELEMENT)
+            unread.clear()
+            yield from _split(b"[%b]" % elements)
+        unread.append(piece[end:])
+    return b"".join(unread).lstrip(_BEFORE_ELEMENT)
 
 
 def _skip_to_results(pieces: Iterator[bytes]) -> bytes:

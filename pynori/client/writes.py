@@ -54,6 +54,7 @@ from pynori.documents.wire import (
     counts_of,
     covers,
     is_strong_ticket,
+    merged,
 )
 from pynori.errors import (
     ConcurrencyError,
@@ -100,16 +101,16 @@ class OtherResult(ReceivedResult, frozen=True):
 
 
 class _PutResult(msgspec.Struct, gc=False):
-    kind: Literal["PUT"] = msgspec.field(name="Type")
-    id: str = msgspec.field(name="@id")
-    change_vector: str = msgspec.field(name="@change-vector")
-    collection: str = msgspec.field(name="@collection")
-    last_modified: str = msgspec.field(name="@last-modified")
+    kind: Literal["PUT", "BatchTrackChanges"] = msgspec.field(name="Type")
+    id: str = msgspec.field(name="@id", default="")
+    change_vector: str = msgspec.field(name="@change-vector", default="")
+    collection: str = msgspec.field(name="@collection", default="")
+    last_modified: str = msgspec.field(name="@last-modified", default="")
     flags: str = msgspec.field(name="@flags", default="")
 
 
 class _PutResults(msgspec.Struct, rename="pascal"):
-    """The response to a batch that has only puts. The fields of each are the first ones of `ReceivedResult`."""
+    """The response to a batch that has only checks and puts. Each result has the first fields of `ReceivedResult`."""
 
     results: list[_PutResult]
 
@@ -150,7 +151,7 @@ def write(
         except _Lost as error:
             lost = error
         can_be_read = can_be_read and not (router.is_strong or is_strong_ticket(lost.request_id))
-        by_documents = partial(_recover_by_documents, router, database, commands, known_versions, lost, send)
+        by_documents = partial(_recover_by_documents, router, database, commands, merged(*known_versions), lost, send)
         has_whole_ids = all(isinstance(command, Command) and not command.id.endswith("/") for command in commands)
         results = _recover(router, database, lost, _results, by_documents if can_be_read and has_whole_ids else None)
         if results is not None:

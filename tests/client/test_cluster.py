@@ -223,3 +223,12 @@ def test_a_lagging_node_does_not_renew_a_document_whose_unique_value_was_taken(r
                 users_on_b.put({"email": "x"}, id="users/old", ttl=3_600, expected_change_vector=version)
         finally:
             is_held.clear()
+
+
+def test_only_large_loads_are_confirmed_with_a_304(relays: list[Relay]) -> None:
+    a = relays[0]
+    with pynori.open(made_on(a, "A")) as db:
+        for text, confirmed_count in ("x", 0), ("x" * 10_000, 1):
+            db.put("users/1", {"text": text})
+            assert [db.get("users/1") for _ in range(2)] == [{"text": text}] * 2
+            assert a.count(b"HTTP/1.1 304") == confirmed_count
