@@ -6,6 +6,7 @@ import pytest
 
 import pynori
 from pynori.errors import OutcomeNotKnown
+from pynori.http.core.response import settle
 from pynori.http.handlers import request_ids
 from tests.api.relay import Relay
 from tests.client.databases import made_on
@@ -18,7 +19,7 @@ def test_the_write_is_applied_once(relays: list[Relay], monkeypatch: pytest.Monk
     async def give_up(*arguments: Any) -> None:
         monkeypatch.setattr(request_ids, "once", once)
         if is_stored:
-            await once(*arguments)
+            await settle(once(*arguments))
         raise OutcomeNotKnown("the node is stopping")
 
     with pynori.open(made_on(relays[0], "AB")) as db:
