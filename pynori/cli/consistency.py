@@ -20,7 +20,13 @@ from pynori.runtime.time.clock import SystemClock
 
 PATH = "/admin/databases/consistency"
 _POLL_MS = 200
-_STATES = {"Ready": "ready", "Converting": "converting", "NeedsCopy": "needs a copy", "Unavailable": "unavailable"}
+_STATES = {
+    "Ready": "ready",
+    "Converting": "converting",
+    "NeedsCopy": "needs a copy",
+    "NeedsRecovery": "needs a recovery",
+    "Unavailable": "unavailable",
+}
 
 Status = dict[str, Any]
 

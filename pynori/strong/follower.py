@@ -40,6 +40,7 @@ class Follower:
         self.needs_copy = not is_of_epoch
         # The files have writes that the log has lost, or has never had.
         self.is_forked = is_of_epoch and database.position(STRONG_COMMIT_ID) == UNGATED_COMMIT_ID
+        self.is_ahead_of_log = False  # at the last read of the log, which therefore has been set back
         self.write_failure: BaseException | None = None  # of the last agreed commit
         self.own_number = 0  # of an agreed commit that the writer has executed itself, and need not be given
         self.known_number = 0  # the highest number that is known to be agreed
@@ -213,9 +214,10 @@ class Follower:
         if page.pending is not None:  # Its condition may have taken effect already. A later one cannot have.
             await self.resolve(page.pending)
             page = await self._sequence.read_after(position)
-        if page.last_number < position and not page.is_ended:
+        self.is_ahead_of_log = page.last_number < position and not page.is_ended
+        if self.is_ahead_of_log:
             name = self._database.name
-            raise Unavailable(f"the log of database '{name}' lacks commits that this node has: its files were lost")
+            raise Unavailable(f"the log of database '{name}' lacks commits that this node has. See its /health.")
         self.known_number = max(self.known_number, page.last_number)
         self.is_forked |= self._has_other_commit(page)
         if self.last_queued < page.trimmed or self.is_forked:

@@ -151,6 +151,39 @@ def test_new_nodes_do_not_stand_in_for_a_lost_log(own_cluster):
     assert documents_of(database.through(second)).keys() == {"things/1"}
 
 
+def test_neither_empty_nor_kept_files_continue_a_log_that_was_set_back(own_cluster, tmp_path):
+    first, second, _ = own_cluster.nodes
+    databases = _, shrunk = [own_cluster.create(0, factor, Settings=STRONG) for factor in (1, 2)]
+    shrunk.save(put("things/0", {}))
+    assert documents_of(shrunk.through(second))
+    shrunk.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [shrunk.name], "FromNodes": ["B"]})
+    for database in databases:
+        wait_until(lambda database=database: status_of(database)["Voters"] == ["A"])
+    assert stop_all([first]) == [0]
+    shutil.copytree(first.directory / "StrongLogs", tmp_path / "old")
+    first.start()
+    for database in databases:
+        save_when_served(database, "things/1")
+    first.kill()
+    shutil.rmtree(first.directory / "StrongLogs")
+    (tmp_path / "old").rename(first.directory / "StrongLogs")
+    first.start()
+
+    for database in databases:
+        wait_until(lambda database=database: status_of(database)["Members"][0]["State"] == "NeedsRecovery")
+        database.server.ask("PUT", "/admin/databases/node", name=database.name, node="B")
+        wait_until(lambda database=database: status_of(database)["Voters"] == ["A", "B", "C"])
+        wait_until(lambda database=database: status_of(database)["Members"][1]["State"] == "NeedsCopy")
+        database.server.ask("POST", "/admin/databases/promote", name=database.name, node="B")
+    assert "pynori database recover" in health_of(first)
+    second.kill()
+    second.start()
+    for database in databases:
+        assert database.through(second).send("GET", "/docs", id="things/1").status == 503
+        recover(database, "A")
+        assert "things/1" in documents_of(database.through(second))
+
+
 def test_a_reformed_or_detached_node_writes_the_commits_that_only_its_log_has(own_cluster, tmp_path):
     first, second, third = own_cluster.nodes
     database = own_cluster.create(0, 3, Settings=STRONG)

@@ -61,7 +61,7 @@ def test_adding_a_node_that_is_down_does_not_make_an_only_instance_need_a_witnes
     cluster.wait(10)
     assert status_on(cluster, first) == ("A", "C", None, True)
     reconnect(cluster)
-    advance_until(cluster, lambda: members_on(first) == "AC")
+    advance_until(cluster, lambda: members_on(first) == "AC" and not first.server.state.records.voters(NAME).joining)
     assert status_on(cluster, first) == ("ABC", "", "B", True)
 
 

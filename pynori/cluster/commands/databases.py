@@ -76,7 +76,9 @@ def create_strong(view: View, fields: Fields, index: int) -> None:
     create(view, fields, index)
     levels.note_level(view, levels.Feature.STRONG_DATABASES)
     if holders.isdisjoint(instances(view.record(name))):
-        strong_groups.begin_sequence(view, view.record(name), (), index)
+        record = view.record(name)
+        founded = database_topology.with_added(Topology.of_record(record), [])  # No instance has earlier files.
+        strong_groups.begin_sequence(view, database_topology.in_record(record, founded), (), index)
 
 
 def new_record(view: View, fields: Fields) -> Record:

@@ -23,8 +23,9 @@ from pathlib import Path
 from typing import Any
 
 from pynori import limits
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, group_id
-from pynori.cluster.model.strong import is_strong
+from pynori.cluster.model.strong import is_strong, sequence_of
 from pynori.cluster.recovery.file_age import Evidence, FileAge, assess_closed_files, assess_files, gather_evidence
 from pynori.cluster.recovery.folder_marks import DETACHED, Origin, read_mark, write_mark
 from pynori.cluster.state import ClusterState
@@ -40,7 +41,7 @@ from pynori.runtime.time.clock import Clock
 from pynori.server.databases.new_ids import reopen_with_new_id
 from pynori.server.databases.positions import reader_ahead_of
 from pynori.server.databases.receivers import Receivers
-from pynori.server.parts.strong.standing import forget_sequence, has_sequence
+from pynori.server.parts.strong.standing import forget_sequence, has_sequence, require_copy
 
 _TOMBSTONE_HOLDER = "check of the id"
 
@@ -180,6 +181,8 @@ class OldCopies:
         try:
             if is_new and has_sequence(database) and (await asyncio.to_thread(read_mark, path)).group != group:
                 await forget_sequence(database)
+            if is_new and (sequence := sequence_of(record)) and self._has_kept_files(database, record):
+                await require_copy(database, sequence)
             if (path / DETACHED).exists():
                 database = await self._take_new_id(database, database.last_etag, indexes)
                 await asyncio.to_thread((path / DETACHED).unlink, missing_ok=True)
@@ -201,6 +204,11 @@ class OldCopies:
             self.checking.discard(group)
         database.tombstones.release(_TOMBSTONE_HOLDER)
         return database
+
+    def _has_kept_files(self, database: Database, record: Record) -> bool:
+        """Return whether a new instance was added to its group, and yet has files with a history."""
+        is_founder = Topology.of_record(record).is_founder(self._state.node_tag)
+        return not is_founder and bool(database.last_etag or has_sequence(database))
 
     async def _find_reason_for_new_id(self, database: Database, path: Path, record: Record, is_new: bool) -> str:
         """Return why the receivers of an instance may know more of its id than it does, or "" if they cannot."""

@@ -157,8 +157,14 @@ class Removal:
 
     async def _undo_retirement(self, name: str, tag: str, before: Topology) -> None:
         """Undo a retirement. If the cluster cannot be reached, the supervisor finishes the hand-over instead."""
+
+        def undo(current: Topology) -> Topology:
+            if tag in current.leaving and tag in before.members and self._state.records.voters(name) is not None:
+                return groups.not_leaving(groups.recall(current, tag), tag)  # It is a member when it votes again.
+            return groups.stay(current, tag, before)
+
         with contextlib.suppress(PynoriError):
-            await self._state.records.change_topology(name, lambda current: groups.stay(current, tag, before))
+            await self._state.records.change_topology(name, undo)
 
     async def wait_until_sent(self, name: str, tag: str) -> None:
         """Wait until another member has what the instance on `tag` has now. Raises OperationFailed if none gets it."""

@@ -22,7 +22,11 @@ def problems_of_logs(host: Host, table: GroupTable, state: ClusterState) -> list
     by_group: dict[int, Problem] = {}
     for number in summary.in_doubt:
         text = "this node's log may be old or lost, so it does not vote until it has heard from all other voters"
-        by_group[number] = Problem("strong-logs", text, "Start them.")
+        by_group[number] = Problem(
+            "strong-logs",
+            text,
+            "Start them. If one is lost and the database has no majority, run: pynori database recover",
+        )
     for number in summary.lost:
         advice = "Put the folders StrongLogs back, or run: pynori database recover"
         by_group[number] = Problem(

@@ -56,6 +56,8 @@ def _report_of(opened: OpenDatabase) -> _Report:
     last_number = max(follower.known_number, 0 if head is None else head.last_number)
     if follower.needs_copy:
         return _Report("NeedsCopy", strong.STRONG, instance.leader_tag, None, last_number)
+    if follower.is_ahead_of_log:
+        state = "NeedsRecovery"
     position = follower.position
     return _Report(state, strong.STRONG, instance.leader_tag, position, max(position, last_number))
 

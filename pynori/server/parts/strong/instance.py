@@ -17,7 +17,7 @@ from pynori.documents.database import Database
 from pynori.errors import PynoriError, Unavailable
 from pynori.parts.part import Part, Record
 from pynori.runtime.reporting.commands import format_group_command
-from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.parts.strong.marks import has_seal_of
 from pynori.server.parts.strong.standing import is_of_sequence, is_source
@@ -66,9 +66,7 @@ class StrongInstance(Part, MemberHost):
         self._has_new_record = asyncio.Event()
         self._tasks = Tasks()
         self._is_reporting = False
-        # An added instance takes a copy. Empty files would pass for the start of a sequence whose log is lost or old.
-        is_added = not sequence.sources and state.node_tag in self._topology.promotables
-        self._is_source = not is_added and is_source(database, sequence) and has_seal_of(database, sequence)
+        self._is_source = is_source(database, sequence, self._topology) and has_seal_of(database, sequence)
         commits = CommitSequence(node.sequences, sequence.group_number, sequence.epoch, self._explain_silence)
         self.member = Member(database, commits, self)
         database.contents.share(is_swept_here=False)
@@ -120,6 +118,11 @@ class StrongInstance(Part, MemberHost):
 
     def problems(self) -> list[Problem]:
         follower = self.member.follower
+        if follower.is_ahead_of_log and not follower.needs_copy:
+            text = "this instance refuses requests, because it has commits that the log has lost"
+            recover = format_group_command("recover", self._database.name, self._state.node_tag)
+            advice = f"Put the current folders StrongLogs back, or run: {recover}"
+            return [Problem("strong-logs", text, advice, severity=Severity.CRITICAL)]
         if follower.write_failure is None or follower.needs_copy:
             return []
         text = f"this instance cannot store an agreed commit, and refuses reads: {follower.write_failure}"

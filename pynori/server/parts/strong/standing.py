@@ -7,11 +7,16 @@ and the hand-overs thus need no second kind of comparison.
 
 from __future__ import annotations
 
+from typing import Final
+
 from pynori_core.writer import STRONG_POSITION
 
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.strong import Sequence
 from pynori.documents.database import Database
 from pynori.strong.member import EPOCH_POSITION, adoption_batch
+
+_ADDED: Final = "strong added"  # a position: the epoch during which kept files were given to an added instance
 
 
 def has_sequence(database: Database) -> bool:
@@ -40,10 +45,15 @@ def source_name(database: Database) -> str:
     return f"{database.id}@{database.last_etag}"
 
 
-def is_source(database: Database, sequence: Sequence) -> bool:
-    """Return whether files that are not of a sequence yet are its start."""
+def is_source(database: Database, sequence: Sequence, group: Topology) -> bool:
+    """Return whether files that are not of a sequence yet are its start.
+
+    Those of an instance that was added since never are. Empty or kept files would agree with a log that was set back.
+    """
     if not sequence.sources:
-        return not database.last_etag
+        return not database.last_etag and database.node_tag not in (*group.added, *group.promotables)
+    if database.position(_ADDED) == sequence.epoch:
+        return False
     sources = (source.partition("@") for source in sequence.sources)
     return any(id == database.id and database.last_etag >= int(etag or 0) for id, _, etag in sources)
 
@@ -51,3 +61,10 @@ def is_source(database: Database, sequence: Sequence) -> bool:
 async def forget_sequence(database: Database) -> None:
     """Detach files from their sequence, because another database takes them over. Its epoch might be the same."""
     await database.submit_here(adoption_batch(0), is_accepted=True)
+
+
+async def require_copy(database: Database, sequence: Sequence) -> None:
+    """Have an added instance take a copy, although it has found the kept files of an earlier one."""
+    batch = adoption_batch(0)
+    batch.set_position(_ADDED, sequence.epoch)
+    await database.submit_here(batch, is_accepted=True)

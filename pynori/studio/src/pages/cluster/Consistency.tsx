@@ -56,7 +56,7 @@ function Voters({ status }: { status: Status }) {
         {
           title: "State",
           cell: ({ State }) => (
-            <Badge text={State === "NeedsCopy" ? "needs a copy" : State.toLowerCase()} isBad={State !== "Ready"} />
+            <Badge text={State.replace("Needs", "needs a ").toLowerCase()} isBad={State !== "Ready"} />
           ),
         },
         {
