@@ -6,6 +6,7 @@ import shutil
 import pytest
 
 from pynori import limits
+from pynori.cluster.model.database_topology import leave
 from tests.backup.test_tasks import DEFINE, ask, chains, ended, task_to
 from tests.cluster.cluster_of_nodes import run
 from tests.encrypted import KEY, MARKER, files_with
@@ -137,6 +138,25 @@ def test_the_last_holder_of_a_write_is_not_removed_in_favour_of_an_emptied_membe
         assert (await ask(a, "DELETE", "/admin/databases", order | {"Force": True}))["Losses"]
         await b.start()
         await until(lambda: list(b.directory.glob("Databases/db.*.old")))
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("settings", [STRONG, {}], ids=["strong", "eventual"])
+def test_no_instance_is_deleted_in_favour_of_one_whose_files_have_just_vanished(tmp_path, monkeypatch, settings):
+    monkeypatch.setattr(limits, "DISK_WATCH_MS", 3_600_000)  # No periodic check comes in time.
+
+    async def steps(cluster):
+        a, b = await cluster.of(2)
+        await create(a, "AB", Settings=settings)
+        await write(a, "only")
+        await until(lambda: stored(b, "only"))
+        shutil.rmtree(a.directory / "Databases/db")
+        await a.state.records.change_topology("db", lambda group: leave(group, "B", keeps_files=False, shrinks=True))
+        await asyncio.sleep(10 * limits.REPORT_MS / 1_000)  # The supervisor has its chance to finish the removal.
+        order = {"DatabaseNames": ["db"], "HardDelete": True, "FromNodes": ["B"]}
+        assert "must stay" in (await ask(a, "DELETE", "/admin/databases", order, 500))["Message"]
+        assert (b.directory / "Databases/db").exists()
 
     run(tmp_path, steps)
 

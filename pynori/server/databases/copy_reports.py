@@ -9,7 +9,8 @@ departing one has.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -35,6 +36,7 @@ class CopyReports:
     """Collects reports from other nodes, and serves this node's own. Belongs to one event loop."""
 
     def __init__(self, databases: OpenDatabases, state: ClusterState, is_damaged: Callable[[str], bool]) -> None:
+        self.check_files: Callable[[OpenDatabase], Awaitable[None]] | None = None  # set by `FileWatch`
         self._is_damaged = is_damaged
         self._last_vectors: Callable[[str, str], dict[str, str]] = lambda key, group: {}
         self._databases = databases
@@ -117,7 +119,7 @@ class CopyReports:
         """Return the report on this node's instance. The files of a disabled database are opened briefly for it."""
         records = self._state.records
         databases = self._databases
-        confirmed = await self._confirm_strong(key)
+        confirmed, _ = await asyncio.gather(self._confirm_strong(key), self._confirm_files(key))
         last_vectors = self._last_vectors(key, group)
         if not records.has(key) or records.group_id(key) != group or not records.is_here(key):
             return CopyReport(is_opening=True, last_vectors=last_vectors)  # this node is behind the asker
@@ -129,6 +131,7 @@ class CopyReports:
         vector = None
         is_sealed = is_opening = is_recovering = False
         if opened is not None and opened.group_id == group and not is_replaced:
+            stamp = opened.stamp_to_report(group_topology)
             is_sealed = opened.has_final_vector
             is_recovering = opened.replication.completeness.is_waiting or opened.replication.lineage.is_set_back
             is_recovering |= opened.strong is not None and opened.strong.member.follower.needs_copy
@@ -145,6 +148,15 @@ class CopyReports:
         is_damaged = self._is_damaged(key) or (opened is not None and bool(opened.files_lost or opened.disk_failure))
         is_confirmed = opened is not None and opened is confirmed
         return CopyReport(stamp, vector, is_opening, is_sealed, is_damaged, last_vectors, is_recovering, is_confirmed)
+
+    async def _confirm_files(self, key: str) -> None:
+        """Have the files of this node's instance checked. If that takes long, the report has an earlier stamp."""
+        opened, _ = self._databases.look_up(key)
+        if opened is None or opened.disk_failure or self.check_files is None:
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_CONFIRMATION_WAIT_S):
+                await self.check_files(opened)
 
     async def _confirm_strong(self, key: str) -> OpenDatabase | None:
         """Return this node's instance if it is strong and passes a read barrier soon."""

@@ -88,6 +88,8 @@ class OpenDatabase:
         # write of an earlier request can follow.
         self.is_retired = self.is_sealed = Topology.of_record(record).is_retired(state.node_tag)
         self.disk_failure = ""  # why clients should use another instance for the time being
+        self.topology_stamp = 0  # of the record that the parts follow
+        self.checked_stamp = 0  # of the topology under which the files were last found in place
         self.files_lost = ""  # why it takes no documents any more
         # An empty write that a retired in-memory instance submits last. When it is done, all earlier writes are too.
         self._last_write: asyncio.Future[Any] | None = None
@@ -181,6 +183,7 @@ class OpenDatabase:
         if self._strong_node is not None and self.mode.is_switching:
             self._strong_node.converted.add(self.name.lower())
         topology = Topology.of_record(record)
+        self.topology_stamp = topology.stamp
         self.is_retired = topology.is_retired(self._state.node_tag)
         self.database.precedence.is_replicated = len(topology.instances) > 1 and self.strong is None
         self.may_rest = self.strong is not None and len(topology.members) == len(topology.instances) > 1
@@ -213,6 +216,17 @@ class OpenDatabase:
     def _operation_changed(self, operation: Operation) -> None:
         self.changes.operation_changed(operation)
         self.shard.operation_changed(operation)
+
+    def stamp_to_report(self, topology: Topology) -> int:
+        """Return the stamp for a report of this instance.
+
+        A retired instance is deleted on the strength of a report with the current stamp. So the instances that stay
+        give that only when they have found their own files in place since the retirement.
+        """
+        is_keeper = not self.is_retired and any(map(topology.is_retired, topology.instances))
+        if is_keeper and self.database.directory is not None:
+            return min(topology.stamp, self.checked_stamp)
+        return topology.stamp
 
     def follow_other_groups(self) -> None:
         """Apply a change of another shard's record to the parts that depend on it."""

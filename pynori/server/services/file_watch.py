@@ -87,6 +87,7 @@ class FileWatch(Service):
         self._clock = clock
         self._system = _Writer(system, 0, 0, clock.monotonic_ms())
         self._writers: dict[OpenDatabase, _Writer] = {}
+        databases.removal.reports.check_files = self._check_now
         self.shards = shards
         if shards is not None:
             shards.confirm_files = self._look_at_shards
@@ -200,18 +201,35 @@ class FileWatch(Service):
             due = [opened for opened in poll.take_due() if opened in self._writers]
             # Skip a database whose turn is held, because the holder may be replacing or removing its files on purpose.
             watched = {opened: self._writers[opened] for opened in due if self._is_in_use(opened)}
+            stamps = {opened: opened.topology_stamp for opened in watched}
             gone = await self._find_vanished([self._system, *watched.values()])
             if self._system in gone and not self._system.has_vanished:
                 self._system.has_vanished = self._state.has_lost_files = True
                 self._state.driver.fail(StorageFailed(_vanish_text(self._system)))
             for opened, writer in watched.items():
-                if writer in gone and self._is_in_use(opened) and not writer.has_vanished:
-                    writer.has_vanished = True
-                    opened.wake()
-                    opened.files_lost = _vanish_text(writer)
-                    opened.database.admission.refuse_writes(opened.files_lost)
-                    log.error("disk", f"database {opened.name} refuses writes: {opened.files_lost}", db=opened.name)
+                self._note_check(opened, writer, stamps[opened], is_gone=writer in gone)
             await self._look_at_shards()
+
+    async def _check_now(self, opened: OpenDatabase) -> None:
+        """Check the files of one database without waiting for the next round."""
+        folder = opened.database.directory
+        if folder is None or not self._is_in_use(opened):
+            return
+        stamp = opened.topology_stamp
+        writer = _Writer(folder, 0, 0, self._clock.monotonic_ms())  # A round may be using the usual one in its thread.
+        gone = await asyncio.get_running_loop().run_in_executor(None, _vanished, [writer])
+        self._note_check(opened, self._writers.setdefault(opened, writer), stamp, is_gone=bool(gone))
+
+    def _note_check(self, opened: OpenDatabase, writer: _Writer, stamp: int, is_gone: bool) -> None:
+        """Record the result of a check that began when the database's topology had this stamp."""
+        if not is_gone:
+            opened.checked_stamp = max(opened.checked_stamp, stamp)
+        elif self._is_in_use(opened) and not writer.has_vanished:
+            writer.has_vanished = True
+            opened.wake()
+            opened.files_lost = _vanish_text(writer)
+            opened.database.admission.refuse_writes(opened.files_lost)
+            log.error("disk", f"database {opened.name} refuses writes: {opened.files_lost}", db=opened.name)
 
     async def _look_at_shards(self) -> None:
         shards = self.shards

@@ -185,7 +185,7 @@ class Supervision(Service):
         stale_count = 0 if is_member else self._stale_indexes(opened, reported_etag)
         position = None if opened.strong is None else opened.strong.position_at_retirement
         vector = comparable_vector(database, strong.sequence_of(self._state.records.shared(key)), position)
-        return InstanceReport(id, state, reason, vector, last_etag, stamp, stale_count)
+        return InstanceReport(id, state, reason, vector, last_etag, opened.stamp_to_report(group), stale_count)
 
     @staticmethod
     def _stale_indexes(opened: OpenDatabase, etag: int) -> int:
