@@ -324,7 +324,7 @@ def recover(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
         show_dry_run(f"continue {describe_group(name)} from node {node}", response["Losses"])
         return
     say_losses(response["Losses"])
-    say(f"{describe_group(name)} continues from node {name_of(node)}. Now replace or remove the nodes that are lost.")
+    say(f"{describe_group(name)} continues from node {name_of(node)}. If nodes are lost, replace or remove them now.")
 
 
 OF_CLUSTER = (replace, spread, drain, undrain)

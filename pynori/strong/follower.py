@@ -38,8 +38,8 @@ class Follower:
 
     def __init__(self, database: Database, sequence: CommitSequence, host: MemberHost, is_of_epoch: bool) -> None:
         self.needs_copy = not is_of_epoch
-        # The files have writes that the log has lost, or has never had.
-        self.is_forked = is_of_epoch and database.position(STRONG_COMMIT_ID) == UNGATED_COMMIT_ID
+        self.has_ungated_writes = is_of_epoch and database.position(STRONG_COMMIT_ID) == UNGATED_COMMIT_ID
+        self.is_forked = self.has_ungated_writes  # The files have writes that the log has lost, or has never had.
         self.is_ahead_of_log = False  # at the last read of the log, which therefore has been set back
         self.write_failure: BaseException | None = None  # of the last agreed commit
         self.own_number = 0  # of an agreed commit that the writer has executed itself, and need not be given

@@ -214,8 +214,7 @@ class StrongCopies(Service):
         name = opened.name
         folder = opened.database.directory
         assert folder is not None
-        is_forked = opened.strong is not None and opened.strong.member.follower.is_forked
-        may_have_more = is_forked or (opened.database.last_etag and not is_of_sequence(opened.database, sequence))
+        may_have_more = _may_have_more(opened, sequence)
         await self._databases.unload(opened)
         try:
             await files.remove_indexes(name)
@@ -229,6 +228,19 @@ class StrongCopies(Service):
             await files.copies.mark(name, opened.group_id, folder)
         finally:
             await self._databases.open(name)
+
+
+def _may_have_more(opened: OpenDatabase, sequence: strong.Sequence) -> bool:
+    """Return False only for files that are empty, or have followed the log until it has left them behind."""
+    instance = opened.strong
+    if instance is None or instance.member.follower.is_forked:
+        return True
+    if not opened.database.last_etag:
+        return False
+    if not is_of_sequence(opened.database, sequence) or (head := instance.head()) is None:
+        return True
+    # Files that lack what this instance has reported were put in its place, and may be of another history.
+    return instance.member.position < head.positions.get(opened.database.node_tag, 0)
 
 
 async def _remove_staged(folder: Path | None) -> None:

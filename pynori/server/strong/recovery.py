@@ -199,8 +199,9 @@ class StrongRecovery(Service):
 def _has_complete_copy(instance: StrongInstance) -> bool:
     """Return whether the files and the log of this node are known to hold the database as it once was."""
     follower = instance.member.follower
-    if follower.is_forked:
-        return True
+    if follower.is_forked:  # Continuing from such files drops the commits that the log has instead of theirs.
+        head = instance.head()
+        return follower.has_ungated_writes and (head is None or head.last_number <= follower.position)
     if follower.needs_copy:
         return False
     if (head := instance.head()) is not None:

@@ -49,6 +49,8 @@ class _Report(msgspec.Struct):
 
 def _report_of(opened: OpenDatabase) -> _Report:
     state = "Converting" if opened.mode.is_switching else "Ready"
+    if opened.files_lost:
+        state = "Unavailable"
     if (instance := opened.strong) is None:
         return _Report(state, strong.EVENTUAL)
     follower = instance.member.follower
