@@ -56,6 +56,7 @@ class Follower:
         self._gathered: list[tuple[int, Entry]] = []
         self._gathering: asyncio.TimerHandle | None = None
         self._in_demand_until_s = 0.0
+        self._has_caught_up = False  # at least once
         self._is_reading = False
         self._is_closed = False
 
@@ -77,6 +78,15 @@ class Follower:
     def last_queued(self) -> int:
         """The number of the last commit that the writer has."""
         return max(self.position, self.own_number, self._unwritten[-1][0] if self._unwritten else 0)
+
+    @property
+    def is_verified(self) -> bool:
+        """Whether the log has confirmed the files as its prefix. Until then, they may be of another history."""
+        return self._has_caught_up and not (self.needs_copy or self.is_ahead_of_log)
+
+    def verify_soon(self) -> None:
+        if not (self.is_verified or self.needs_copy):
+            self.catch_up_soon()
 
     # ---- readers
 
@@ -153,6 +163,7 @@ class Follower:
                 await self._wait_for_own_commit()
             else:
                 self._refuse_replaced(await self.fetch(), page)
+        self._has_caught_up = True
         return page
 
     def _refuse_replaced(self, page: Page, earlier: Page) -> None:

@@ -173,7 +173,8 @@ class Member:
             if is_pending:
                 self.follower.catch_up_soon()
             self.follower.catch_up_if_behind(head.last_number)
-            if not self.follower.needs_copy:
+            self.follower.verify_soon()
+            if self.follower.is_verified:
                 self._host.note_head(head, position)
                 self._announce_etag_if_due()
 

@@ -43,6 +43,7 @@ class CopyReport(msgspec.Struct, frozen=True):
     last_vectors: dict[str, str] = {}  # of the leader: what each instance had at its last report, by tag
     is_recovering: bool = False  # it has joined late or may be an old copy, and has not been fed since
     is_confirmed: bool = False  # it is strong, and has just passed a read barrier
+    is_unverified: bool = False  # it is strong and open, and its log has not confirmed that the files are its prefix
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +120,10 @@ class Survey:
         """Return whether the instance on `tag` has everything that a change vector counts."""
         return change_vectors.covers(change_vectors.read(self.vector(tag) or ""), change_vectors.read(vector))
 
+    def can_keep(self, tag: str, vector: str) -> bool:
+        """Return whether a sound instance can take the place of one with this vector."""
+        return self.has_all(tag, vector) and not (vector and self.reports[tag].is_unverified)
+
     def standstill(self, tag: str, receivers: list[str]) -> str:
         """Return why an instance can send nothing to any of the receivers, or "" if it can."""
         paused = set() if self.is_strong else set(self.topology.paused)
@@ -159,15 +164,20 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
     is_guarded = survey.is_strong and not (is_retired or terms.force or report.is_damaged or report.is_recovering)
     if is_guarded and (wait := _wait_for_majority(survey, tag, terms, needed)):
         return wait
-    covering = [keeper for keeper in keepers if survey.has_all(keeper, needed)]
+    covering = [keeper for keeper in keepers if survey.can_keep(keeper, needed)]
     standstill = "" if covering else survey.standstill(tag, keepers)
-    if is_retired and covering and report.is_sealed and survey.is_current(tag) and survey.is_current(covering[0]):
-        return Delete(covering[0], None if report.is_damaged else survey.vector(covering[0]))
+    current = [keeper for keeper in covering if survey.is_current(keeper)]
+    if is_retired and current and report.is_sealed and survey.is_current(tag):
+        may_be_forked = survey.is_strong and report.is_recovering
+        covered = "" if may_be_forked else survey.vector(current[0])
+        return Delete(current[0], None if report.is_damaged else covered)
     complete = covering or [keeper for keeper in keepers if survey.is_complete(keeper)]
     if not complete:
         return _beside_incomplete_copies(survey, tag, keepers, standstill)
     if terms.force and (standstill or (is_late and is_retired)):
-        return Delete(complete[0], None, f"the writes to {survey.title} that only node {tag} has")
+        keeper = complete[0]
+        is_in_doubt = survey.reports[keeper].is_unverified or (is_retired and not survey.is_current(keeper))
+        return Delete(keeper, "" if is_in_doubt else None, f"the writes to {survey.title} that only node {tag} has")
     unsent = f"node {tag} has writes to {survey.title} that no other member has"
     if standstill:
         raise OperationFailed(f"{unsent}, and {standstill}. To give them up, add --force.")
@@ -188,7 +198,7 @@ def _wait_for_majority(survey: Survey, tag: str, terms: Terms, needed: str) -> W
         other for other in _staying(survey.topology.instances, tag, terms) if not survey.topology.is_retired(other)
     ]
     unsound = [other for other in staying if not survey.is_sound(other)]
-    behind = [other for other in staying if other in unsound or not survey.has_all(other, needed)]
+    behind = [other for other in staying if other in unsound or not survey.can_keep(other, needed)]
     if 2 * len(behind) < len(staying):
         return None
     too_few = f"without node {tag}, the strong database {survey.title} would have too few copies"

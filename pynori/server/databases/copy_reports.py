@@ -147,7 +147,11 @@ class CopyReports:
             is_opening = failure is None
         is_damaged = self._is_damaged(key) or (opened is not None and bool(opened.files_lost or opened.disk_failure))
         is_confirmed = opened is not None and opened is confirmed
-        return CopyReport(stamp, vector, is_opening, is_sealed, is_damaged, last_vectors, is_recovering, is_confirmed)
+        instance = None if opened is None else opened.strong
+        is_unverified = instance is not None and not instance.member.follower.is_verified
+        return CopyReport(
+            stamp, vector, is_opening, is_sealed, is_damaged, last_vectors, is_recovering, is_confirmed, is_unverified
+        )
 
     async def _confirm_files(self, key: str) -> None:
         """Have the files of this node's instance checked. If that takes long, the report has an earlier stamp."""

@@ -213,7 +213,7 @@ class FileWatch(Service):
     async def _check_now(self, opened: OpenDatabase) -> None:
         """Check the files of one database without waiting for the next round."""
         folder = opened.database.directory
-        if folder is None or not self._is_in_use(opened):
+        if folder is None:
             return
         stamp = opened.topology_stamp
         writer = _Writer(folder, 0, 0, self._clock.monotonic_ms())  # A round may be using the usual one in its thread.

@@ -185,6 +185,12 @@ class Supervision(Service):
         stale_count = 0 if is_member else self._stale_indexes(opened, reported_etag)
         position = None if opened.strong is None else opened.strong.position_at_retirement
         vector = comparable_vector(database, strong.sequence_of(self._state.records.shared(key)), position)
+        follower = None if opened.strong is None or opened.is_retired else opened.strong.member.follower
+        if follower is not None and not follower.is_verified:
+            follower.verify_soon()
+            vector = ""
+            if state == OPEN and not follower.needs_copy:
+                state = OPENING
         return InstanceReport(id, state, reason, vector, last_etag, opened.stamp_to_report(group), stale_count)
 
     @staticmethod
