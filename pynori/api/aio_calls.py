@@ -12,6 +12,7 @@ import asyncio
 import contextvars
 import copy
 import operator
+import select
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future
@@ -111,7 +112,7 @@ class Calls:
 
     def __init__(self, is_remote: bool = False, timeout_s: float | None = None) -> None:
         self._timeout_s = timeout_s
-        self._uses_fibers = is_remote
+        self._uses_fibers = is_remote and hasattr(select, "epoll")  # gevent removes it.
         self._pool = Pool(limits.ASYNC_THREADS_MAX, "pynori-call")
         # Writes that wait for a transaction may occupy all threads of the first pool.
         self._urgent_pool = Pool(limits.ASYNC_THREADS_MAX, "pynori-call")
@@ -202,7 +203,11 @@ class Calls:
             outcome.end()
 
         await slots.acquire()
-        fiber = Fiber(loop, self._fiber_pool, run)
+        try:
+            fiber = Fiber(loop, self._fiber_pool, run)
+        except OSError:  # The process has no descriptor left.
+            slots.release()
+            raise
         fiber.resume()
         try:
             # A task whose calls need no request would otherwise keep the loop to itself.

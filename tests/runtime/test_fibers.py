@@ -86,3 +86,18 @@ def test_a_thread_times_out_on_a_peer_that_neither_reads_nor_writes(connect) -> 
         own.send_all(bytes(10_000_000))
     with pytest.raises(TimeoutError):
         own.receive(1)
+
+
+def test_a_send_times_out_on_a_socket_that_returns_zero_when_it_is_full():
+    class QuietSocket(socket.socket):
+        def send(self, data):
+            try:
+                return super().send(data)
+            except BlockingIOError:
+                return 0
+
+    own, other = socket.socketpair()
+    with other, QuietSocket(fileno=own.detach()) as quiet:
+        quiet.settimeout(0.05)
+        with pytest.raises(TimeoutError):
+            WaitingSocket(quiet).send_all(bytes(10_000_000))

@@ -65,8 +65,11 @@ class WaitingSocket:
             else:
                 if sent_size == len(data):
                     return
-                data = memoryview(data)[sent_size:]
-                continue
+                if sent_size:
+                    data = memoryview(data)[sent_size:]
+                    is_in_time = True
+                    continue
+                events = select.POLLOUT  # gevent's TLS socket returns 0 where others raise.
             if not is_in_time:
                 raise TimeoutError("timed out")
             is_in_time = self._wait(events)
