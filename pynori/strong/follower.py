@@ -82,7 +82,7 @@ class Follower:
     @property
     def is_verified(self) -> bool:
         """Whether the log has confirmed the files as its prefix. Until then, they may be of another history."""
-        return self._has_caught_up and not (self.needs_copy or self.is_ahead_of_log)
+        return self._has_caught_up and not self.needs_copy
 
     def verify_soon(self) -> None:
         if not (self.is_verified or self.needs_copy):
@@ -163,7 +163,7 @@ class Follower:
                 await self._wait_for_own_commit()
             else:
                 self._refuse_replaced(await self.fetch(), page)
-        self._has_caught_up = True
+        self._has_caught_up |= not page.is_ended
         return page
 
     def _refuse_replaced(self, page: Page, earlier: Page) -> None:
@@ -227,6 +227,7 @@ class Follower:
             page = await self._sequence.read_after(position)
         self.is_ahead_of_log = page.last_number < position and not page.is_ended
         if self.is_ahead_of_log:
+            self._has_caught_up = False
             name = self._database.name
             raise Unavailable(f"the log of database '{name}' lacks commits that this node has. See its /health.")
         self.known_number = max(self.known_number, page.last_number)

@@ -124,6 +124,10 @@ class Survey:
         """Return whether a sound instance can take the place of one with this vector."""
         return self.has_all(tag, vector) and not (vector and self.reports[tag].is_unverified)
 
+    def is_in_doubt(self, tag: str) -> bool:
+        """Return whether a strong instance is not known to agree with its log, so no files may be erased for it."""
+        return self.is_strong and (self.is_disabled or self.reports[tag].is_unverified or not self.is_current(tag))
+
     def standstill(self, tag: str, receivers: list[str]) -> str:
         """Return why an instance can send nothing to any of the receivers, or "" if it can."""
         paused = set() if self.is_strong else set(self.topology.paused)
@@ -168,22 +172,24 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
     standstill = "" if covering else survey.standstill(tag, keepers)
     current = [keeper for keeper in covering if survey.is_current(keeper)]
     if is_retired and current and report.is_sealed and survey.is_current(tag):
-        may_be_forked = survey.is_strong and report.is_recovering
-        covered = "" if may_be_forked else survey.vector(current[0])
-        return Delete(current[0], None if report.is_damaged else covered)
+        if survey.is_in_doubt(current[0]) or (survey.is_strong and report.is_recovering and not report.is_damaged):
+            return Delete(current[0], "")
+        return Delete(current[0], None if report.is_damaged else survey.vector(current[0]))
     complete = covering or [keeper for keeper in keepers if survey.is_complete(keeper)]
     if not complete:
         return _beside_incomplete_copies(survey, tag, keepers, standstill)
     if terms.force and (standstill or (is_late and is_retired)):
-        keeper = complete[0]
-        is_in_doubt = survey.reports[keeper].is_unverified or (is_retired and not survey.is_current(keeper))
-        return Delete(keeper, "" if is_in_doubt else None, f"the writes to {survey.title} that only node {tag} has")
+        keeper = min(complete, key=survey.is_in_doubt)
+        covered = "" if survey.is_in_doubt(keeper) else None
+        return Delete(keeper, covered, f"the writes to {survey.title} that only node {tag} has")
     unsent = f"node {tag} has writes to {survey.title} that no other member has"
     if standstill:
         raise OperationFailed(f"{unsent}, and {standstill}. To give them up, add --force.")
     is_replicating = tag in topology.members or topology.is_drained(tag)
     if not is_retired and (covering or terms.force or not is_replicating):
         return Retire()
+    if not current and (holders := [keeper for keeper in keepers if survey.has_all(keeper, needed)]):
+        return Wait(f"node {', '.join(holders)} has not confirmed its copy of {survey.title}. See its /health.")
     return Wait(f"{unsent}. Check its replication links. To give them up, add --force.")
 
 

@@ -30,7 +30,7 @@ class InstanceReport(msgspec.Struct, array_like=True, frozen=True):
 
     group: str  # the id of the database's group; a new database of the same name has another id
     state: str  # OPEN, OPENING, IDLE: unloaded, FAILED: it cannot be opened or has stopped, FULL: it takes no documents
-    reason: str  # why it is FAILED or FULL
+    reason: str  # why it is FAILED or FULL, or why an OPEN one that is not a Member cannot serve yet
     change_vector: str = ""  # of the whole database; the instance has every write that it covers
     last_etag: int = 0
     stamp: int = 0  # `Stamp.Index` of the topology that the node knew

@@ -318,6 +318,11 @@ class _Group:
                 return BEHIND
         return None
 
+    def can_stand_in(self, tag: str) -> bool:
+        """Whether a Rehab could serve without the Members. A strong one needs its vote and its copy for that."""
+        instance = self.instance(tag)
+        return instance is not None and not instance.report.reason and not self.lacks_vote(self.name, tag)
+
     def has_had(self, counts: change_vectors.Counts, member: str) -> bool:
         """Whether these counts include what a Member had two reports ago."""
         instance = self.instance(member)
@@ -330,7 +335,7 @@ class _Group:
         """Apply rule 1: promote a Rehab when all Members are lost."""
         if any(self.loss(tag) is None for tag in self.topology.members):
             return
-        candidates = [tag for tag in self.topology.rehabs if self.is_fresh(tag) and not self.lacks_vote(self.name, tag)]
+        candidates = [tag for tag in self.topology.rehabs if self.is_fresh(tag) and self.can_stand_in(tag)]
         if SEPARATOR in self.name and self.topology.replication_factor == 1:
             # A shard with one copy has no conflicts, and the instance that it has moved from lacks its latest writes.
             candidates = [tag for tag in candidates if not self.is_retired(tag)]

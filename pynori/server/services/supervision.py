@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from pynori import limits
 from pynori.cluster.commands.levels import Feature
@@ -60,6 +61,7 @@ class Supervision(Service):
         # The groups that need no decision until their record, a report about them or `_fresh_tags` changes.
         self._settled_keys: set[str] = set()
         self._fresh_tags: set[str] = set()  # of the nodes that have reported lately
+        self._verifiable_since_ms: WeakKeyDictionary[OpenDatabase, float] = WeakKeyDictionary()
         self._term = 0  # The term in which this node is the leader, or 0 if it is not.
         self._leads_since_ms = 0.0
         self._nodes: dict[str, NodeHealth] = {}  # by tag, while this node leads
@@ -189,9 +191,22 @@ class Supervision(Service):
         if follower is not None and not follower.is_verified:
             follower.verify_soon()
             vector = ""
-            if state == OPEN and not follower.needs_copy:
+            if follower.needs_copy:
+                reason = reason or "it needs a copy of another instance"
+            elif state != FAILED and self._is_verification_overdue(key, opened):
+                state = FAILED
+                reason = reason or "the log has not confirmed its files"
+            elif state != FAILED:
                 state = OPENING
         return InstanceReport(id, state, reason, vector, last_etag, opened.stamp_to_report(group), stale_count)
+
+    def _is_verification_overdue(self, key: str, opened: OpenDatabase) -> bool:
+        """Return whether a strong instance has had a majority for long enough to compare its files with the log."""
+        now_ms = self._clock.monotonic_ms()
+        voters = self._state.records.voters(key)
+        if voters is None or not voters.has_majority_without(self._state.away()):
+            self._verifiable_since_ms[opened] = now_ms
+        return now_ms - self._verifiable_since_ms.setdefault(opened, now_ms) > limits.STRONG_TIMEOUT_MS
 
     @staticmethod
     def _stale_indexes(opened: OpenDatabase, etag: int) -> int:
