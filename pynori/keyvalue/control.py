@@ -179,7 +179,7 @@ class Control(Callbacks):
         engine.is_stalled = has_failed or is_behind or node.disk.is_stalled()
         is_any_low = any(peer.flags & IS_LOW for peer in node.peers.values())
         engine.is_restricted = engine.is_stalled or is_any_low or bool(node.low_disk)
-        is_unfit = has_failed or node.is_leaving or bool(self.recovery.guards)
+        is_unfit = has_failed or node.is_leaving or self.recovery.makes_node_unfit()
         engine.is_lagging = has_failed or bool(node.low_disk)
         flags = bool(node.low_disk) * IS_LOW | is_unfit * IS_UNFIT | bool(self.watches.feeds) * IS_EAGER
         flags |= engine.is_stalled * IS_STALLED

@@ -149,7 +149,30 @@ class RecoveryGuards:
         """Return whether this node is among a majority of a shard's replicas that have lost their files."""
         if not self._may_wait_for_files(shard):
             return False
+        if self._replaces_lost_shards:
+            voters = self._present_voters(shard)
+            return self._node.id in voters and self._is_majority_lost(shard, voters)
         return any(self._is_majority_lost(shard, replicas) for replicas in self._own_replica_sets(shard))
+
+    def _present_voters(self, shard: int) -> tuple[int, ...]:
+        placement = self._node.placement
+        return placement.moving_from.get(shard, placement.replicas[shard])
+
+    def makes_node_unfit(self) -> bool:
+        """Return whether the guards must keep all leaders from counting on this node.
+
+        With `replaces_lost_shards`, a shard that has no leader anyway does not hold up the moves of the others.
+        """
+        if not self._replaces_lost_shards:
+            return bool(self.guards)
+        return any(map(self._may_be_counted_on, self.guards))
+
+    def _may_be_counted_on(self, shard: int) -> bool:
+        """Return whether this node is a voter of a shard in which others can elect a leader."""
+        node = self._node
+        voters = self._present_voters(shard)
+        others = node.placement.nodes.intersection(voters).difference([node.id], self._lost_at.get(shard, ()))
+        return node.id in voters and 2 * sum(map(node.is_up, others)) > len(voters)
 
     def _is_majority_lost(self, shard: int, replicas: tuple[int, ...]) -> bool:
         node = self._node

@@ -133,6 +133,7 @@ def test_a_majority_without_its_logs_waits_for_a_recovery_that_keeps_all_writes(
 def test_new_nodes_do_not_stand_in_for_a_lost_log(own_cluster):
     first, second, _ = own_cluster.nodes
     database = own_cluster.create(0, 1, Settings=STRONG)
+    neighbour = own_cluster.create(0, 1, Settings=STRONG, Topology={"Members": ["B"]})
     database.save(put("things/1", {}))
     first.kill()
     shutil.rmtree(first.directory / "StrongLogs")
@@ -146,9 +147,27 @@ def test_new_nodes_do_not_stand_in_for_a_lost_log(own_cluster):
         recover(database, "B")
     status = status_of(database)
     assert (status["Voters"], status["HasMajority"]) == (["A"], False)
+    neighbour.server.ask("PUT", "/admin/databases/node", name=neighbour.name, node="A")
+    wait_for_members(neighbour, "AB")  # The lost log keeps its node out of no other database.
     recover(database, "A")
     wait_for_members(database, "ABC")
     assert documents_of(database.through(second)).keys() == {"things/1"}
+
+
+def test_a_voter_that_is_to_stay_alone_gets_its_lost_log_back_from_the_others(own_cluster):
+    first, second, witness = own_cluster.nodes
+    database = own_cluster.create(0, 2, Settings=STRONG)
+    database.save(put("things/1", {}))
+    assert documents_of(database.through(second))
+    first.kill()
+    witness.kill()
+    shutil.rmtree(first.directory / "StrongLogs")
+    first.start()
+    removal = {"DatabaseNames": [database.name], "FromNodes": ["B"], "Force": True}
+    wait_until(lambda: database.server.ask("DELETE", "/admin/databases", removal), ignore=(Refused,))
+    witness.start()
+    wait_until(lambda: status_of(database)["Voters"] == ["A"])
+    assert documents_of(database).keys() == {"things/1"}
 
 
 def test_neither_empty_nor_kept_files_continue_a_log_that_was_set_back(own_cluster, tmp_path):
