@@ -432,6 +432,8 @@ class Control(Callbacks):
                 if peer.id in node.placement.nodes:
                     self._engine.notify(peer, True)
         self.recovery.sweep()
+        if node.options.replaces_lost_shards:  # A node may then be silent in one shard without flagging itself.
+            self._ask_again()
         if node.is_leaving or node.failure is not None or node.low_disk or self._stalled_s > _STALL_S_MAX:
             self.moves.give_away()
         self.moves.sweep(now)

@@ -168,11 +168,14 @@ class RecoveryGuards:
         return any(map(self._may_be_counted_on, self.guards))
 
     def _may_be_counted_on(self, shard: int) -> bool:
-        """Return whether this node is a voter of a shard in which others can elect a leader."""
+        """Return whether this node is a voter of a shard in which others can elect a leader.
+
+        Voters that seem down count too. They may reach a leader, which must not wait for this node to confirm reads.
+        """
         node = self._node
         voters = self._present_voters(shard)
         others = node.placement.nodes.intersection(voters).difference([node.id], self._lost_at.get(shard, ()))
-        return node.id in voters and 2 * sum(map(node.is_up, others)) > len(voters)
+        return node.id in voters and 2 * len(others) > len(voters)
 
     def _is_majority_lost(self, shard: int, replicas: tuple[int, ...]) -> bool:
         node = self._node

@@ -189,7 +189,8 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
     if not is_retired and (covering or terms.force or not is_replicating):
         return Retire()
     if not current and (holders := [keeper for keeper in keepers if survey.has_all(keeper, needed)]):
-        return Wait(f"node {', '.join(holders)} has not confirmed its copy of {survey.title}. See its /health.")
+        advice = "See its /health, and try again."
+        return Wait(f"node {', '.join(holders)} has not confirmed its copy of {survey.title}. {advice}")
     return Wait(f"{unsent}. Check its replication links. To give them up, add --force.")
 
 

@@ -204,7 +204,8 @@ class Supervision(Service):
         """Return whether a strong instance has had a majority for long enough to compare its files with the log."""
         now_ms = self._clock.monotonic_ms()
         voters = self._state.records.voters(key)
-        if voters is None or not voters.has_majority_without(self._state.away()):
+        is_catching_up = key in self._reports and self._reports[key].last_etag != opened.database.last_etag
+        if voters is None or is_catching_up or not voters.has_majority_without(self._state.away()):
             self._verifiable_since_ms[opened] = now_ms
         return now_ms - self._verifiable_since_ms.setdefault(opened, now_ms) > limits.STRONG_TIMEOUT_MS
 
