@@ -12,7 +12,7 @@ from tests.system.keyvalue import mutants as service_mutants
 TABLES = {
     "raft": raft_mutants.MUTANTS,
     "swim": swim_mutants.MUTANTS,
-    "nodes": mutants.MUTANTS,
+    "nodes": mutants.MUTANTS | mutants.GUARDS | mutants.SHARDING | mutants.STRONG | mutants.STRONG_SCENES,
     "keyvalue service": service_mutants.MUTANTS,
     "keyvalue raft": keyvalue_mutants.MUTANTS,
     "coordinator": coordinator_mutants.MUTANTS,

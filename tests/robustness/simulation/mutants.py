@@ -156,7 +156,7 @@ MUTANTS = {
 GUARDS = {
     "an instance goes without a hand-over": one(
         "pynori.cluster.model.hand_over",
-        "for keeper in keepers if survey.has_all(keeper, needed)]",
+        "for keeper in keepers if survey.can_keep(keeper, needed)]",
         "for keeper in keepers]",
     ),
     "a retired instance takes writes": one(
