@@ -128,6 +128,8 @@ class StrongRecovery(Service):
                 "Recover it from there. To give them up, add --force."
             )
         if survey.vector(tag) and _has_complete_copy(instance):
+            if instance.member.follower.is_ahead_of_log and len(survey.topology.instances) > 1:
+                return f"all writes to database '{name}' that other nodes have accepted since its log was set back"
             position = instance.member.position
             return f"any writes to database '{name}' after commit {position} that have not reached node {tag}"
         if not force:
