@@ -129,3 +129,15 @@ def test_a_database_without_a_majority_leaves_the_majority_of_the_cluster_ready(
             cut_off(cluster, node)
         advance_until(cluster, cluster.leader.consistency.problems)
         assert readiness(cluster) == [200, 200, 200, 503, 503]
+
+
+def test_no_write_is_forwarded_on_a_channel_from_before_a_power_cut(cluster):
+    network = cluster.leader.sharding.network
+    cluster.run(network.test_channel("C"))
+    assert network.has_channel("C")
+    connection_count = network.connection_count
+    cluster.nodes[2].crash(lost_power=True)
+    cluster.network.dark.clear()
+    cluster.nodes[2].start()
+    advance_until(cluster, lambda: network.connection_count > connection_count)
+    assert not network.has_channel("C")

@@ -26,10 +26,10 @@ from pynori.http.core.shapes import error_response
 from pynori.http.sharding.forwarding import caller_of, describe_caller, response_of, result_of
 from pynori.runtime.net.calls import Items, NoResponse
 from pynori.server.parts.strong.instance import StrongInstance
+from pynori.server.sharding.network import PING_CALL
 from pynori.sharding.shards import Instance
 
 _REQUEST_CALL: Final = "strong request"
-_PING_CALL: Final = "ping"
 _LOOK_S: Final = 0.25  # between two looks at a node whose response is late
 _SILENCE_S: Final = 1.5  # after which a node that has lost the lead is taken to be frozen
 
@@ -52,7 +52,7 @@ def find_leader(request: Request, instance: StrongInstance) -> Instance | None:
     if tag not in group.instances:
         return None
     if not server.sharding.network.has_channel(tag):
-        server.sharding.network.connect_to([tag])
+        server.sharding.network.test_channel_soon(tag)
         return None
     return Instance(tag, request.database_name, group.group_id)
 
@@ -64,7 +64,7 @@ async def connect_to_leader(request: Request, instance: StrongInstance) -> None:
     network = request.server.sharding.network
     tag = instance.leader_tag
     if tag not in ("", network.node_tag) and not network.has_channel(tag):
-        await network.send(Instance(tag, request.database_name, ""), _PING_CALL, ())
+        await network.test_channel(tag)
 
 
 def at_leader(
@@ -104,7 +104,7 @@ async def _wait_while_alive(
 
     async def send_ping() -> None:
         with suppress(PynoriError):  # The call itself ends if its connection does.
-            await request.server.sharding.network.send(leader, _PING_CALL, ())
+            await request.server.sharding.network.send(leader, PING_CALL, ())
 
     instance.member.follower.catch_up_soon()  # An idle group notices a silent leader only when it is used.
     ping = asyncio.create_task(send_ping())
@@ -165,4 +165,4 @@ def register_forwarding(listener: RequestListener) -> None:
     """Let the other members of strong databases send writes to this listener's server."""
     calls = listener.server.sharding.calls
     calls.register_for_node(_REQUEST_CALL, partial(_serve, listener))
-    calls.register_for_node(_PING_CALL, lambda name, group_id, input: None)
+    calls.register_for_node(PING_CALL, lambda name, group_id, input: None)

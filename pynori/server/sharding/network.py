@@ -35,6 +35,7 @@ VERSION: Final = 1
 RETRY_S: Final = 0.02  # the longest pause of a request that waits for a shard to move
 AWAY_DIAL_S: Final = 1.0  # How long to dial a node that the cluster's own channel cannot reach either.
 DISMISS_S_MAX: Final = 0.5  # for which a node that stops waits for the others to close their channels
+PING_CALL: Final = "ping"  # from 0.4.0 on
 RELAY_CALL: Final = "relay"
 RELAYS_MAX: Final = 3  # the nodes that are asked at once to pass a call on
 
@@ -51,6 +52,8 @@ class ShardNetwork:
         self._serve_peer = serve_peer
         self._peers: dict[str, Peer] = {}  # that this node has dialled, by tag
         self._dialling: dict[str, asyncio.Task[Peer]] = {}
+        self._tests: dict[str, asyncio.Task[None]] = {}  # by tag, the latest of `test_channel_soon`
+        self._worked_at: dict[str, int] = {}  # by tag, the `connection_count` at which its channel last worked
         self._accepted: dict[Peer, None] = {}  # ordered, so that a simulation can be repeated
         self._changed = asyncio.Event()
         self._is_closed = False
@@ -134,7 +137,22 @@ class ShardNetwork:
     # ---- connections
 
     def has_channel(self, node: str) -> bool:
-        return node in self._peers
+        """Return whether a channel has worked since a node last connected. One from before a power cut looks open."""
+        return node in self._peers and self._worked_at.get(node) == self.connection_count
+
+    async def test_channel(self, node: str) -> None:
+        """Open a channel, or make a call on the open one. Raises PynoriError, after which a broken one is gone."""
+        connection_count = self.connection_count
+        await self.send(Instance(node, "", ""), PING_CALL, ())
+        self._worked_at[node] = connection_count
+
+    def test_channel_soon(self, node: str) -> None:
+        async def test() -> None:
+            with suppress(PynoriError):
+                await self.test_channel(node)
+
+        if self.is_reachable(node) and (node not in self._tests or self._tests[node].done()):
+            self._tests[node] = asyncio.create_task(test())
 
     def connect_to(self, nodes: Iterable[str]) -> None:
         """Open channels in advance. A node that is stopping accepts no new ones, and would be taken to be down."""
@@ -170,6 +188,7 @@ class ShardNetwork:
         if not peer.channel.is_open:
             raise NodesNotReachable("it has closed the connection")
         self._peers[node] = peer
+        self._worked_at[node] = self.connection_count
         return peer
 
     def _end_dial(self, node: str, dialling: asyncio.Task[Peer]) -> None:
@@ -204,6 +223,8 @@ class ShardNetwork:
 
     async def close(self) -> None:
         self._is_closed = True
+        for test in self._tests.values():
+            test.cancel()
         if self._dialling:
             await asyncio.wait(self._dialling.values())
         await asyncio.gather(*(peer.close() for peer in [*self._peers.values(), *self._accepted]))
