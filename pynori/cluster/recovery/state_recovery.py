@@ -20,6 +20,7 @@ from pynori import limits
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.consensus.vote_guard import Cause, Stage
 from pynori.cluster.model import topology
+from pynori.cluster.recovery.conversion_marks import ConversionMarks
 from pynori.cluster.recovery.file_age import Evidence, FileAge, assess_files, gather_evidence
 from pynori.cluster.recovery.folder_marks import Origin, write_mark
 from pynori.cluster.recovery.high_water import HighWater
@@ -60,6 +61,7 @@ class StateRecovery:
         self._high_waters: _HighWaters | None = None  # None in memory
         self._age = FileAge.CURRENT  # the verdict at the start
         self.origin = Origin.SAME  # what the folder's mark said at the start
+        self.conversions = ConversionMarks(node, folder)
         self.power_cut = PowerCut(trusts_power_cuts)
         self.peers = PeerNotebook(folder, node.driver.node_id, tasks, self._folder_lock)
 
@@ -81,6 +83,8 @@ class StateRecovery:
             position = driver.promise_count
         self._age = assess_files(evidence, position)
         self.origin = evidence.mark.origin
+        for key in self._node.tables["records"]:  # A reboot has erased their marks.
+            self.conversions.note(key)
 
         if driver.is_alone or self._age in (FileAge.CURRENT, FileAge.UNWITNESSED):
             await self.mark_folder()

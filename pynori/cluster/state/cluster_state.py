@@ -214,6 +214,9 @@ class ClusterState(Replica):
     def _published(self, changed: Changed) -> None:
         """React to applied changes, above all those of the topology, and tell the listeners."""
         self.recovery.note_positions()
+        for table, key in changed:
+            if table == "records":
+                self.recovery.conversions.note(key)
         if topology.KEY in changed:
             self._name_peers()
             self.driver.transport.tell_removed(lambda node_id: topology.is_removed(self.topology, node_id))

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori.cluster.membership.gossip import Gossip
-from pynori.cluster.model import records, topology
+from pynori.cluster.model import records, strong, topology, topology_etags
 from pynori.cluster.model.sharding import ShardMap
 from pynori.cluster.state.database_records import DatabaseRecords
 from pynori.cluster.state.replica import FIRST_TAG, Replica
@@ -52,11 +52,21 @@ class Shapes:
         return {**response, "Etag": self.sharded_topology_etag(shard_map)}
 
     def sharded_topology_etag(self, shard_map: ShardMap) -> int:
-        return max(shard_map.topology_index, int(self._replica.topology["etag"]))
+        return self._topology_etag(shard_map.topology_index, is_strong=False)
 
     def database_topology_etag(self, name: str) -> int:
         """The number to compare with a request's Topology-Etag: it grows also when a node gets another address."""
-        return max(self._records.topology(name).stamp, int(self._replica.topology["etag"]))
+        stamp = self._records.topology(name).stamp
+        sequence = strong.sequence_of(self._replica.record(name))
+        if sequence is None:
+            return self._topology_etag(stamp, is_strong=False)
+        return self._topology_etag(max(stamp, sequence.epoch), is_strong=True)
+
+    def _topology_etag(self, changed_at: int, is_strong: bool) -> int:
+        raft_index = max(changed_at, int(self._replica.topology["etag"]))
+        if strong.GROUP_COUNT not in self._replica.tables["cluster"]:
+            return raft_index
+        return topology_etags.with_mode(raft_index, is_strong)
 
     def cluster_topology(self, url: str, urls: Mapping[str, str] | None = None) -> dict[str, Any]:
         """Return the response of `/cluster/topology`. The arguments are those of `database_topology`."""

@@ -3,6 +3,7 @@
 `Route.call` is the only way to a handler. A connection calls it for each request, and a multi-get for each request
 inside it. It checks the caller's permission and writes the audit log. It also deals with these cases:
 
+- A client may know that a database is strong before this node does. The node then has to catch up first.
 - A write with an idempotency key reaches its handler only the first time.
 - A request for a sharded database goes to the route's sharding rule first.
 - A request for an unloaded database waits until the database is loaded.
@@ -42,6 +43,7 @@ from pynori_core.http import RequestBase
 
 from pynori.cluster.model.sharding import ShardMap, plain_name
 from pynori.cluster.model.strong import is_strong
+from pynori.cluster.model.topology_etags import DIGITS_WITH_MODE, parse_strong
 from pynori.documents.database import Database
 from pynori.documents.wire import LITERAL_IDS_FIELD
 from pynori.errors import (
@@ -54,6 +56,7 @@ from pynori.errors import (
     InvalidArgument,
     OperationFailed,
     PynoriError,
+    Unavailable,
 )
 from pynori.http.core.access import ANYBODY, Caller, Permission
 from pynori.http.core.audit import AuditLine
@@ -95,6 +98,7 @@ StrongRule = Callable[["Request", StrongInstance, Handler], Reply]
 
 REQUEST_ID = "raft-request-id"  # the query key with the client's id for a change, by which a retry is recognized
 LITERAL_IDS = LITERAL_IDS_FIELD.lower().encode()
+TOPOLOGY_ETAG = b"topology-etag"
 ANY_ETAG = "*"
 ETAG_LIST = re.compile(r'(?:W/)?"[^"]*"(?:[ \t]*,[ \t,]*(?:W/)?"[^"]*")+')
 JSON_START = re.compile(rb"[ \t\r\n]*[{\[]")
@@ -172,6 +176,8 @@ class Route:
             self.admit(request)
             if self.is_audited and request.audit_line is None and (line := request.begin_audit()):
                 return line.follow(partial(self.call, request, is_admitted=True))
+        if len(request.fields.get(TOPOLOGY_ETAG, b"")) >= DIGITS_WITH_MODE and _reveals_conversion(request):
+            return self._call_converted(request)
         if IDEMPOTENCY_KEY in request.fields and self._runs_once(request):
             return self._call_once(request)
         if request.listener.sharded and (reply := self._orchestrate(request)) is not None:
@@ -182,6 +188,18 @@ class Route:
         if request.listener.strong_groups or request.listener.converted:
             return self._run_by_rule(request, self._run_handler)
         return self._run_handler(request)
+
+    async def _call_converted(self, request: Request) -> Answer:
+        """Serve a request once this node knows of the conversion that its client has seen."""
+        state = request.server.state
+        refusal = f"the client knows database '{request.database_name}' as strong, but node {state.node_tag} does not"
+        try:
+            await state.driver.read_barrier()
+        except PynoriError as error:
+            raise Unavailable(f"{refusal}, and cannot catch up: {error.message}") from error
+        if _reveals_conversion(request):
+            raise Unavailable(f"{refusal}. If its cluster was restored or replaced on purpose, restart the client.")
+        return await settle(self.call(request, is_admitted=True))
 
     def _run_by_rule(self, request: Request, run: Handler) -> Reply:
         """Call `run`, through the route's rule if the database is strong."""
@@ -327,6 +345,22 @@ class Route:
         if (request.caller.thumbprint or request.caller.token_id) and is_cross_site(request.fields, self.path):
             request.refuse("cross-site requests are not allowed, and 'Origin' or 'Sec-Fetch-Site' names another site")
         request.require(self.permission)
+
+
+def _reveals_conversion(request: Request) -> bool:
+    """Return whether the client has seen a database as strong, later than this node has seen it as eventual."""
+    server = request.listener.server
+    key = request.database_name.lower()
+    opened, _ = server.databases.look_up(key)
+    if opened is not None and opened.strong is not None:
+        return False
+    records = server.state.records
+    known_etag = parse_strong(request.etag(TOPOLOGY_ETAG) or "")
+    if not known_etag or not records.has(key):
+        return False
+    if is_strong(records.shared(key)):  # An earlier database of the same name may still be open.
+        return opened is not None and opened.group_id != records.group_id(key)
+    return known_etag > server.state.shapes.database_topology_etag(key)
 
 
 def whole(method: str, path: str, handler: Handler, permission: Permission, operation: str = "") -> Route:

@@ -147,6 +147,7 @@ class Instances:
         self._unfinished_keys.add(key)
         with contextlib.suppress(Unavailable, RequestTimeout):
             async with self._databases.turn(key):
+                await self._state.recovery.conversions.catch_up(key)
                 if not self._databases.is_closing and self._is_due(key):
                     database = None if self.may_load(key) else await self._databases.close(key)
                     await self.finish_deletion(key, database)
@@ -180,6 +181,10 @@ class Instances:
 
     async def open(self, name: str) -> None:
         """Open the instance of a database that has a record; one that is new is made first."""
+        if self._state.recovery.conversions.is_forgotten(name.lower()):
+            self._databases.unloaded.pop(name.lower(), None)
+            self._unfinished_keys.add(name.lower())  # `follow` opens it when there is a leader.
+            return
         if not open_files.has_room(self.file_count(name)):
             self._databases.leave_unloaded(name).lacks_files = True
             return

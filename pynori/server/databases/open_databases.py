@@ -126,6 +126,11 @@ class OpenDatabases:
             raise DatabaseDisabled(f"The database '{name}' is disabled")
         if name.lower() in self.unloaded:
             raise DatabaseNotLoaded(name)
+        if self._state.recovery.conversions.is_forgotten(name.lower()):
+            raise DatabaseLoadFailure(
+                f"database '{name}' is strong, but node {self._state.node_tag} was started from files that are older "
+                "than its conversion. The node has to catch up with a majority of the cluster."
+            )
         # The record is there, and the files are being opened or closed.
         raise DatabaseLoadFailure(f"database '{name}' is being opened or closed. Try again.")
 

@@ -1,0 +1,105 @@
+"""A node that starts from an image which is older than a conversion, and reaches no other node."""
+
+import shutil
+
+import pytest
+from ravendb import DocumentStore
+
+import pynori
+from pynori.errors import PynoriError
+from tests.sharding.databases import Refused
+from tests.strong.conversions import convert
+from tests.waiting import wait_until
+
+
+class Thing:
+    def __init__(self, version):
+        self.version = version
+
+
+def take_image(node):
+    node.kill()
+    image = shutil.copytree(node.directory, node.directory.with_suffix(".image"))
+    node.start()
+    return image
+
+
+def restore(node, image):
+    shutil.rmtree(node.directory)
+    image.rename(node.directory)
+    node.start()
+
+
+def served_version(database):
+    wait_until(lambda: database.load("things/1"), ignore=(Refused,))
+    return database.load("things/1")["version"]
+
+
+def save_officially(store, version):
+    with store.open_session() as session:
+        session.store(Thing(version), "things/1")
+        session.save_changes()
+
+
+def test_the_machine_remembers_a_conversion_until_the_whole_cluster_is_restored(own_cluster):
+    first, *others = own_cluster.nodes
+    converted, eventual = (own_cluster.create(0, 3) for _ in range(2))
+    for database in (converted, eventual):
+        database.store({"things/1": {"version": 1}})
+    first_image, *other_images = map(take_image, own_cluster.nodes)
+    convert(converted, "Strong")
+    converted.store({"things/1": {"version": 2}})
+    for node in own_cluster.nodes:
+        node.kill()
+
+    restore(first, first_image)
+    assert served_version(eventual) == 1
+    eventual.store({"things/2": {}})
+    with pytest.raises(Refused, match="older than its conversion"):
+        converted.store({"things/2": {}})
+
+    for node, image in zip(others, other_images, strict=True):
+        restore(node, image)
+    assert served_version(converted) == 1
+
+
+def test_clients_fence_an_image_on_another_machine(own_cluster):
+    first, *others = own_cluster.nodes
+    database = own_cluster.create(0, 3)
+    database.store({"things/1": {"version": 1}})
+    image = take_image(first)
+    convert(database, "Strong")
+    with DocumentStore(first.url, database.name) as store, pynori.open(f"{first.url}/{database.name}") as client:
+        store.initialize()
+        save_officially(store, 2)
+        things = client.collection("Things")
+        assert things.get("things/1")["version"] == 2
+        for node in own_cluster.nodes:
+            node.kill()
+        first.directory = image  # The marks of a machine belong to a path.
+        first.start()
+        assert served_version(database) == 1
+
+        with pytest.raises(PynoriError, match="as strong, but node A does not"):
+            things.get("things/1")
+        with pytest.raises(Exception, match=r"as strong, but node A does not|none of the attempt"):
+            save_officially(store, 3)
+        assert served_version(database) == 1
+
+        for node in others:
+            node.start()
+
+        def reads_the_agreed_version():
+            assert things.get("things/1")["version"] == 2
+            return True
+
+        wait_until(reads_the_agreed_version, ignore=(PynoriError,))
+
+
+def test_the_etag_of_a_topology_grows_with_each_conversion(cluster):
+    database = cluster.create(0, 3)
+    etags = [database.server.ask("GET", "/topology", name=database.name)["Etag"]]
+    for mode in ("Strong", "Eventual", "Strong"):
+        convert(database, mode)
+        etags.append(database.server.ask("GET", "/topology", name=database.name)["Etag"])
+    assert etags == sorted(set(etags))
