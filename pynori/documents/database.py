@@ -816,14 +816,14 @@ class Database:
         self, tag: str, last_batch_size: int, last_range_at: str | None, separator: str, last_max: int
     ) -> HiloRange:
         """A range of numbers, from which a client makes ids on its own."""
-        reservation = self.reserve_hilo(tag, last_batch_size, last_range_at, separator, last_max)
+        reservation = self.reserve_hilo(tag, last_batch_size, last_range_at, separator, last_max, self.id_tag)
         return reservation.range_up_to(await reservation.high)
 
     def reserve_hilo(
-        self, tag: str, last_batch_size: int, last_range_at: str | None, separator: str, last_max: int
+        self, tag: str, last_batch_size: int, last_range_at: str | None, separator: str, last_max: int, node_tag: str
     ) -> Reservation:
-        """Begin `next_hilo`, for a caller that waits without a task."""
-        return self._hilo.reserve(tag, last_batch_size, last_range_at, separator, last_max)
+        """Begin `next_hilo`, for a caller that waits without a task or chooses the tag with which the ids end."""
+        return self._hilo.reserve(tag, last_batch_size, last_range_at, separator, last_max, node_tag)
 
     def is_hilo_overtaken(self, tag: str, end: int) -> bool:
         """Return True if `return_hilo` would certainly change nothing, because a later range has been given out."""

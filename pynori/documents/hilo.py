@@ -73,7 +73,6 @@ Step = Callable[[int, NumberedDocuments], int | None]  # returns the new Max for
 class HiloDatabase(SearchedDatabase, Protocol):
     """What the ranges need of their database."""
 
-    id_tag: str
     read_barrier: Callable[[], Awaitable[None]] | None  # of a strong database
 
     async def fetch(self, id: str) -> Any: ...
@@ -102,12 +101,11 @@ class HiloRanges:
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
     def reserve(
-        self, tag: str, last_batch_size: int, last_range_at: str | None, separator: str, last_max: int
+        self, tag: str, last_batch_size: int, last_range_at: str | None, separator: str, last_max: int, node_tag: str
     ) -> Reservation:
-        """Request the next range. The client knows that the numbers up to `last_max` are taken."""
+        """Request the next range, for ids that end with `node_tag`. The numbers up to `last_max` are known as taken."""
         now = self._clock.now()
         size = range_size(last_batch_size, last_range_at, now)
-        node_tag = self._database.id_tag
 
         def advance(maximum: int, documents: NumberedDocuments) -> int:
             first = free_from(documents, tag + separator, f"-{node_tag}", max(maximum, last_max, 0) + 1, size)

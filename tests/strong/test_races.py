@@ -2,11 +2,13 @@
 
 import asyncio
 from contextlib import ExitStack, contextmanager
+from functools import partial
 
 import pytest
 
 import pynori
 from pynori.http.core import barriers
+from pynori.http.strong import forwarding
 from pynori.limits import MIB
 from pynori.server.services.backups.source import source_of
 from tests.cluster.cluster_of_nodes import make_leader, run
@@ -66,6 +68,27 @@ def test_a_node_that_is_behind_returns_the_latest_record(tmp_path, monkeypatch):
             with behind_until_it_asks(c, [a, b]) as request:
                 await a.state.records.update("db", lambda record, mode=mode: record.update(LockMode=mode))
                 assert (await request(through(c).server.ask, "GET", path))["LockMode"] == mode
+
+    run(tmp_path, steps)
+
+
+def test_a_hilo_range_that_waits_for_a_conversion_gets_the_tag_of_its_own_node(tmp_path, monkeypatch):
+    monkeypatch.setattr(forwarding, "find_leader", lambda request, instance: None)
+
+    async def steps(cluster):
+        (a, b, _), instances = await create(cluster, STRONG)
+        database = instances[1].database
+
+        async def fetch_after_conversion(id):
+            monkeypatch.undo()
+            await asyncio.to_thread(convert, through(a), "Eventual")
+            await until(lambda: instances[1].strong is None)
+            return await database.fetch(id)
+
+        reserve = partial(asyncio.to_thread, through(b).ask, "GET", "/hilo/next", tag="things")
+        assert (await reserve())["ServerTag"] == "A"
+        monkeypatch.setattr(database, "fetch", fetch_after_conversion)
+        assert (await reserve())["ServerTag"] == "B"
 
     run(tmp_path, steps)
 

@@ -9,7 +9,7 @@ from pynori.documents.wire import READ_CONSISTENCY_FIELD, TICKET_FIELD
 from pynori.http.routes import ROUTES
 from pynori.http.strong.table import LOCAL, RULES
 from tests.sharding.databases import Refused, put
-from tests.strong.clusters import PYTHON_CLIENT
+from tests.strong.clusters import PYTHON_CLIENT, strong_database
 from tests.strong.conversions import convert
 from tests.waiting import wait_until
 
@@ -82,6 +82,13 @@ def test_hilo_ranges_of_all_nodes_are_distinct(views):
     with ThreadPoolExecutor(6) as pool:
         lows = list(pool.map(lambda view: view.ask("GET", "/hilo/next", tag="things")["Low"], views * 6))
     assert sorted(lows) == list(range(1, 18 * 32, 32))
+
+
+def test_hilo_ids_end_with_the_same_tag_whichever_member_leads(cluster):
+    with strong_database(cluster, Topology={"Members": ["C", "A", "B"]}) as database:
+        database.store({"things/5-A": {}})
+        ranges = [database.through(node).ask("GET", "/hilo/next", tag="things") for node in cluster.nodes]
+    assert [(reserved["Low"], reserved["ServerTag"]) for reserved in ranges] == [(6, "A"), (38, "A"), (70, "A")]
 
 
 def test_every_node_counts_the_identity_that_another_has_just_created(views):

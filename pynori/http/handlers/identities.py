@@ -21,13 +21,14 @@ from typing import TypeVar
 
 from pynori import limits
 from pynori.documents.database import Database
+from pynori.documents.hilo import Reservation
 from pynori.documents.number_search import existing, search
 from pynori.documents.numbers import free_from
 from pynori.documents.view import key
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX
 from pynori.http.core.request import OWN_SITES, Request
-from pynori.http.core.response import Deferred, Response, json_response
+from pynori.http.core.response import Deferred, Reply, Response, json_response
 from pynori.runtime.scheduling import gil
 from pynori.text.filters import lower
 
@@ -253,19 +254,41 @@ def list_all(request: Request) -> Response:
     return json_response(request.server.state.identities.last(request.database_name))
 
 
-def next_range(request: Request) -> Deferred:
+def next_range(request: Request) -> Reply:
     """Reserve a range of numbers for new ids (HiLo)."""
     if request.fields.get(b"sec-fetch-site", b"none") not in OWN_SITES:  # a GET that writes, which any page can send
         request.refuse("a page of another origin may not change anything on this server")
-    database = request.open_database().database
-    reservation = database.reserve_hilo(
+    opened = request.open_database()
+    if opened.strong is not None:
+        return _next_agreed_range(request)
+    reservation = _reserve_range(request, opened.database, opened.database.id_tag)
+    return Deferred(reservation.high, lambda high: json_response(reservation.range_up_to(high)))
+
+
+async def _next_agreed_range(request: Request) -> Response:
+    """Reserve a range of a strong database, under the tag that its members share.
+
+    After a conversion, that tag belongs to one node again. So a range that has waited for one is left unused.
+    """
+    opened = request.open_database()
+    if (instance := opened.strong) is not None:
+        reservation = _reserve_range(request, opened.database, instance.hilo_tag)
+        high = await reservation.high
+        if opened.strong is instance:
+            return json_response(reservation.range_up_to(high))
+    reservation = _reserve_range(request, opened.database, opened.database.id_tag)
+    return json_response(reservation.range_up_to(await reservation.high))
+
+
+def _reserve_range(request: Request, database: Database, node_tag: str) -> Reservation:
+    return database.reserve_hilo(
         request.required("tag"),
         request.number("lastbatchsize", 0),
         request.text("lastrangeat") or None,
         request.text("identitypartsseparator") or database.id_separator,
         request.number("lastmax", 0),
+        node_tag,
     )
-    return Deferred(reservation.high, lambda high: json_response(reservation.range_up_to(high)))
 
 
 def return_range(request: Request) -> Response | Deferred:

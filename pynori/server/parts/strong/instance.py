@@ -135,6 +135,11 @@ class StrongInstance(Part, MemberHost):
         host = self._node.host
         return "" if host is None else topology.tag_of(self._state.topology, host.leader_of(self.sequence.group_number))
 
+    @property
+    def hilo_tag(self) -> str:
+        """The tag with which HiLo ids end, whichever member gives out the range."""
+        return min(self._topology.members, default=self._database.id_tag)
+
     def head(self) -> Head | None:
         """Return the state of the sequence as this node's replica has it, or None if it has none."""
         if self._node.host is None:
