@@ -8,12 +8,13 @@ import pytest
 
 import pynori
 from pynori.http.core import barriers
-from pynori.http.strong import forwarding
+from pynori.http.strong import forwarding, rotation
 from pynori.limits import MIB
+from pynori.server.parts.strong.instance import StrongInstance
 from pynori.server.services.backups.source import source_of
 from tests.cluster.cluster_of_nodes import make_leader, run
 from tests.sharding.databases import Db, Refused, put
-from tests.strong.clusters import STRONG
+from tests.strong.clusters import PYTHON_CLIENT, STRONG
 from tests.strong.conversions import ask_for, convert
 from tests.strong.test_receipts import save
 from tests.strong.test_requests import put_value, save_cluster_wide
@@ -73,7 +74,7 @@ def test_a_node_that_is_behind_returns_the_latest_record(tmp_path, monkeypatch):
 
 
 def test_a_hilo_range_that_waits_for_a_conversion_gets_the_tag_of_its_own_node(tmp_path, monkeypatch):
-    monkeypatch.setattr(forwarding, "find_leader", lambda request, instance: None)
+    monkeypatch.setattr(forwarding, "find_target", lambda request, tag: None)
 
     async def steps(cluster):
         (a, b, _), instances = await create(cluster, STRONG)
@@ -89,6 +90,22 @@ def test_a_hilo_range_that_waits_for_a_conversion_gets_the_tag_of_its_own_node(t
         assert (await reserve())["ServerTag"] == "A"
         monkeypatch.setattr(database, "fetch", fetch_after_conversion)
         assert (await reserve())["ServerTag"] == "B"
+
+    run(tmp_path, steps)
+
+
+def test_a_client_that_asks_all_nodes_in_turn_keeps_its_instance_when_the_lead_moves(tmp_path, monkeypatch):
+    monkeypatch.setattr(rotation, "_CONNECT_S", 60)
+    monkeypatch.setattr(forwarding, "_SILENCE_S", 60)
+
+    async def steps(cluster):
+        nodes, instances = await create(cluster, STRONG)
+        await until(lambda: all(node.server.sharding.network.is_reachable("A") for node in nodes))
+        for leader_tag in "BCA":
+            monkeypatch.setattr(StrongInstance, "leader_tag", leader_tag)
+            for node in nodes:
+                response = await asyncio.to_thread(through(node).send, "GET", "/stats", headers=PYTHON_CLIENT)
+                assert response.json["DatabaseId"] == instances[0].database.id
 
     run(tmp_path, steps)
 

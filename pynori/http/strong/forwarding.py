@@ -31,7 +31,7 @@ from pynori.sharding.shards import Instance
 
 _REQUEST_CALL: Final = "strong request"
 _LOOK_S: Final = 0.25  # between two looks at a node whose response is late
-_SILENCE_S: Final = 1.5  # after which a node that has lost the lead is taken to be frozen
+_SILENCE_S: Final = 1.5  # after which a node that does not lead is taken to be frozen
 
 
 class ForwardedRequest(Request):
@@ -40,12 +40,11 @@ class ForwardedRequest(Request):
     __slots__ = ()
 
 
-def find_leader(request: Request, instance: StrongInstance) -> Instance | None:
-    """Return the instance to which a request should go, or None if it should run here."""
+def find_target(request: Request, tag: str) -> Instance | None:
+    """Return the instance on a node if a request can go there, or None if it should run here."""
     if type(request) is not Request or request.stream is not None:
         return None
     server = request.server
-    tag = instance.leader_tag
     if not tag or tag == server.state.node_tag or len(request.body) > limits.LOOP_BODY_SIZE_BYTES_MAX:
         return None
     group = server.state.records.topology(request.database_name)
@@ -57,38 +56,35 @@ def find_leader(request: Request, instance: StrongInstance) -> Instance | None:
     return Instance(tag, request.database_name, group.group_id)
 
 
-async def connect_to_leader(request: Request, instance: StrongInstance) -> None:
-    """Learn which node leads, and open a channel to it."""
-    if not instance.leader_tag:
-        await instance.member.read_barrier()
-    network = request.server.sharding.network
-    tag = instance.leader_tag
-    if tag not in ("", network.node_tag) and not network.has_channel(tag):
-        await network.test_channel(tag)
-
-
 def at_leader(
     request: Request, instance: StrongInstance, run_here: Callable[[], Reply], may_repeat: bool = False
 ) -> Reply:
     """Return the leader's response, or else that of `run_here`. With `may_repeat`, running twice does no harm."""
-    leader = find_leader(request, instance)
-    return run_here() if leader is None else _forward(request, instance, leader, run_here, may_repeat)
+    return at_node(request, instance, instance.leader_tag, run_here, may_repeat)
+
+
+def at_node(
+    request: Request, instance: StrongInstance, tag: str, run_here: Callable[[], Reply], may_repeat: bool
+) -> Reply:
+    """As `at_leader`, for the member on any node."""
+    target = find_target(request, tag)
+    return run_here() if target is None else _forward(request, instance, target, run_here, may_repeat)
 
 
 async def _forward(
-    request: Request, instance: StrongInstance, leader: Instance, run_here: Callable[[], Reply], may_repeat: bool
+    request: Request, instance: StrongInstance, target: Instance, run_here: Callable[[], Reply], may_repeat: bool
 ) -> Answer:
-    caller = _encode_caller(request.caller, leader.name)
+    caller = _encode_caller(request.caller, target.name)
     arguments = (request.method, request.path, request.query_text, request.fields, caller, request.body)
-    call = asyncio.ensure_future(request.server.sharding.network.send(leader, _REQUEST_CALL, arguments))
+    call = asyncio.ensure_future(request.server.sharding.network.send(target, _REQUEST_CALL, arguments))
     try:
         await asyncio.wait([call], timeout=_LOOK_S)
         while not call.done():
-            await _wait_while_alive(request, instance, leader, call)
+            await _wait_while_alive(request, instance, target, call)
         return response_of(call.result())
     except NoResponse as error:
         if not may_repeat:
-            reason = f"node {leader.node} has got it and has not responded ({error.message})"
+            reason = f"node {target.node} has got it and has not responded ({error.message})"
             raise OutcomeNotKnown(f"the write may or may not be stored: {reason}") from error
     except (Unavailable, DiskFull):
         pass  # Nothing was written.
@@ -98,20 +94,20 @@ async def _forward(
 
 
 async def _wait_while_alive(
-    request: Request, instance: StrongInstance, leader: Instance, call: asyncio.Future[Any]
+    request: Request, instance: StrongInstance, target: Instance, call: asyncio.Future[Any]
 ) -> None:
     """Wait until a call ends, or its node shows that it runs. Raises NoResponse if the node stays silent."""
 
     async def send_ping() -> None:
         with suppress(PynoriError):  # The call itself ends if its connection does.
-            await request.server.sharding.network.send(leader, PING_CALL, ())
+            await request.server.sharding.network.send(target, PING_CALL, ())
 
     instance.member.follower.catch_up_soon()  # An idle group notices a silent leader only when it is used.
     ping = asyncio.create_task(send_ping())
     silent_s = 0.0
     try:
         while not (call.done() or ping.done()):
-            if silent_s >= (limits.STRONG_TIMEOUT_MS / 1_000 if instance.leader_tag == leader.node else _SILENCE_S):
+            if silent_s >= (limits.STRONG_TIMEOUT_MS / 1_000 if instance.leader_tag == target.node else _SILENCE_S):
                 raise NoResponse(f"it is silent for {silent_s:g} s")
             await asyncio.wait([call], timeout=_LOOK_S)
             silent_s += _LOOK_S

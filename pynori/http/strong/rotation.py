@@ -1,7 +1,8 @@
 """Gives RavenDB's Python client the indexes and operations of one node, although it asks all nodes in turn.
 
 Each instance has indexes and operations of its own. That client would wait for an index on one node and query it on the
-next, or ask for the state of an operation where it does not run. So the leader serves such requests.
+next, or ask for the state of an operation where it does not run. So the first member serves such requests.
+That is usually the leader, but the lead also moves while all nodes work, as it does soon after a database is created.
 
 No topology makes it keep to one node, except one without the others, which would end its failover. It compares the
 role of a node, which it has read as a string, with a member of an enum, and so takes no node for a Member.
@@ -19,14 +20,14 @@ from pynori.http.core.access import Permission
 from pynori.http.core.barriers import accepts_stale
 from pynori.http.core.request import Handler, Request, StrongRule
 from pynori.http.core.response import Answer, Reply, settle
-from pynori.http.strong.forwarding import at_leader, connect_to_leader
+from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES
+from pynori.http.strong.forwarding import at_node
 from pynori.server.parts.strong.instance import StrongInstance
 
 # The routes concerned begin with one of these, after the name of the database.
 PATHS: Final = (
     "/admin/indexes",
     "/bulk_docs",
-    "/hilo",
     "/indexes",
     "/multi_get",
     "/operations",
@@ -38,12 +39,14 @@ _CONNECT_S: Final = 1.0  # after which the request is served where it has arrive
 
 
 def serve(rule: StrongRule, request: Request, instance: StrongInstance, run: Handler) -> Reply:
-    """Apply a rule, and do so on the leader if the request comes from that client."""
+    """Apply a rule, and do so on the first member if the request comes from that client."""
     fields = request.fields
     is_rotating = b"raven-client-version" in fields and fields.get(b"user-agent", b"").startswith(b"python-")
     if not is_rotating or type(request) is not Request or accepts_stale(request) or _names_own_operation(request):
         return rule(request, instance, run)
-    return _serve_at_leader(rule, request, instance, run)
+    if request.route.path.endswith("/bulk_docs") and WAIT_FOR_INDEXES not in request.query:
+        return rule(request, instance, run)  # A plain save belongs to the leader, which is replaced sooner if it fails.
+    return _serve_at_first_member(rule, request, instance, run)
 
 
 def _names_own_operation(request: Request) -> bool:
@@ -52,10 +55,14 @@ def _names_own_operation(request: Request) -> bool:
     return request.open_database().operations.state(request.number("id", 0)) is not None
 
 
-async def _serve_at_leader(rule: StrongRule, request: Request, instance: StrongInstance, run: Handler) -> Answer:
-    with suppress(PynoriError, TimeoutError):
-        async with asyncio.timeout(_CONNECT_S):
-            await connect_to_leader(request, instance)
+async def _serve_at_first_member(rule: StrongRule, request: Request, instance: StrongInstance, run: Handler) -> Answer:
+    network = request.server.sharding.network
+    members = request.server.state.records.topology(request.database_name).members
+    tag = next(filter(network.is_reachable, members), network.node_tag)
+    if tag != network.node_tag and not network.has_channel(tag):
+        with suppress(PynoriError, TimeoutError):
+            async with asyncio.timeout(_CONNECT_S):
+                await network.test_channel(tag)
     route = request.route
     is_read = route.method == "GET" or (route.permission <= Permission.READ and route.path.endswith("/queries"))
-    return await settle(at_leader(request, instance, partial(rule, request, instance, run), may_repeat=is_read))
+    return await settle(at_node(request, instance, tag, partial(rule, request, instance, run), may_repeat=is_read))

@@ -165,7 +165,7 @@ class StrongWorld(World):
 
     def run(self) -> Result:
         options, timeout_ms, backlog_bytes, forwards_writes = tuning = self._choose_tuning()
-        find_leader = forwarding.find_leader if forwards_writes else lambda request, instance: None
+        find_target = forwarding.find_target if forwards_writes else lambda request, tag: None
         with (
             mock.patch("pynori.documents.database.DocumentWriter", GatedWriter),
             mock.patch("pynori.server.keyvalue.files.LsmDisk", simulated_node._Disks),
@@ -174,7 +174,7 @@ class StrongWorld(World):
             # No index runs here, so the rule cannot come from a definition.
             mock.patch("pynori.server.parts.unique_rules.rules_of", lambda indexes: [UNIQUE_RULE]),
             mock.patch.object(StrongInstance, "request_copy", self._noting_forks()),
-            mock.patch.object(forwarding, "find_leader", find_leader),
+            mock.patch.object(forwarding, "find_target", find_target),
             mock.patch.object(strong, "GROUPS_MAX", 16),
             mock.patch.object(limits, "STRONG_TIMEOUT_MS", timeout_ms),
             mock.patch.object(limits, "STRONG_BACKLOG_SIZE_BYTES_MAX", backlog_bytes),
