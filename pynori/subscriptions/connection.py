@@ -34,6 +34,7 @@ from pynori.errors import (
     SubscriptionInUse,
     Unavailable,
 )
+from pynori.runtime.net.delivery import measure_delivery, set_reset_on_close
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.fair_pool import work_for
 from pynori.runtime.time.clock import wire_time
@@ -195,10 +196,20 @@ class WorkerConnection(asyncio.Protocol):
     def _close(self) -> None:
         """Stop writing, but keep reading for a while, because a reset would discard the last message at the client."""
         if self._is_open and not self._transport.is_closing():
-            self._set_timer(self._loop.call_later(limits.LINGER_MS / 1_000, self._transport.abort))
+            self._set_timer(self._loop.call_later(limits.LINGER_MS / 1_000, self._finish_closing))
             with contextlib.suppress(OSError):
                 self._transport.write_eof()
         self._is_open = False
+
+    def _finish_closing(self) -> None:
+        """Close the socket, with a reset if an idle worker has received the last message and has not reacted.
+
+        Only a reset can still wake a thread that waits on a socket which its program has closed meanwhile.
+        """
+        delivery = measure_delivery(self._transport)
+        if delivery is not None and delivery.is_complete and not self._has_batch:
+            set_reset_on_close(self._transport, True)
+        self._transport.abort()
 
     async def _next(self) -> bytes:
         """Wait for the worker's next JSON object, and return it. Raises: BadRequest, EOFError."""

@@ -88,6 +88,17 @@ def test_a_heartbeat_follows_a_batch_before_the_regular_one(run: Callable, monke
     run(main())
 
 
+def test_an_idle_worker_that_misses_the_end_of_its_connection_is_woken_by_a_reset(run: Callable) -> None:  # noqa: F811
+    async def main() -> None:
+        async with opened_api() as api:
+            with socket.create_connection(("127.0.0.1", api.door.listener.address.port)) as worker:
+                worker.sendall(text_of(HEADER, {"SubscriptionName": "missing"}))
+                await until(lambda: worker.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
+                assert b'"Status": "NotFound"' in worker.recv(4_096)
+
+    run(main())
+
+
 def test_tombstones_stay_until_they_are_acknowledged(run: Callable) -> None:  # noqa: F811
     async def main() -> None:
         async with opened_api() as api:
