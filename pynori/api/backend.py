@@ -54,7 +54,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 HANDED_OVER = "the batch is already committed. Start a new batch."
 Amounts = Sequence[tuple[str, float, float]]  # a property, what is added to it, and its value while it has none
-# Work that the caller can do while a server handles its request. The backend may call it any number of times, in the
+# Work that the caller can do while a server commits its write. The backend may call it any number of times, in the
 # caller's thread. It must not raise an Exception.
 idle_work: ContextVar[Callable[[], None] | None] = ContextVar("idle_work", default=None)
 
@@ -110,12 +110,6 @@ class Transaction:
             self.commands.append(command)
             self.size_bytes += len(command.body or b"") + len(command.id)
 
-    def extend(self, puts: list[Command]) -> None:
-        """Add puts to a new transaction. They are checked when it is written."""
-        assert self._native is None and not self._is_closed
-        self.commands += puts
-        self.size_bytes += sum([len(put.body or b"") for put in puts])
-
     @with_our_errors
     def _new_native(self) -> Batch:
         from pynori_core.documents import Batch
@@ -145,6 +139,21 @@ class Transaction:
         if self._is_closed and self.commands:
             raise InvalidArgument(HANDED_OVER)
         self._is_closed = True
+
+
+class BulkTransaction(Transaction):
+    """Puts of `put_many`, which are checked only when they are written. Their results may have nothing but the ids.
+
+    Each put has a whole id, and expects nothing unless that id is generated. The checks only ask that ids are free.
+    """
+
+    __slots__ = ("staged",)
+
+    def __init__(self, puts: list[Command], checks: dict[str, str], size_bytes: int) -> None:
+        super().__init__((), checks)
+        self.commands = puts
+        self.size_bytes = size_bytes
+        self.staged: Any = None  # what `Backend.stage` has left for the write
 
 
 def _add_native(batch: Batch, command: Command) -> None:
@@ -501,6 +510,10 @@ class Backend(ABC):
         so the backend should first check that the id is not in use.
         """
         return self.new_ids(prefix, 1)[0]
+
+    def stage(self, transaction: BulkTransaction) -> None:
+        """Do the part of a write that has no effect, while an earlier transaction is under way."""
+        return
 
     @abstractmethod
     def new_ids(self, prefix: str, count: int) -> list[str]:

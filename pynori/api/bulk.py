@@ -1,10 +1,11 @@
 """Implements `Collection.put_many`, which stores many objects or the rows of a table.
 
 The rows are taken in chunks, and each chunk is written in one or more transactions. A chunk of simple objects takes a
-fast path, `_write_encoded`, each of whose steps handles the whole chunk. All others go through `_store_each`.
+fast path, `_plan`, each of whose steps handles the whole chunk. All others go through `_store_each`.
 
-Only one transaction is under way at a time, so the stored rows are always the first ones. While a server writes it, the
-next chunk of a list is encoded. An iterator is not read ahead, since it may block or depend on the earlier writes.
+Only one transaction is committed at a time, so the stored rows are always the first ones. While a server commits it,
+the next one is encoded and *staged*: the server receives and parses it, but does not write it yet. An iterator is not
+read ahead, since it may block or depend on the earlier writes.
 
 A *short key*, such as `7`, may name either of two ids, `products/7` or `7` (`documents.py`). One is the id that a new
 document gets. The second is its *other id*, which is nearly always free. Each transaction checks that it still is.
@@ -13,23 +14,26 @@ document gets. The second is its *other id*, which is nearly always free. Each t
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from dataclasses import dataclass
+from functools import lru_cache, partial
 from itertools import accumulate, islice, repeat
-from operator import add, attrgetter, contains, is_
+from operator import add, attrgetter, contains
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Command, Load, Transaction, idle_work
-from pynori.api.document import Members, bodies_of
+from pynori.api.backend import BulkTransaction, Command, Load, Transaction, idle_work
+from pynori.api.document import Members, bodies_of, members_of
 from pynori.api.documents import Documents
 from pynori.api.long_writes import next_transaction
 from pynori.api.models import Key
 from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.results import read_answer, received
+from pynori.api.values import to_json
 from pynori.errors import (
     ConcurrencyError,
     InvalidArgument,
@@ -43,6 +47,9 @@ from pynori.errors import (
 if TYPE_CHECKING:
     from pynori.api.round_trip import RoundTrip
 
+CONTAINERS = (list, tuple, deque, type({}.values()))  # Reading them neither waits nor runs code of the program.
+# After these errors of the fast path, the general path retries, or finds the row.
+_REFUSALS = (ConcurrencyError, InvalidArgument, InvalidJson, LimitExceeded)
 _ID_COLUMNS = ("id", "@id")  # The table of a query has its ids in one of them.
 
 
@@ -51,12 +58,31 @@ class _Encoded(NamedTuple):
 
     bodies: list[bytes]
     keys: list[Any] | None
+    lacks_ids: bool = False  # The objects and their bodies have a field for the new id.
+
+
+class _Planned(NamedTuple):
+    transaction: BulkTransaction
+    unnamed: Sequence[Any]  # its objects, if they have yet to get their ids
+
+
+@dataclass(slots=True)
+class _Chunk:
+    values: list[Any]
+    error: Exception | None = None  # It was raised in place of the next value.
+    planned: deque[_Planned] | None = None  # the unwritten transactions of the fast path, once they are known
 
 
 @lru_cache(NAMES_CACHED)
 def _key_decoder(column: str) -> Callable[[bytes], Any]:
     """Return a function that parses a document into an object whose attribute `key` has this column."""
     return msgspec.json.Decoder(msgspec.defstruct("Keyed", [("key", str | int)], rename={"key": column})).decode
+
+
+def _with_member(body: bytes, name: str, value: str) -> bytes:
+    members = members_of(body)
+    members[name] = value
+    return to_json(members)
 
 
 class BulkPut:
@@ -66,7 +92,14 @@ class BulkPut:
     such a column. It merges each row into the stored document that the row replaces (`round_trip.py`).
     """
 
-    def __init__(self, documents: Documents[Any], column: str | None, table: RoundTrip | None) -> None:
+    def __init__(
+        self,
+        documents: Documents[Any],
+        column: str | None,
+        table: RoundTrip | None,
+        values: Iterable[Any],
+        reads_ahead: bool,
+    ) -> None:
         self.ids: list[str] = []  # The ids of the rows that are stored so far.
         self._documents = documents
         self._column = column
@@ -74,17 +107,14 @@ class BulkPut:
         self._spellings: dict[str, str] = {}  # The string keys so far, by their lower case.
         self._row = 0  # The number of the row that an error would be about, counted from 1.
         self._sent_count = 0  # The rows of the write that has raised an error, if they are or may be stored.
-        self._upcoming: Sequence[Any] = ()  # The next chunk, if it is known and nothing has tried to encode it.
-        self._ahead: tuple[Sequence[Any], _Encoded | None] = (), None  # a chunk, and what `_encode` has returned
+        self._rows = iter(values)
+        self._reads_ahead = reads_ahead
+        self._ahead: _Chunk | None = None  # the next chunk, if it has been read
 
-    def run(self, values: Iterable[Any]) -> list[str]:
-        rows = iter(values)
+    def run(self) -> list[str]:
         try:
-            while part := self._next_part(rows):
-                if type(values) is list or type(values) is tuple:
-                    end = len(self.ids) + len(part)
-                    self._upcoming = values[end : end + limits.PUT_MANY_DOCUMENTS]
-                self._store(part)
+            while (chunk := self._next_chunk()).values:
+                self._store(chunk)
         except Exception as error:
             error.add_note(f"This is row {self._row:,}, counted from 1. {self._describe_stored(error)}")
             raise
@@ -103,34 +133,69 @@ class BulkPut:
     def _commit(self, transaction: Transaction) -> None:
         """Write a transaction and note the ids of its rows. If an error leaves them stored, note their number."""
         self._row = len(self.ids) + len(transaction.commands)
+        database = self._documents.database
+        # The fast path has not read the other ids, so it cannot do without its checks.
+        write = database.write if isinstance(transaction, BulkTransaction) else database.write_short_keys
         try:
             with next_transaction():
-                self.ids += map(attrgetter("id"), self._documents.database.write_short_keys(transaction))
+                self.ids += map(attrgetter("id"), write(transaction))
         except (TimeoutExpired, OutcomeNotKnown, UnknownOutcome):
             self._sent_count = len(transaction.commands)
             raise
 
-    def _next_part(self, rows: Iterator[Any]) -> list[Any]:
-        part: list[Any] = []
+    def _read_chunk(self) -> _Chunk:
+        chunk = _Chunk([])
         try:
-            part.extend(islice(rows, limits.PUT_MANY_DOCUMENTS))
-        finally:
-            self._row = len(self.ids) + len(part) + 1
-        return part
+            chunk.values.extend(islice(self._rows, limits.PUT_MANY_DOCUMENTS))
+        except Exception as error:
+            chunk.error = error
+        return chunk
 
-    def _store(self, values: list[Any]) -> None:
+    def _next_chunk(self) -> _Chunk:
+        chunk = self._ahead or self._read_chunk()
+        self._ahead = None
+        self._row = len(self.ids) + len(chunk.values) + 1
+        if chunk.error is not None:
+            raise chunk.error
+        return chunk
+
+    def _store(self, chunk: _Chunk) -> None:
         """Write one chunk by the fast path if it applies, and whatever that leaves by the general path."""
         stored_before = len(self.ids)
-        expected, encoded = self._ahead
-        self._ahead = (), None
-        if len(expected) != len(values) or not all(map(is_, expected, values)):
-            encoded = self._encode(values)
-        if encoded is not None:
-            # After these errors, the general path retries, or finds the row.
-            with suppress(ConcurrencyError, InvalidArgument, InvalidJson, LimitExceeded):
-                self._write_encoded(encoded)
-        if rest := values[len(self.ids) - stored_before :]:
+        with suppress(*_REFUSALS):
+            planned = self._plan(chunk.values) if chunk.planned is None else chunk.planned
+            while planned:
+                self._commit_first(planned)
+        if rest := chunk.values[len(self.ids) - stored_before :]:
+            if self._ahead is not None:
+                self._ahead.planned = None  # Its new ids must follow those that the rest gets now.
             self._store_each(rest)
+
+    def _commit_first(self, planned: deque[_Planned]) -> None:
+        """Remove and write the first of a chunk's transactions, and stage the next one meanwhile."""
+        transaction, unnamed = planned.popleft()
+        model = self._documents.model
+        for value, command in zip(unnamed, transaction.commands, strict=False):
+            model.note_id(value, {}, command.id)
+        token = idle_work.set(partial(self._stage_next, planned))
+        try:
+            self._commit(transaction)
+        except _REFUSALS:
+            for value in unnamed:  # The general path would take the id for the program's, and replace its document.
+                model.forget_id(value)
+            raise
+        finally:
+            idle_work.reset(token)
+
+    def _stage_next(self, planned: deque[_Planned]) -> None:
+        idle_work.set(None)  # This runs once, and sends requests itself.
+        with suppress(Exception):  # It occurs again when that transaction has its turn.
+            if not planned and self._reads_ahead and self._ahead is None:
+                self._ahead = chunk = self._read_chunk()
+                if chunk.values and chunk.error is None:
+                    chunk.planned = planned = self._plan(chunk.values)
+            if planned:
+                self._documents.database.stage(planned[0].transaction)
 
     def _encode(self, values: Sequence[Any]) -> _Encoded | None:
         """Return a chunk in the form for the fast path, or None. This has no effects."""
@@ -147,34 +212,36 @@ class BulkPut:
             return None
 
     def _encode_with_own_keys(self, values: Sequence[Any]) -> _Encoded | None:
-        """As `_encode`, for objects whose field `id` stays as it is, because it has a number or a whole id."""
+        """As `_encode`, for objects whose field `id` has a number, a whole id, or None."""
         documents = self._documents
         model = documents.model
         try:
             keys: list[Any] = list(map(model.key_of, values, repeat(documents.name)))
         except InvalidArgument:
             return None
+        lacks_ids = False
         if model.id_attribute is None:
             are_final = set(map(type, keys)) == {int}
         else:
             are_final = set(map(type, keys)) == {str} and all(map(contains, keys, repeat("/")))
-        texts = model.usual_texts(values) if are_final else None
-        return None if texts is None else _Encoded(bodies_of(texts, documents.name), keys)
+            lacks_ids = all(getattr(value, model.id_attribute, "") is None for value in values)
+        if not (are_final or lacks_ids) or (texts := model.usual_texts(values)) is None:
+            return None
+        return _Encoded(bodies_of(texts, documents.name), None if lacks_ids else keys, lacks_ids)
 
-    def _encode_ahead(self) -> None:
-        values = self._upcoming
-        self._upcoming = ()
-        if values:
-            with suppress(Exception):  # It occurs again when that chunk has its turn.
-                self._ahead = values, self._encode(values)
-
-    def _write_encoded(self, encoded: _Encoded) -> None:
-        """Write a chunk, or nothing if one of its keys needs the general path."""
-        bodies, keys = encoded
+    def _plan(self, values: list[Any]) -> deque[_Planned]:
+        """Return the transactions for a chunk, or none if it needs the general path."""
+        planned: deque[_Planned] = deque()
+        if (encoded := self._encode(values)) is None:
+            return planned
+        bodies, keys, lacks_ids = encoded
         backend = self._documents.database.backend
         checks: dict[str, str] = {}
         if keys is None:
             ids = backend.new_ids(self._documents.prefix, len(bodies))
+            if lacks_ids:
+                id_name, _ = self._documents.model.id_fields()
+                bodies = list(map(_with_member, bodies, repeat(id_name), ids))
             commands = list(map(Command, ids, bodies, repeat(""), repeat(False), repeat(True)))
         else:
             ids, checks = self._usual_places(keys)
@@ -183,14 +250,10 @@ class BulkPut:
         start = 0
         while start < len(commands):
             end = max(start + 1, bisect_right(offsets, offsets[start] + backend.batch_size_bytes) - 1)
-            transaction = Transaction(checks=checks)
-            transaction.extend(commands[start:end])
-            token = idle_work.set(self._encode_ahead)
-            try:
-                self._commit(transaction)
-            finally:
-                idle_work.reset(token)
+            transaction = BulkTransaction(commands[start:end], checks, offsets[end] - offsets[start])
+            planned.append(_Planned(transaction, values[start:end] if lacks_ids else ()))
             start = end
+        return planned
 
     def _usual_places(self, keys: list[Any]) -> tuple[list[str], dict[str, str]]:
         """Return the ids for some keys, and the checks that their other ids are free.
@@ -209,8 +272,6 @@ class BulkPut:
         if "/" in joined:
             are_whole = self._column not in _ID_COLUMNS and all(map(contains, names, repeat("/")))
             return names if are_whole else [], {}
-        if self._with_other_ids(keys):
-            return [], {}
         return [prefix + name for name in names], dict.fromkeys(names, "")
 
     def _store_each(self, values: list[Any]) -> None:

@@ -380,20 +380,20 @@ class Collection(Generic[T]):
             values: An iterable of objects, or a pandas, Polars, DuckDB or Arrow table.
             id: The column that contains the ids. A new document gets the collection's prefix before a short key.
         """
-        from pynori.api.bulk import BulkPut
+        from pynori.api.bulk import CONTAINERS, BulkPut
 
         if isinstance(values, str | bytes | Mapping):
             raise InvalidArgument(f"put_many() expects objects or a table, got a {type(values).__name__}")
         is_own = type(values).__module__.startswith("pynori.")
         if is_own or not (hasattr(values, "__arrow_c_stream__") or type(values).__name__ == "LazyFrame"):
-            return BulkPut(self.documents, id, None).run(values)  # type: ignore[arg-type]
+            return BulkPut(self.documents, id, None, values, type(values) in CONTAINERS).run()  # type: ignore[arg-type]
         from pynori.api.arrow import rows_of
         from pynori.api.round_trip import RoundTrip
 
         if id is not None:
-            return BulkPut(self.documents, id, RoundTrip(self.documents, id)).run(rows_of(values))
+            return BulkPut(self.documents, id, RoundTrip(self.documents, id), rows_of(values), False).run()
         vectors = {field.name for shape in self.model.shapes for field in shape.fields if shapes.is_vector(field.kind)}
-        return BulkPut(self.documents, None, None).run(rows_of(values, vectors))
+        return BulkPut(self.documents, None, None, rows_of(values, vectors), hasattr(values, "__len__")).run()
 
     def update(
         self, id: Key, change: Callable[[T], object] | Mapping[Any, Any] | None = None, /, *,

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Backend, Command, Load, LoadResponse, Transaction
+from pynori.api.backend import Backend, BulkTransaction, Command, Load, LoadResponse, Transaction
 from pynori.api.document import is_due
 from pynori.api.expiries import Expiries, delete_expired, expire, is_expiration_enabled
 from pynori.api.names import folded, is_possible_id
@@ -284,6 +284,11 @@ class Connected(Locked):
             if not self._make_room(transaction.commands):
                 raise
         return self.backend.write(Transaction(transaction.commands, transaction.checks, guards=transaction.guards))
+
+    def stage(self, transaction: BulkTransaction) -> None:
+        """Call `Backend.stage`, unless this program's checks may yet add guards to the transaction."""
+        if not self._checks:
+            self.backend.stage(transaction)
 
     def write_short_keys(self, transaction: Transaction) -> Sequence[Written]:
         """Write a transaction whose only checks are that the alternative ids of its short keys are free

@@ -430,13 +430,14 @@ class ClassModel(Model[T]):
         try:
             self._require_good_aliases()
             if self._self_serializing_class is None:
-                texts = list(map(to_json, values if self._dump is None else map(self._dump, values)))
+                dump = None if codec.needs_no_dumper(self.shapes[0]) else self._dump
+                texts = list(map(to_json, values if dump is None else map(dump, values)))
             else:
                 texts = [_object_text(value, self._dump, writes_itself=True) for value in values]
             have_survived = all(map(eq, values, map(self._load, texts)))
         except Exception:  # Storing them one by one raises it again, for the right value.
             return None
-        are_usual = all(text.startswith(b'{"') and text.find(b'"@metadata"') < 0 for text in texts)
+        are_usual = all(map(bytes.startswith, texts, repeat(b'{"'))) and b'"@metadata"' not in b"".join(texts)
         return texts if have_survived and are_usual else None
 
     def usual_bodies(self, values: Sequence[Any], collection: str) -> list[bytes] | None:

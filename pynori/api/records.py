@@ -82,7 +82,7 @@ class ReceivedItem(ReceivedDocument, frozen=True):
     transaction: int = 0
 
 
-class ReceivedResult(msgspec.Struct, frozen=True, array_like=True):
+class ReceivedResult(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The result of a write, with the attributes of the engine's CommandResult. A server sends no `etag` or
     `transaction`.
     """

@@ -18,7 +18,7 @@ from typing import Any, NoReturn, Unpack
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Amounts, Backend, Command, Edited, Load, Query, Question, Transaction
+from pynori.api.backend import Amounts, Backend, BulkTransaction, Command, Edited, Load, Query, Question, Transaction
 from pynori.api.connected import running_transactions
 from pynori.api.database import Database
 from pynori.api.document import WRITE_ID, Document
@@ -36,6 +36,7 @@ from pynori.client.ids import HILO, ServerIds
 from pynori.client.node import Call, NoAnswer, Reply
 from pynori.client.operations import ServerOperations
 from pynori.client.router import Router
+from pynori.client.staging import Stager, encode_puts
 from pynori.client.unique_writes import Duties, UniqueWrites
 from pynori.documents.edits import Edit
 from pynori.documents.guards import Guards, PrecedenceRequest
@@ -95,6 +96,7 @@ class ServerBackend(Backend):
             self.batch_size_bytes = CLUSTER_WIDE_BATCH_SIZE_BYTES
         self._cache = Cache(self.router, options.cache, self.changes_after)
         self._edits = ServerEdits(self.router, self.name)
+        self._stager = Stager(self.router, self.name)
         self._unique = UniqueWrites(self.router, self)
         self._loses_stamps: bool | None = None  # None until a stamp has been missing
         self._ids = ServerIds(self.router, self.name)
@@ -319,6 +321,10 @@ class ServerBackend(Backend):
         self.router.check_open()
         return self._unique.write(transaction, partial(self._write, transaction))
 
+    def stage(self, transaction: BulkTransaction) -> None:
+        if not self._options.cluster_wide:
+            transaction.staged = self._stager.stage(transaction)
+
     @property
     def takes_edits(self) -> bool:
         return self._edits.are_possible
@@ -360,11 +366,16 @@ class ServerBackend(Backend):
     def _write(self, transaction: Transaction, marks: str) -> list[ReceivedResult]:
         commands, checks = transaction.commands, transaction.checks
         guards = transaction.guards
-        write = (
-            self._write_cluster_wide if self._options.cluster_wide else partial(writes.write, self.router, self.name)
-        )
         try:
-            results = write(commands, checks, marks, guards) if commands or checks or guards else []
+            if not (commands or checks or guards):
+                return []
+            if self._options.cluster_wide:
+                results = self._write_cluster_wide(commands, checks, marks, guards)
+            elif type(transaction) is BulkTransaction:
+                body = transaction.staged or encode_puts(transaction)
+                results = writes.write(self.router, self.name, commands, checks, marks, bulk=body)
+            else:
+                results = writes.write(self.router, self.name, commands, checks, marks, guards)
         except (UnknownCommand, NotSupportedInSharding) as error:
             if guards is None:
                 raise

@@ -11,7 +11,7 @@ import os
 import re
 import socket
 import weakref
-from collections.abc import Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
 from typing import Any
 
 import msgspec
@@ -56,6 +56,7 @@ class Call(msgspec.Struct, frozen=True):
     tells_stamp: bool = False  # the response to this query says which documents it has read, if the node can
     is_optional: bool = False  # The caller can do without it, and gets a 403 or a 405 as a response, as it gets a 404.
     is_load: bool = False  # It reads documents by their ids.
+    is_commit: bool = False  # The caller's `idle_work` runs while the node handles it.
 
 
 class Reply(msgspec.Struct):
@@ -155,11 +156,12 @@ class Node:
     ) -> Reply:
         """Send a request, and return its response, or only the head of a streamed one. Raises OSError."""
         body = call.body or b""
+        meanwhile = idle_work.get() if call.is_commit else None
         if is_watched and isinstance(body, bytes) and len(body) <= _WATCHED_SIZE_BYTES_MAX:
-            status, head = self._ask_watched(connection, call, fields, wait_ms)
+            status, head = self._ask_watched(connection, call, fields, wait_ms, meanwhile)
         else:
             connection.timeout_ms = wait_ms
-            status, head = connection.ask(call.method, call.path, call.body, fields, None, idle_work.get())
+            status, head = connection.ask(call.method, call.path, call.body, fields, None, meanwhile)
         if call.streams and status == 200:
             return Reply(status, head, b"")
         content = connection.read_body()
@@ -168,7 +170,12 @@ class Node:
         return Reply(status, head, content)
 
     def _ask_watched(
-        self, connection: Connection, call: Call, fields: Mapping[str, str], wait_ms: int
+        self,
+        connection: Connection,
+        call: Call,
+        fields: Mapping[str, str],
+        wait_ms: int,
+        meanwhile: Callable[[], None] | None,
     ) -> tuple[int, dict[str, str]]:
         """As `Connection.ask`, but stop waiting if the node is frozen."""
         deadline_ms = _now_ms() + wait_ms
@@ -177,7 +184,7 @@ class Node:
             return _now_ms() < deadline_ms and not self._is_frozen()
 
         connection.timeout_ms = min(wait_ms, _LATE_MS)
-        head = connection.ask(call.method, call.path, call.body, fields, keeps_waiting)
+        head = connection.ask(call.method, call.path, call.body, fields, keeps_waiting, meanwhile)
         connection.timeout_ms = wait_ms
         return head
 

@@ -24,7 +24,7 @@ from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from itertools import starmap
+from itertools import repeat, starmap
 from operator import attrgetter
 from typing import Any, Literal, TypeVar
 
@@ -44,9 +44,12 @@ from pynori.client.router import Router
 from pynori.documents.guards import GUARDS_COMMAND, Guards
 from pynori.documents.wire import (
     ELSEWHERE,
+    IDS_ONLY_KEY,
     NOT_STORED,
     PATIENCE_KEY,
     QUERY_KEY,
+    RESERVED_MARK,
+    STAGED_KEY,
     STORED,
     UNIQUE_KEY,
     UNKNOWN,
@@ -90,6 +93,15 @@ class _Lost(Exception):
     is_stored: bool = False
 
 
+@dataclass(slots=True)
+class BulkBody:
+    """The encoded batch of a `BulkTransaction`. `node` has it under `staged_id`, until a request has named that."""
+
+    json: bytes
+    node: Node | None = None
+    staged_id: str = ""
+
+
 class NotStrong(Exception):
     """Raised in place of sending a write with `needs_strong`, if the database may be eventually consistent by now."""
 
@@ -113,6 +125,7 @@ class _PutResults(msgspec.Struct, rename="pascal"):
     """The response to a batch that has only checks and puts. Each result has the first fields of `ReceivedResult`."""
 
     results: list[_PutResult]
+    ids: list[str] | None = None  # With IDS_ONLY_KEY, these may take the place of all results but the last.
 
 
 _decode_puts = msgspec.json.Decoder(_PutResults).decode
@@ -127,12 +140,14 @@ def write(
     unique: str = "",
     guards: Guards | None = None,
     needs_strong: bool = False,
+    bulk: BulkBody | None = None,
 ) -> list[ReceivedResult]:
     """Write the commands as one transaction, exactly once, and return their results.
 
     `checks` maps the ids of documents that must be unchanged to their change vectors; a result for them may precede the
     others. `unique` names the unique fields that the write was checked for, and is sent as UNIQUE_KEY. With
-    `needs_strong`, each attempt has a request id that only a strong database accepts.
+    `needs_strong`, each attempt has a request id that only a strong database accepts. `bulk` has the commands and
+    checks in encoded form, and allows results that have only an id.
 
     Raises: the server's error, or NodesNotReachable, when nothing is stored; OutcomeNotKnown; TimeoutExpired.
     """
@@ -140,14 +155,14 @@ def write(
         given, checks = _with_own_check(put, checks)
     # A dict is a command other than a put or a delete, in its wire form. Only the request id can tell its outcome.
     read_ids = {folded(id) for id, change_vector in checks.items() if change_vector} if checks else ()
-    commands = _make_recognizable(given, read_ids)
+    commands: list[Any] = _make_recognizable(given, read_ids) if bulk is None else list(given)
     known_versions = router.known_versions()
     send = partial(_send, router, database, checks, guards, unique, needs_strong)
     # Reading cannot show whether a checked document was unchanged at the time of the write.
     can_be_read = guards is None and not (checks and any(checks.values()))
     for _ in range(limits.WRITE_TRIES_MAX + 1):
         try:
-            return send(commands)
+            return send(commands, bulk)
         except _Lost as error:
             lost = error
         can_be_read = can_be_read and not (router.is_strong or is_strong_ticket(lost.request_id))
@@ -353,22 +368,36 @@ def _send(
     unique: str,
     needs_strong: bool,
     commands: list[Command],
+    bulk: BulkBody | None = None,
 ) -> list[ReceivedResult]:
     """Send the commands as one batch, and raise _Lost if its outcome is unknown."""
-    shapes = [shape_of(command) if isinstance(command, Command) else command for command in commands]
-    body = msgspec.json.encode({"Commands": check_commands(checks, guards) + shapes})
     path, query_parts = database_path(database, "/bulk_docs"), [f"{UNIQUE_KEY}={unique}"] if unique else []
+    if bulk is None:
+        shapes = [shape_of(command) if isinstance(command, Command) else command for command in commands]
+        body = msgspec.json.encode({"Commands": check_commands(checks, guards) + shapes})
+        document_id = first_id(shapes, checks)
+    else:
+        body = bulk.json
+        document_id = commands[0].id
+        if RESERVED_MARK not in unique.split("-"):  # Reservations need the change vector of each document.
+            query_parts.append(f"{IDS_ONLY_KEY}=true")
     wait_ms = router.options.timeout_ms if router.options.wait_for_replicas and commands else 0
     if wait_ms:
         query_parts.append(_replicas_query(router))
     query_parts.append(f"{PATIENCE_KEY}={patience_ms(router)}")
-    document_id = first_id(shapes, checks)
-    reply, node = _post_once(router, path, query_parts, body, wait_ms, document_id, needs_strong)
+    reply, node = _post_once(router, path, query_parts, body, wait_ms, document_id, needs_strong, bulk)
     return _results(router, node, reply)
 
 
 def _post_once(
-    router: Router, path: str, query_parts: list[str], body: bytes, wait_ms: int, document_id: str, needs_strong: bool
+    router: Router,
+    path: str,
+    query_parts: list[str],
+    body: bytes,
+    wait_ms: int,
+    document_id: str,
+    needs_strong: bool,
+    bulk: BulkBody | None = None,
 ) -> tuple[Reply, Node]:
     """Send a write with a request id, and raise _Lost if its outcome is unknown.
 
@@ -384,13 +413,19 @@ def _post_once(
         id = ticket and ticket + _random_bytes(16).hex()
         query = "&".join([*query_parts, f"{QUERY_KEY}={id}"] if id else query_parts)
         target = f"{path}?{query}"
-        call = Call("POST", target, body, wait_ms, tells_ticket=bool(id), document_id=document_id)
+        call = Call("POST", target, body, wait_ms, tells_ticket=bool(id), document_id=document_id, is_commit=True)
         attempts.append((node, call, id))
-        return call
+        if bulk is None or bulk.node is not node or not id:
+            return call
+        bulk.node = None
+        return msgspec.structs.replace(call, path=f"{target}&{STAGED_KEY}={bulk.staged_id}", body=b"")
 
     while True:
         try:
-            return router.send(call_for, is_once=True, document_id=document_id)
+            reply, node = router.send(call_for, is_once=True, document_id=document_id)
+            if reply.status == 404 and bulk is not None:  # A proxy may have sent the request twice.
+                raise _Lost(*attempts[-1], f"{node.url} no longer has the staged batch", is_pending=True)
+            return reply, node
         except NoAnswer as error:
             raise _Lost(*attempts[-1], str(error), error.is_pending) from error
         except OutcomeNotKnown as error:  # from a node that is stopping; the others may have the result
@@ -432,15 +467,17 @@ def first_id(shapes: Sequence[dict[str, Any]], checks: Mapping[str, str] | None)
 
 def _results(router: Router, node: Node, reply: Reply) -> list[ReceivedResult]:
     try:
-        results = list(starmap(ReceivedResult, map(msgspec.structs.astuple, _decode_puts(reply.body).results)))
+        puts = _decode_puts(reply.body)
     except msgspec.ValidationError:
         results = list(map(_result, _decode(reply.body)["Results"]))
         router.note_written(node, map(_change_vector_of, results))
         return results
     # Puts get ascending etags. So of the vectors that differ only in their first number, the last covers the others.
-    latest = {vector.partition("-")[2]: vector for vector in map(_change_vector_of, results)}
+    latest = {vector.partition("-")[2]: vector for vector in map(_change_vector_of, puts.results)}
     router.note_written(node, latest.values())
-    return results
+    if puts.ids is not None:
+        return list(map(ReceivedResult, repeat("PUT"), puts.ids))
+    return list(starmap(ReceivedResult, map(msgspec.structs.astuple, puts.results)))
 
 
 def shape_of(command: Command) -> dict[str, Any]:

@@ -31,6 +31,8 @@ LEVELS_UNKNOWN = "this node does not know whether all have it"  # ends such a re
 DELETED_MEANWHILE = "its database was deleted meanwhile"  # in the error of a checked batch that cannot be settled
 SETTLE_KEY = "settle"  # the URL parameter of a checked batch that only asks for the outcome of its first request
 PATIENCE_KEY = "patiencems"  # the URL parameter of a batch that says how long it may wait for transactions
+STAGED_KEY = "staged"  # the URL parameter of a batch that names its staged body
+IDS_ONLY_KEY = "idsonly"  # the URL parameter of a batch whose client needs only the ids and the last result
 UNIQUE_PREFIX = "Unique/"  # begins the names of the indexes that declare unique fields
 # The URL parameter of a batch that holds the `unique_mark` of each such index that its client knows of.
 UNIQUE_KEY = "unique"

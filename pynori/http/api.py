@@ -110,6 +110,14 @@ In a replicated database, `patienceMs=N` in its URL lets a batch wait for N ms i
 [transaction](python.md#contention) that has precedence over the documents which its commands name in `Id`. A batch
 with attachments or identities ignores it.
 
+## Staged batches
+
+`put_many` sends the body of its next batch to `POST /bulk_docs/stage` while the present one is committed. The node
+parses it, and keeps it for 30 seconds. `POST /bulk_docs?staged=ID` without a body then writes it. That request gets 404
+if the body has expired, or if an earlier request has taken it.
+
+With `idsOnly=true`, the response to a batch of puts and deletes may have their `Ids`, and only the last result.
+
 ## Unique fields and edits
 
 A write that breaks a [unique rule](python.md#unique-fields) gets 409 with the code `duplicate_value`. Its body names

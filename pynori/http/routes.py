@@ -288,6 +288,7 @@ _ROWS: tuple[Route, ...] = (
     Route("POST", "/databases/{db}/bulk_docs/outcome", request_ids.outcome, WRITE),
     Route("DELETE", "/databases/{db}/bulk_docs/precedence", transactions.end_precedence, WRITE),
     Route("POST", "/databases/{db}/bulk_docs/precedence", transactions.give_precedence, WRITE),
+    raw("POST", "/databases/{db}/bulk_docs/stage", batches.stage, WRITE),
     raw("POST", "/databases/{db}/bulk_docs/upsert", upserts.post, WRITE, "batch"),
     Route("POST", "/databases/{db}/bulk_insert", bulk_insert.post, WRITE, Body.STREAM, operation="bulk_insert"),
     Route("GET", "/databases/{db}/changes", changes.connect, READ),

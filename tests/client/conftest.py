@@ -7,7 +7,7 @@ import pytest
 import uvloop
 
 from pynori.runtime.scheduling.loop_thread import LoopThread
-from tests.api.conftest import db, late_first_sweep, memory, own_cache, server, url  # noqa: F401
+from tests.api.conftest import db, late_first_sweep, memory, own_cache, requests_of, server, url  # noqa: F401
 from tests.api.relay import Relay
 from tests.cluster.cluster_of_nodes import Cluster, roles
 from tests.waiting import until

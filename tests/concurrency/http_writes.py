@@ -92,6 +92,14 @@ def repeated_request(caller):
     return stable([caller.call("POST", "bulk_docs/outcome", requestid=request_id), caller.get("docs", id=id)])
 
 
+def staged_batch(caller):
+    id = own_name()
+    batch = {"Commands": [put(id, note(Count=1))]}
+    staged_id = eventually(lambda: caller.call("POST", "bulk_docs/stage", batch)["Id"])
+    assert caller.call("POST", "bulk_docs", staged=staged_id, idsOnly="true")["Ids"] == [id]
+    return stable([caller.get("docs", id=id)])
+
+
 def precedence(caller):
     """A commit passes its own precedence, and another precedence ends without one."""
     id = own_name()
@@ -226,6 +234,7 @@ SCENARIOS = {
     "extensions": extensions,
     "reverted revision": reverted_revision,
     "repeated request": repeated_request,
+    "staged batch": staged_batch,
     "precedence": precedence,
     "unique values and edits": unique_values_and_edits,
     "abandoned work": abandoned_work,

@@ -96,6 +96,11 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
     return dump
 
 
+def needs_no_dumper(shape: Shape) -> bool:
+    """Return whether `to_json` can take every object of exactly this class as it is."""
+    return not registered(shape.of) and _record_codec(shape).changes_nothing
+
+
 def _record_shapes(options: list[Any]) -> list[Shape]:
     """Return the shapes of the members of a union that are records. A registered type is not one."""
     return [shape for option in options if not registered(origin_of(option)) and (shape := shape_of(option))]
@@ -320,6 +325,7 @@ class RecordCodec:
         self._escaping = {field.name for field in codec_fields if parent and _escapes_pydantic(field.kind)}
         self._is_native = not _has_private_fields(shape)  # `to_json` would not leave out any of its fields
         self._loader_of = cache(lambda name: loader_of(shape.by_name[name].kind))
+        self.changes_nothing = self._is_native and not self._dumpers  # `dump` returns every object as it is
         let_vectors_compare(shape)
 
     def dump(self, value: Any) -> Any:

@@ -61,6 +61,12 @@ class PlainBatch(msgspec.Struct, frozen=True):
         entries += map(write_results, in_steps(results[self.check_count : self.command_count]))
         return Response(201, b"".join((b'{"Results":[', b",".join(entries), b"]}")))
 
+    def respond_with_ids(self, results: list[CommandResult]) -> Response:
+        """Return the ids of the puts and deletes, and the result of only the last one."""
+        written = results[self.check_count : self.command_count]
+        ids = msgspec.json.encode([result.id for result in written])
+        return Response(201, b'{"Ids":%b,"Results":[%b]}' % (ids, write_results(written[-1:])))
+
 
 def plain_batch(body: bytes, separator: str = "/", needs_checks: bool = False) -> PlainBatch | None:
     """The commands of a body of any size; None unless they are plain puts and deletes, perhaps after checks."""

@@ -104,11 +104,11 @@ def plan_save(save: Save, receipt: Receipt | None) -> Plan:
     return Plan(save.batch, partial(respond_to_save, save))
 
 
-def plan_plain(plain: PlainBatch, receipt: Receipt | None) -> Plan:
+def plan_plain(plain: PlainBatch, receipt: Receipt | None, ids_only: bool) -> Plan:
     """Return the plan of a body of checks, puts and deletes that was read natively."""
     if receipt is not None:
         receipt.add(plain.batch)
-    return Plan(plain.batch, plain.respond)
+    return Plan(plain.batch, plain.respond_with_ids if ids_only else plain.respond)
 
 
 def plan_commands(database: Database, commands: Sequence[AnyCommand], separator: str, receipt: Receipt | None) -> Plan:

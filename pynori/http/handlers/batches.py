@@ -32,13 +32,13 @@ from pynori.documents.precedence import Entry
 from pynori.documents.receipts import Receipt
 from pynori.documents.uploads import Uploads
 from pynori.documents.view import key
-from pynori.documents.wire import QUERY_KEY
+from pynori.documents.wire import IDS_ONLY_KEY, QUERY_KEY, STAGED_KEY
 from pynori.errors import BadRequest, Conflict, ConsistencyChanged, InvalidArgument, OperationFailed, PynoriError
 from pynori.http.batch.attachment_commands import PutAttachment
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX
 from pynori.http.batch.command_list import parse
 from pynori.http.batch.commands import AnyCommand, Patching, Put
-from pynori.http.batch.fast_path import plain_batch, read_save
+from pynori.http.batch.fast_path import PlainBatch, plain_batch, read_save
 from pynori.http.batch.planning import (
     BatchKind,
     ParsedBatch,
@@ -51,12 +51,13 @@ from pynori.http.batch.planning import (
     repeat_response,
     returns_document,
 )
+from pynori.http.batch.staging import stage_body
 from pynori.http.core.barriers import after_barrier
 from pynori.http.core.body import BodyBroken, BufferedBody
 from pynori.http.core.intake import claim_of
 from pynori.http.core.multipart import Parts
 from pynori.http.core.request import Request
-from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
+from pynori.http.core.response import Answer, Deferred, Reply, Response, json_response, settle
 from pynori.http.handlers import checked_batches, cluster_batches, request_ids, strong_batches
 from pynori.http.handlers.identities import write_identified
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES, WAIT_FOR_REPLICAS, Waits
@@ -71,8 +72,30 @@ Recover = Callable[[BaseException], Coroutine[Any, Any, Response]]
 
 def post(request: Request) -> Reply:
     """Run several commands as one transaction: all of them, or none."""
+    if not request.body and STAGED_KEY in request.query:
+        return _post_staged(request)
+    return _save(request, None)
+
+
+def stage(request: Request) -> Response:
+    """Keep the body of a batch for a later request, and return its `Id`. An empty one means that there is no room."""
+    return json_response({"Id": stage_body(request)})
+
+
+async def _post_staged(request: Request) -> Answer:
+    opened = request.open_database()
+    staged = opened.staged_batches.get(request.text(STAGED_KEY))
+    if staged is None:
+        return Response(404)
+    with closing(staged):
+        plain = await staged.take(request.id_separator(opened.database))
+        request.body = staged.body
+        return await settle(_save(request, plain))
+
+
+def _save(request: Request, plain: PlainBatch | None) -> Reply:
     database = request.open_database().database
-    saving = _Saving(request, database)
+    saving = _Saving(request, database, plain)
     if request.query_text and QUERY_KEY in request.query:
         return request_ids.once(request, database, saving.run, partial(repeat_response, database, request.body))
     return saving.run(None)
@@ -98,14 +121,15 @@ async def post_parts(request: Request) -> Answer:
 class _Saving:
     """One request on its way through the steps. A `receipt` is stored with a batch that has a request id."""
 
-    __slots__ = ("_database", "_entry", "_parsed", "_request", "_separator", "is_long")
+    __slots__ = ("_database", "_entry", "_parsed", "_plain", "_request", "_separator", "is_long")
 
-    def __init__(self, request: Request, database: Database) -> None:
+    def __init__(self, request: Request, database: Database, plain: PlainBatch | None = None) -> None:
         self._request = request
         self._database = database
         self._separator = request.id_separator(database)
         self._entry: Entry | None = None  # in the queue of precedence, if the batch has waited there already
         self._parsed: ParsedBatch | None = None
+        self._plain = plain  # the commands of a staged body
         self.is_long = len(request.body) > LOOP_BODY_SIZE_BYTES_MAX
 
     # ---- read
@@ -139,12 +163,14 @@ class _Saving:
         check_marks(request)
         if self.is_long:
             return self._run_long(receipt)
-        save = read_save(request.body, self._separator)
+        ids_only = bool(request.query_text) and IDS_ONLY_KEY in request.query and request.flag(IDS_ONLY_KEY)
+        save = None if ids_only else read_save(request.body, self._separator)
         if save is None:
-            plain = None if _names_waits(request) else plain_batch(request.body, self._separator, needs_checks=True)
+            needs_checks = not ids_only  # `read_save` would have taken a plain batch without checks.
+            plain = None if _names_waits(request) else plain_batch(request.body, self._separator, needs_checks)
             if plain is None:
                 return self.write_parsed(self.parse(), receipt)
-            return self._submit(plan_plain(plain, receipt))
+            return self._submit(plan_plain(plain, receipt, ids_only))
         if save.has_patches and self._database.cold_reads.are_likely:
             return self._write_when_fetched(save, receipt)
         return self._write_native(save, receipt)
@@ -155,12 +181,14 @@ class _Saving:
         database = self._database
         async with request.server.turns.turn(database.id) as end_turn:
             waits = Waits.of(request)
-            async with database.parsing:
-                plain = await asyncio.to_thread(plain_batch, request.body, self._separator)
+            plain = self._plain
+            if plain is None:
+                async with database.parsing:
+                    plain = await asyncio.to_thread(plain_batch, request.body, self._separator)
             if database.precedence.entries:  # The batch may wait for a transaction, which may need the turn.
                 end_turn()
             if plain is not None:
-                return await _finish(self._submit(plan_plain(plain, receipt)), waits)
+                return await _finish(self._submit(plan_plain(plain, receipt, request.flag(IDS_ONLY_KEY))), waits)
             async with database.parsing:
                 batch = await asyncio.to_thread(self.parse)
             response = await settle(self.write_parsed(batch, receipt))

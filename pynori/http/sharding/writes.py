@@ -228,6 +228,7 @@ RULES: Rules = {
     "DELETE /attachments/bulk": _TO_FIRST_DOCUMENT,
     "POST /bulk_docs": own(batch, "any shard"),
     "POST /bulk_docs/edit": refused("takes no edits, because no writer sees all its documents"),
+    "POST /bulk_docs/stage": refused("stages a batch only in a request to one of its shards"),
     "POST /bulk_docs/upsert": refused("takes no upserts, because no writer sees all its documents"),
     "POST /bulk_docs/outcome": Rule(outcome, "the shard of the request id", is_gated=False),
     "DELETE /bulk_docs/precedence": refused(NOT_ON_SHARDS),

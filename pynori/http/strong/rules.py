@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from pynori.documents.wire import STAGED_KEY
 from pynori.errors import OutcomeNotKnown, PynoriError
 from pynori.http.core.barriers import READ_CONSISTENCY, REPORT_WAIT_S, accepts_stale, after_barrier
 from pynori.http.core.conditions import needs_version
@@ -85,6 +86,8 @@ def save(request: Request, instance: StrongInstance, run: Handler) -> Reply:
     else:
         run_here = partial(run, request)
     if request.query_text and WAIT_FOR_INDEXES in request.query:  # The client will query this node's indexes.
+        return run_here()
+    if not request.body and STAGED_KEY in request.query:  # Only this node has the body.
         return run_here()
     if request.body.startswith(_GUARDED_START):
         # Only the instance that has run a query knows, without running it again, that its collection is unchanged.

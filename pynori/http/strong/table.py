@@ -22,6 +22,7 @@ LOCAL: Final = frozenset(
         "POST /admin/indexes/stop",
         "PUT /admin/journals",
         "GET /admin/record",
+        "POST /bulk_docs/stage",
         "GET /changes",
         "GET /configuration/client",
         "POST /debug/queries/kill",

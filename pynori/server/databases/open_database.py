@@ -96,6 +96,7 @@ class OpenDatabase:
         self._state = state
         self._clock = clock
         self.running_queries = RunningQueries()  # A query ends when the snapshots that it reads are closed.
+        self.staged_batches: dict[str, Any] = {}  # by their ids; see `http/batch/staging.py`
         self.deleted_ranges = DeletedRanges(database, clock)
         self._record_problems: list[Problem] = []  # why parts could not follow the record as it is now
         self._strong_node = strong_node

@@ -1,0 +1,61 @@
+"""Encodes a transaction of `put_many`, and sends it to a node before its turn (`http/batch/staging.py`).
+
+Staging only saves time. Whenever it fails, the request that writes the transaction carries the body.
+"""
+
+from __future__ import annotations
+
+from operator import attrgetter
+
+import msgspec
+
+from pynori import limits
+from pynori.api.backend import Transaction
+from pynori.client.http import database_path
+from pynori.client.node import Call, NoAnswer
+from pynori.client.router import Router
+from pynori.client.writes import BulkBody, check_commands
+from pynori.errors import PynoriError, RouteNotFound
+
+
+class _Put(msgspec.Struct, rename="pascal", tag_field="Type", tag="PUT", gc=False):
+    id: str
+    change_vector: str | None
+    document: msgspec.Raw
+
+
+class _Staged(msgspec.Struct, rename="pascal"):
+    id: str
+
+
+def encode_puts(transaction: Transaction) -> BulkBody:
+    """Return the body for a transaction that has only checks and puts."""
+    commands = transaction.commands
+    documents = map(msgspec.Raw, map(attrgetter("body"), commands))
+    puts = map(_Put, map(attrgetter("id"), commands), map(attrgetter("expected"), commands), documents)
+    return BulkBody(msgspec.json.encode({"Commands": [*check_commands(transaction.checks, None), *puts]}))
+
+
+class Stager:
+    """Stages the transactions of one client. Any thread may use it."""
+
+    def __init__(self, router: Router, database: str) -> None:
+        self._router = router
+        self._path = database_path(database, "/bulk_docs/stage")
+        self._has_route = True  # until an older server or a proxy has refused it
+
+    def stage(self, transaction: Transaction) -> BulkBody:
+        """Encode a transaction, and stage it unless it is too short to be worth a request."""
+        body = encode_puts(transaction)
+        if not self._has_route or len(body.json) <= limits.LOOP_BODY_SIZE_BYTES_MAX:
+            return body
+        call = Call("POST", self._path, body.json, document_id=transaction.commands[0].id, is_optional=True)
+        try:
+            reply, node = self._router.send(call, is_once=True)
+            staged = msgspec.json.decode(reply.body, type=_Staged)
+        except (RouteNotFound, msgspec.DecodeError):
+            self._has_route = False
+            return body
+        except (PynoriError, NoAnswer):
+            return body
+        return BulkBody(body.json, node, staged.id) if staged.id else body
