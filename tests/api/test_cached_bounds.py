@@ -11,6 +11,7 @@ import pytest
 
 import pynori
 from pynori.api.querying import bounds, ordering
+from pynori.api.querying.bound_patterns import _SAMPLE_NUMBER, _SAMPLE_TEXT, cached_bounds
 from pynori.api.querying.conditions import Among, OpenRange, Range
 from pynori.api.querying.rql import ALWAYS, NEVER
 
@@ -31,7 +32,7 @@ class Plain:
     state: str = "new"
     level: Level = Level.LOW
     note: str | None = None
-    sample: str = bounds._SAMPLE_TEXT
+    sample: str = _SAMPLE_TEXT
 
 
 class Lax(pydantic.BaseModel, str_to_lower=True):
@@ -47,12 +48,12 @@ def test_kept_clauses_equal_derived_ones(memory: pynori.Database) -> None:
     paths = [tested._path for tested in fields]
     values = [*strings, False, True, 0, 1, 5, -9, 2**53, 2**62]
     tests = [Among(path, [value]) for path, value in product(paths, values)]
-    numbers = [0, 5, -0.5, True, 2**53, 2**62, float("inf"), bounds._SAMPLE_NUMBER, -bounds._SAMPLE_NUMBER]
+    numbers = [0, 5, -0.5, True, 2**53, 2**62, float("inf"), _SAMPLE_NUMBER, -_SAMPLE_NUMBER]
     ranges = [ends for number in numbers for ends in ((number, None), (None, number), (number, 7), (1.0, number))]
     tests += [kind(path, ends) for kind, path, ends in product((Range, OpenRange), paths, ranges)]
     for test in tests:
-        kept = bounds.bounds_of(test)
-        derived = bounds._of_test(test)
+        kept = cached_bounds(test)
+        derived = bounds.derive_bounds(test)
         assert repr(kept) == repr(derived)
         assert identities(kept) == identities(derived)
 

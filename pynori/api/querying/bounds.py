@@ -25,18 +25,17 @@ from __future__ import annotations
 import math
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
-from functools import lru_cache
+from itertools import repeat
 from typing import Any
 from uuid import UUID
 
 import msgspec
 
 from pynori.api.mapping.codec import MISFITS
-from pynori.api.names import NAMES_CACHED
 from pynori.api.querying.conditions import (
     AllOf,
     Among,
@@ -48,7 +47,6 @@ from pynori.api.querying.conditions import (
     FieldTest,
     IdAmong,
     Not,
-    OpenRange,
     Range,
     Rql,
     StartsWith,
@@ -59,15 +57,13 @@ from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escap
 
 EXACT_TEXT_LENGTH = 120  # characters that surely fit into the 512 bytes of a term
 EXACT_NUMBER_MAX = 2**53  # below it, doubles tell all integers apart
-_SAMPLE_TEXT = "an ordinary string"
-_SAMPLE_NUMBER = 7_654_321
 _DEPTH_MAX = 48  # RQL allows 64 levels, and a query adds some
 _TEXT_SIZE_MAX = 24_000  # a query of 64 KiB may have both bounds
 _ZONE_MARGIN = timedelta(days=2)  # more than the date of a timestamp differs from its date in UTC
 _LAST_TIMESTAMP = "9999-12-31T23:59:59.9999999"
-_LOOKS_LIKE_TIME = re.compile(r"\d{4}-\d\d-\d\d|-?(\d+\.)?\d\d:\d\d:\d\d").match
+LOOKS_LIKE_TIME = re.compile(r"\d{4}-\d\d-\d\d|-?(\d+\.)?\d\d:\d\d:\d\d").match
 _MAY_BE_PART_OF_TIME = re.compile(r"[\d:.+TZtz-]*").fullmatch
-_LOOKS_LIKE_OTHER = re.compile(r"(?is)-?\d[\d.e+-]*|true|false|[{\[].*").fullmatch
+LOOKS_LIKE_OTHER = re.compile(r"(?is)-?\d[\d.e+-]*|true|false|[{\[].*").fullmatch
 
 
 class Bounds(msgspec.Struct, frozen=True):
@@ -78,33 +74,30 @@ class Bounds(msgspec.Struct, frozen=True):
 
 
 UNKNOWN = Bounds(ALWAYS, NEVER)
+_OfTest = Callable[[FieldTest], Bounds]  # `derive_bounds`, or its cache in `bound_patterns.py`
 _UpperAndLower = tuple[Clause, Clause]
 
 
-def bounds_of(condition: Condition) -> Bounds:
+def bounds_of(condition: Condition, of_test: _OfTest) -> Bounds:
     """Return the bounds of a condition. A negation swaps the bounds of its operand, and negates them."""
-    if type(condition) is Among and len(condition.operands) == 1 and _is_short(condition.operands[0]):
-        return _of_short_value(condition.path, condition.operands[0])
-    if isinstance(condition, Range):
-        return _of_ordinary_range(condition) or _of_test(condition)
     if isinstance(condition, FieldTest):
-        return _of_test(condition)
+        return of_test(condition)
     if isinstance(condition, Rql):
         return Bounds(condition.clause, condition.clause)
     if isinstance(condition, Not):
-        inner = bounds_of(condition.operand)
+        inner = bounds_of(condition.operand, of_test)
         upper = negated(inner.lower)
         lower = upper if inner.upper is inner.lower else negated(inner.upper)
         return _within_limits(upper, lower, inner.is_reliable)
     if isinstance(condition, AnyItem):
-        return Bounds(_upper_for_one_item(condition.condition), NEVER)
+        return Bounds(_upper_for_one_item(condition.condition, of_test), NEVER)
     assert isinstance(condition, AllOf | AnyOf)
     is_all = isinstance(condition, AllOf)
     operands = condition.operands if is_all else _merge_equality_tests(condition.operands)
     uppers = []
     lowers = []
     is_exact = is_reliable = True
-    for part in map(bounds_of, operands):
+    for part in map(bounds_of, operands, repeat(of_test)):
         uppers.append(part.upper)
         lowers.append(part.lower)
         is_exact &= part.upper is part.lower
@@ -141,101 +134,22 @@ def _merge_equality_tests(alternatives: Sequence[Condition]) -> list[Condition]:
     return others
 
 
-def _upper_for_one_item(condition: Condition) -> Clause:
+def _upper_for_one_item(condition: Condition, of_test: _OfTest) -> Clause:
     """Return the upper bound for a condition that one item of a list has to fulfil.
 
     An index has the values of all items together. It cannot tell that one item lacks a value, so a negation rules
     nothing out.
     """
     if isinstance(condition, AllOf | AnyOf):
-        uppers = map(_upper_for_one_item, condition.operands)
+        uppers = map(_upper_for_one_item, condition.operands, repeat(of_test))
         return all_of(*uppers) if isinstance(condition, AllOf) else any_of(*uppers)
-    return ALWAYS if isinstance(condition, Not) else bounds_of(condition).upper
+    return ALWAYS if isinstance(condition, Not) else bounds_of(condition, of_test).upper
 
 
 # ---------------------------------------------------------------- one field
 
 
-def _is_short(value: object) -> bool:
-    return len(value) <= EXACT_TEXT_LENGTH if type(value) is str else type(value) in (int, bool)
-
-
-class _Pattern(msgspec.Struct, frozen=True):
-    """The bounds of a test with sample values, which hold for any *ordinary* value: one that no rule singles out."""
-
-    bounds: Bounds
-    special_values: frozenset[Any] = frozenset()
-
-    def filled(self, values: dict[Any, Any]) -> Bounds:
-        """Return the bounds with other values, which are given by the samples that they replace."""
-        bounds = self.bounds
-        upper = _with_values(bounds.upper, values)
-        lower = upper if bounds.lower is bounds.upper else _with_values(bounds.lower, values)
-        return Bounds(upper, lower, bounds.is_reliable)
-
-
-def _with_values(clause: Clause, values: dict[Any, Any]) -> Clause:
-    text, samples, depth = clause
-    return Clause(text, tuple(map(values.get, samples, samples)), depth) if samples else clause
-
-
-def _of_short_value(path: FieldPath, value: str | int) -> Bounds:
-    """Return the bounds of an equality, without deriving them again."""
-    sample: str | int
-    if isinstance(value, str):
-        sample = _SAMPLE_TEXT
-        is_ordinary = value.isascii() and not _LOOKS_LIKE_OTHER(value) and not _LOOKS_LIKE_TIME(value)
-    else:
-        sample = _SAMPLE_NUMBER
-        is_ordinary = _is_exact(path, value)
-    pattern = _equality_pattern(path, sample) if is_ordinary else None
-    if pattern is None or value in pattern.special_values:
-        return _of_special_value(path, value)
-    return pattern.filled({sample: value})
-
-
-@lru_cache(NAMES_CACHED, typed=True)
-def _of_special_value(path: FieldPath, value: str | int) -> Bounds:
-    return _of_test(Among(path, [value]))
-
-
-def _known_defaults(path: FieldPath) -> list[Any]:
-    """Return the defaults of a field, except None and those that cannot be foreseen."""
-    known = (values for values in path.fallbacks if not isinstance(values, Unforeseen))
-    return [value for values in known for value in values if value is not None]
-
-
-@lru_cache(NAMES_CACHED)
-def _equality_pattern(path: FieldPath, sample: str | int) -> _Pattern | None:
-    """Return the pattern for equality with a value of the sample's type, or None if the field has none."""
-    form = Form.TEXT if isinstance(sample, str) else Form.NUMBER
-    if path.is_id or path.has_enum_values or path.is_address or path.form not in (form, Form.MIXED):
-        return None
-    defaults = _known_defaults(path)
-    if any(type(default) not in (str, int, float, bool) or default == sample for default in defaults):
-        return None
-    return _Pattern(_of_test(Among(path, [sample])), frozenset((0, 1, *defaults)))
-
-
-def _of_ordinary_range(test: Range) -> Bounds | None:
-    """Return the bounds of a range from a pattern, or None unless its ends are numbers that the index has exactly."""
-    low, high = test.operands
-    for end in test.operands:
-        if end is not None and not (type(end) in (int, float) and _is_exact(test.path, end)):
-            return None
-    pattern = _range_pattern(test.path, test.includes_ends, low is not None, high is not None)
-    return None if pattern is None else pattern.filled({-_SAMPLE_NUMBER: low, _SAMPLE_NUMBER: high})
-
-
-@lru_cache(NAMES_CACHED)
-def _range_pattern(path: FieldPath, includes_ends: bool, has_low: bool, has_high: bool) -> _Pattern | None:
-    if path.is_address or _known_defaults(path):
-        return None
-    ends = (-_SAMPLE_NUMBER if has_low else None, _SAMPLE_NUMBER if has_high else None)
-    return _Pattern(_of_test((Range if includes_ends else OpenRange)(path, ends)))
-
-
-def _of_test(test: FieldTest) -> Bounds:
+def derive_bounds(test: FieldTest) -> Bounds:
     """Return the bounds for a test of one field: those of its stored values, adjusted for defaults and aliases."""
     path = test.path
     if path.is_id:
@@ -511,17 +425,17 @@ def _of_texts(path: FieldPath, texts: Sequence[str]) -> _UpperAndLower:
     A string that looks like a time, or in a mixed field like another type, may find other values too. It is left out of
     the lower bound.
     """
-    is_usual = len(texts) == 1 and texts[0].isascii() and not _LOOKS_LIKE_OTHER(texts[0])
+    is_usual = len(texts) == 1 and texts[0].isascii() and not LOOKS_LIKE_OTHER(texts[0])
     if is_usual and path.form is Form.TEXT and path.reading is Reading.PLAIN:
         clause = Clause(f"exact({path.text} = {{}})", (texts[0],))
-        return clause, NEVER if _LOOKS_LIKE_TIME(texts[0]) else clause
+        return clause, NEVER if LOOKS_LIKE_TIME(texts[0]) else clause
     if not _is_utf8(*texts):
         texts = list(filter(_is_utf8, texts))
     clause = _equal_to(path, texts, is_exact=True)
     is_mixed = path.form is Form.MIXED
-    certain = [text for text in texts if not _LOOKS_LIKE_TIME(text) and not (is_mixed and _LOOKS_LIKE_OTHER(text))]
+    certain = [text for text in texts if not LOOKS_LIKE_TIME(text) and not (is_mixed and LOOKS_LIKE_OTHER(text))]
     lower = clause if len(certain) == len(texts) else _equal_to(path, certain, is_exact=True)
-    if any(map(_LOOKS_LIKE_OTHER, certain)):
+    if any(map(LOOKS_LIKE_OTHER, certain)):
         lower = all_of(lower, negated(durations(path)))
     upper = _equal_to(path, texts) if path.reading is Reading.NORMALIZING else clause
     return upper, lower
@@ -542,7 +456,7 @@ def _of_text_test(test: FieldTest) -> _UpperAndLower:
         ), NEVER
     if not isinstance(test, StartsWith):
         clause = _equal_to(path, [text])
-        return clause, NEVER if _LOOKS_LIKE_TIME(text) or _LOOKS_LIKE_OTHER(text) or path.form is Form.MIXED else clause
+        return clause, NEVER if LOOKS_LIKE_TIME(text) or LOOKS_LIKE_OTHER(text) or path.form is Form.MIXED else clause
     prefix = text[:EXACT_TEXT_LENGTH]
     clause = Clause(f"exact(startsWith({path.text}, {{}}))", (prefix,))
     times = _times_near(path, prefix, prefix + "~") if _MAY_BE_PART_OF_TIME(prefix) else NEVER
@@ -556,7 +470,7 @@ def _of_text_range(test: Range, low: str | None, high: str | None) -> _UpperAndL
     if not _is_utf8(low or "", high or ""):
         return ALWAYS, NEVER
     ends = [end for end in (low, high) if end is not None]
-    is_usable = all(len(end) <= EXACT_TEXT_LENGTH and not _LOOKS_LIKE_TIME(end) for end in ends)
+    is_usable = all(len(end) <= EXACT_TEXT_LENGTH and not LOOKS_LIKE_TIME(end) for end in ends)
     if not is_usable:
         low, high = low and _text_before(low), high and _text_after(high)
     equal = "=" if test.includes_ends or not is_usable else ""
@@ -576,7 +490,7 @@ def _of_text_range(test: Range, low: str | None, high: str | None) -> _UpperAndL
 
 def _text_before(text: str) -> str:
     """Return a string that is not above `text`, and that the index compares as a plain string."""
-    return text[:7] if _LOOKS_LIKE_TIME(text) else text[:EXACT_TEXT_LENGTH]
+    return text[:7] if LOOKS_LIKE_TIME(text) else text[:EXACT_TEXT_LENGTH]
 
 
 def _text_after(text: str) -> str | None:
@@ -602,7 +516,7 @@ def _day_of(text: str | None, rest_of_year: str) -> datetime | None:
         return None
     for day in (text[:10], text[:4] + rest_of_year):
         try:
-            return datetime.fromisoformat(day).replace(tzinfo=UTC) if _LOOKS_LIKE_TIME(day) else None
+            return datetime.fromisoformat(day).replace(tzinfo=UTC) if LOOKS_LIKE_TIME(day) else None
         except ValueError:
             continue
     return None
@@ -647,7 +561,7 @@ def _decimal_strings(path: FieldPath) -> Clause:
     return NEVER if path.is_lax else other_forms(path)
 
 
-def _is_exact(path: FieldPath, number: Any) -> bool:
+def is_exact_number(path: FieldPath, number: Any) -> bool:
     """Whether the index compares the values of a field with a number as Python does."""
     if Decimal in path.stored_types:
         return False
@@ -671,7 +585,7 @@ def _of_number_range(test: Range, low: Any, high: Any) -> _UpperAndLower:
     two doubles narrower.
     """
     path = test.path
-    if all(end is None or _is_exact(path, end) for end in (low, high)):
+    if all(end is None or is_exact_number(path, end) for end in (low, high)):
         low, high = (end if end is None else int(end) if isinstance(end, int) else float(end) for end in (low, high))
         clause = _between(path, low, high, test.includes_ends)
         return clause, clause
@@ -695,7 +609,7 @@ def _of_numbers(path: FieldPath, numbers: Sequence[Any]) -> _UpperAndLower:
     rounded: list[Any] = []  # These are looked up by their nearest double.
     near: list[Clause] = []  # Numbers that are too large for that are looked up by a small range around them.
     for number in numbers:
-        if _is_exact(path, number):
+        if is_exact_number(path, number):
             exact.append(int(number) if isinstance(number, int) else float(number))
         elif abs(double := _double(number)) < EXACT_NUMBER_MAX:
             rounded.append(double)

@@ -35,6 +35,7 @@ from pynori.api.mapping.codec import CLASS
 from pynori.api.names import folded, quoted
 from pynori.api.options import Options
 from pynori.api.query_guards import QueryGuards
+from pynori.api.querying.bound_patterns import cached_bounds
 from pynori.api.querying.bounds import bounds_of
 from pynori.api.querying.conditions import AllOf, Condition, Rql
 from pynori.api.querying.edit_plans import filter_plan
@@ -96,7 +97,7 @@ class Matching(Generic[T]):
         self._last_query = _NO_QUERY
         self.documents = documents
         self.condition = condition
-        bounds = bounds_of(condition)
+        bounds = bounds_of(condition, cached_bounds)
         self.upper = bounds.upper
         self._lower = bounds.lower
         self._is_reliable = bounds.is_reliable
