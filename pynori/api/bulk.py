@@ -47,7 +47,8 @@ from pynori.errors import (
 if TYPE_CHECKING:
     from pynori.api.round_trip import RoundTrip
 
-CONTAINERS = (list, tuple, deque, type({}.values()))  # Reading them neither waits nor runs code of the program.
+# Reading these neither waits nor runs code of the program.
+CONTAINERS: tuple[type, ...] = (list, tuple, deque, type({}.values()))
 # After these errors of the fast path, the general path retries, or finds the row.
 _REFUSALS = (ConcurrencyError, InvalidArgument, InvalidJson, LimitExceeded)
 _ID_COLUMNS = ("id", "@id")  # The table of a query has its ids in one of them.

@@ -108,7 +108,11 @@ class _Batch:
 
     def call(self, query: Mapping[str, str]) -> Call:
         return Call(
-            "POST", database_path(self._database, "/bulk_docs", query), self._body, document_id=self._document_id
+            "POST",
+            database_path(self._database, "/bulk_docs", query),
+            self._body,
+            document_id=self._document_id,
+            is_commit=True,
         )
 
     def send_once(self, unique: str) -> tuple[Reply, Node]:

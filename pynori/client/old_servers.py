@@ -135,7 +135,9 @@ def _send(router: Router, database: str, shapes: list[dict[str, Any]], unique: s
     """
     query = {"raft-request-id": SystemRand().random_bytes(16).hex(), UNIQUE_KEY: unique}
     body = msgspec.json.encode({"Commands": shapes, "TransactionMode": "ClusterWide"})
-    reply, node = router.send(Call("POST", database_path(database, "/bulk_docs", query), body), writes=True)
+    reply, node = router.send(
+        Call("POST", database_path(database, "/bulk_docs", query), body, is_commit=True), writes=True
+    )
     results_json: list[dict[str, Any]] = reply.json()["Results"]
     router.note_written(
         node, (result.get("@change-vector") or result.get("ChangeVector") or "" for result in results_json)
