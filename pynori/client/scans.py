@@ -1,7 +1,8 @@
 """Scans a database on a server. A scan is one streamed request, and so sees one snapshot.
 
-The server applies `skip` and `limit` whenever it can leave out all documents that the scan does not show. The response
-then ends with the scan, and its connection is used again. Otherwise the client filters and counts.
+The response ends with the scan, so its connection is used again. The server applies `skip` and `limit` whenever it can
+leave out the counters for new ids, which a scan does not show. Otherwise the client filters and skips, and LIMIT_KEY
+tells the server where to stop. Servers before version 0.4.0 ignore that.
 """
 
 from __future__ import annotations
@@ -10,13 +11,14 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import closing
 from itertools import islice
 from operator import index
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 import msgspec
 
 from pynori.api.connected import running_transactions
 from pynori.api.document import Document
 from pynori.api.names import folded, quoted
+from pynori.api.query_guards import ALL_DOCUMENTS
 from pynori.api.records import ReceivedDocument, Stored, metadata_of
 from pynori.api.snapshot import Scan
 from pynori.client.http import database_path
@@ -25,10 +27,16 @@ from pynori.client.node import Call
 from pynori.client.router import Router
 from pynori.client.streams import streamed_results
 from pynori.documents.numbers import ID_PREFIX
+from pynori.documents.wire import LIMIT_KEY
 
 T = TypeVar("T")
 _COUNT_MAX = 2**31 - 1  # in a request
 _HILO_PREFIX = ID_PREFIX.lower()
+
+
+class _Request(NamedTuple):
+    path: str
+    is_exact: bool  # The response has only the documents of the scan. Otherwise the client filters and counts.
 
 
 class _JsonScan(Scan[Document]):
@@ -53,30 +61,20 @@ def begin_scan(
     """Start the scan that the arguments of `Database.scan` ask for."""
     skip = index(skip)
     end = None if limit is None else skip + index(limit)
-    # A query takes some names with an @, and the empty one, for more than a collection.
-    is_plain_source = not newest_first and (collection is None or collection[:1] not in ("", "@"))
-    is_left_to_server = is_plain_source and (end or skip) < _COUNT_MAX
-    excludes_counters = False
-    if is_left_to_server and collection is None and _HILO_PREFIX.startswith(folded(prefix)[: len(_HILO_PREFIX)]):
-        # The server can leave out the counters only by their ids, which a user's document may resemble.
-        excludes_counters = bool(skip or end is not None) and not _has_documents_among_counters(router, database)
-        is_left_to_server = excludes_counters
-    page = None
-    if is_left_to_server and (skip or end is not None):
-        page = skip, (_COUNT_MAX if end is None else end) - skip
-    if newest_first:
-        path = database_path(database, "/streams/docs")
-    elif collection is None:
-        path = _path_for_prefix(database, prefix, start_after, page, excludes_counters)
+    if limit == 0 or collection == "":
+        request = _Request(database_path(database, "/streams/docs", {"pageSize": 0}), is_exact=True)
+    elif collection is not None:
+        request = _request_for_collection(database, collection, skip, end, newest_first)
+    elif newest_first:
+        request = _request_with_counters(database, {}, end)
     else:
-        clause = "" if page is None else f" limit {page[0]}, {page[1]}"
-        path = database_path(database, "/streams/queries", {"query": f"from {quoted(collection)}{clause}"})
-    reply, _ = router.send(Call("GET", path, streams=True), is_balanced=not running_transactions.get())
+        request = _request_for_prefix(router, database, prefix, start_after, skip, end)
+    reply, _ = router.send(Call("GET", request.path, streams=True), is_balanced=not running_transactions.get())
     if reply.pieces is None:
         raise reply.error()
     texts = streamed_results(reply.pieces)
-    if not is_left_to_server:
-        texts = islice((text for text in texts if _is_shown(text, collection)), skip, end)
+    if not request.is_exact:
+        texts = _slice((text for text in texts if _is_shown(text, collection)), skip, end)
     return _JsonScan(_while_open(router, reply.pieces, texts), Document.from_json)
 
 
@@ -85,20 +83,51 @@ def _has_documents_among_counters(router: Router, database: str) -> bool:
         return next(scan, None) is not None
 
 
-def _path_for_prefix(
-    database: str, prefix: str, start_after: str, page: tuple[int, int] | None, excludes_counters: bool
-) -> str:
+def _page_of(skip: int, end: int | None) -> dict[str, int] | None:
+    """Return the bounds of a scan as URL parameters, or None if they are too large for that."""
+    if (end or skip) >= _COUNT_MAX:
+        return None
+    return {"start": skip, "pageSize": (end or _COUNT_MAX) - skip} if skip or end else {}
+
+
+def _request_for_collection(database: str, name: str, skip: int, end: int | None, newest_first: bool) -> _Request:
+    page = _page_of(skip, end)
+    if newest_first:
+        return _Request(database_path(database, "/collections/docs", {"name": name, **(page or {})}), page is not None)
+    if folded(name) == ALL_DOCUMENTS:  # A query takes this name for every collection.
+        page = None
+    clause = f" limit {skip}, {page['pageSize']}" if page else ""
+    path = database_path(database, "/streams/queries", {"query": f"from {quoted(name)}{clause}"})
+    return _Request(path, page is not None)
+
+
+def _request_for_prefix(
+    router: Router, database: str, prefix: str, start_after: str, skip: int, end: int | None
+) -> _Request:
     query: dict[str, object] = {"startsWith": prefix, "startAfter": start_after or None}
-    if page is not None:
-        query["start"], query["pageSize"] = page
-    if excludes_counters:
+    if (page := _page_of(skip, end)) is None:
+        return _request_with_counters(database, query, end)
+    if _HILO_PREFIX.startswith(folded(prefix)[: len(_HILO_PREFIX)]):
+        # The server can leave out the counters only by their ids, which a user's document may resemble.
+        if not page or _has_documents_among_counters(router, database):
+            return _request_with_counters(database, query, end)
         query["exclude"] = f"{ID_PREFIX[len(prefix) :]}*"  # The pattern is for the rest of an id.
-    return database_path(database, "/streams/docs", query)
+    return _Request(database_path(database, "/streams/docs", query | page), is_exact=True)
+
+
+def _request_with_counters(database: str, query: dict[str, object], end: int | None) -> _Request:
+    limit = end if end is not None and end < _COUNT_MAX else None
+    return _Request(database_path(database, "/streams/docs", {**query, LIMIT_KEY: limit}), is_exact=False)
 
 
 def _is_shown(text: msgspec.Raw, collection: str | None) -> bool:
     name = metadata_of(text).collection or "@empty"
     return name != HILO if collection is None else folded(name) == folded(collection)
+
+
+def _slice(texts: Iterator[msgspec.Raw], skip: int, end: int | None) -> Iterator[msgspec.Raw]:
+    yield from islice(texts, skip, end)
+    next(texts, None)  # This reads the end of the response, if the server has stopped there too.
 
 
 def _while_open(

@@ -33,6 +33,8 @@ SETTLE_KEY = "settle"  # the URL parameter of a checked batch that only asks for
 PATIENCE_KEY = "patiencems"  # the URL parameter of a batch that says how long it may wait for transactions
 STAGED_KEY = "staged"  # the URL parameter of a batch that names its staged body
 IDS_ONLY_KEY = "idsonly"  # the URL parameter of a batch whose client needs only the ids and the last result
+# The URL parameter of a stream that ends it after so many documents, not counting those of the collection `@hilo`.
+LIMIT_KEY = "limit"
 UNIQUE_PREFIX = "Unique/"  # begins the names of the indexes that declare unique fields
 # The URL parameter of a batch that holds the `unique_mark` of each such index that its client knows of.
 UNIQUE_KEY = "unique"

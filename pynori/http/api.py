@@ -118,6 +118,10 @@ if the body has expired, or if an earlier request has taken it.
 
 With `idsOnly=true`, the response to a batch of puts and deletes may have their `Ids`, and only the last result.
 
+## Streams with a limit
+
+`limit=N` ends `GET /streams/docs` after N documents. Unlike `pageSize`, it does not count those of `@hilo`.
+
 ## Unique fields and edits
 
 A write that breaks a [unique rule](python.md#unique-fields) gets 409 with the code `duplicate_value`. Its body names

@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Generator, Iterator
 from contextlib import closing
 
+import msgspec
 from pynori_core.base import TooLarge
 from pynori_core.bulk import write_scan
 from pynori_core.documents import DocumentSnapshot, SnapshotScan
@@ -184,6 +185,31 @@ def _scanned(scan: SnapshotScan, between: bytes) -> Iterator[bytes]:
     with scan:
         while written := write_scan(scan, STREAM_CHUNK_SIZE_BYTES if between else 1, between, b""):
             yield b"".join(gil.in_slices(written, len(between)))  # unlike a slice, this lets other threads run
+
+
+class _Metadata(msgspec.Struct):
+    collection: object = msgspec.field(name="@collection", default=None)
+
+
+class _WithMetadata(msgspec.Struct):
+    metadata: _Metadata = msgspec.field(name="@metadata")
+
+
+def counts_for_limit(document: bytes) -> bool:
+    """Return whether a document counts towards LIMIT_KEY, which the counters for new ids do not."""
+    if b'"@hilo"' not in document:
+        return True
+    return msgspec.json.decode(document, type=_WithMetadata).metadata.collection != "@hilo"
+
+
+def up_to_limit(documents: Iterator[bytes], limit: int) -> Generator[bytes, None, None]:
+    """Yield documents until `limit` of them have counted."""
+    try:
+        while limit and (document := next(documents, None)) is not None:
+            yield document
+            limit -= counts_for_limit(document)
+    finally:
+        release(documents)
 
 
 def as_lines(documents: Iterator[bytes]) -> Generator[bytes, None, None]:

@@ -13,10 +13,11 @@ from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.export.storing import store_lines
 from pynori.documents.export.writing import exported_text
+from pynori.documents.wire import LIMIT_KEY
 from pynori.errors import InvalidArgument, from_engine
 from pynori.http.core.request import Request
 from pynori.http.core.response import JSON_LINES, Response, StreamResponse, json_response
-from pynori.http.core.stream import as_lines, as_object, few_documents, made_in_thread, prefix_stream
+from pynori.http.core.stream import as_lines, as_object, few_documents, made_in_thread, prefix_stream, up_to_limit
 from pynori.limits import ID_SIZE_BYTES_MAX
 from pynori.queries.threads import threaded
 from pynori.server.databases.open_database import OpenDatabase
@@ -75,11 +76,15 @@ def documents(request: Request) -> Response | StreamResponse:
         raise InvalidArgument(f"query string value 'format' must be json or jsonl, got '{form[:40]}'")
     database = request.open_database().database
     separator = b"\n" if form == "jsonl" else b","
-    if (few := few_documents(request, database, separator)) is not None:
+    if LIMIT_KEY in request.query:
+        limit = request.number(LIMIT_KEY, 0)
+        chunks: Iterator[bytes] = up_to_limit(prefix_stream(request, database), limit)
+    elif (few := few_documents(request, database, separator)) is not None:
         if form == "jsonl":
             return Response(200, few, content_type=JSON_LINES)
         return Response(200, b'{"Results":[%b]}' % few[:-1])
-    chunks = prefix_stream(request, database, separator)
+    else:
+        chunks = prefix_stream(request, database, separator)
     if form == "jsonl":
         return StreamResponse(made_in_thread(as_lines(chunks)), JSON_LINES)
     return StreamResponse(made_in_thread(as_object(chunks)))

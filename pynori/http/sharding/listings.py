@@ -24,9 +24,10 @@ from pynori.documents.flagged_revisions import FlaggedSearch
 from pynori.documents.kinds import Flag
 from pynori.documents.revisions import json_of, moment_ticks
 from pynori.documents.shortening import shortened
+from pynori.documents.wire import LIMIT_KEY
 from pynori.errors import InvalidArgument, with_our_errors
 from pynori.http.core.response import JSON_LINES, Answer, Response, StreamResponse, encode_json, etag_field
-from pynori.http.core.stream import PAGE_SIZE_MAX, read_ahead
+from pynori.http.core.stream import PAGE_SIZE_MAX, counts_for_limit, read_ahead
 from pynori.http.handlers import collections, replication
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.runtime.net.calls import Items, Streamed, close_items
@@ -170,9 +171,14 @@ async def newest(orchestrator: Orchestrator, name: str, count: int) -> AsyncGene
 
 
 async def _listing(
-    orchestrator: Orchestrator, source: str, *arguments: Any, size_max: int = PAGE_SIZE_MAX, as_lines: bool = False
+    orchestrator: Orchestrator,
+    source: str,
+    *arguments: Any,
+    size_max: int = PAGE_SIZE_MAX,
+    as_lines: bool = False,
+    limit: int | None = None,
 ) -> Answer:
-    """Respond with the page of a merged list that the request asks for."""
+    """Respond with the page of a merged list that the request asks for. `limit` is the value of LIMIT_KEY."""
     request = orchestrator.request
     start = request.number("start", 0)
     end = min(start + request.number("pagesize", size_max, 0, size_max), PAGE_SIZE_MAX)
@@ -188,9 +194,14 @@ async def _listing(
 
     async def pieces() -> AsyncIterator[bytes]:
         separator = b""
+        counted = 0
         yield b"" if as_lines else b'{%b"Results":[' % total
         async with aclosing(_merge_rows(parts, start, end)) as rows:
             async for json in rows:
+                if limit is not None:
+                    if counted == limit:
+                        break
+                    counted += counts_for_limit(json)
                 yield json + b"\n" if as_lines else separator + json
                 separator = b","
         yield b"" if as_lines else b"]}"
@@ -201,21 +212,26 @@ async def _listing(
     return await read_ahead(response, limits.STREAM_CHUNK_SIZE_BYTES)
 
 
-async def documents(orchestrator: Orchestrator, form: str = "", as_lines: bool = False) -> Answer:
+async def documents(
+    orchestrator: Orchestrator, form: str = "", as_lines: bool = False, limit: int | None = None
+) -> Answer:
     """List documents by prefix, or the newest ones."""
     request = orchestrator.request
     form = form or ("metadata" if request.flag("metadataonly") else "whole")
     if "startswith" not in request.query:
-        return await _listing(orchestrator, "recent", form, "", as_lines=as_lines)
+        return await _listing(orchestrator, "recent", form, "", as_lines=as_lines, limit=limit)
     options = [request.text(name) for name in ("matches", "exclude", "startafter")]
-    return await _listing(orchestrator, "prefix", form, request.text("startswith"), options, as_lines=as_lines)
+    return await _listing(
+        orchestrator, "prefix", form, request.text("startswith"), options, as_lines=as_lines, limit=limit
+    )
 
 
 async def stream(orchestrator: Orchestrator) -> Answer:
     format = orchestrator.request.text("format", "json").lower()
     if format not in ("json", "jsonl"):
         raise InvalidArgument(f"query string value 'format' must be json or jsonl, got '{format[:40]}'")
-    return await documents(orchestrator, "whole", as_lines=format == "jsonl")
+    limit = orchestrator.request.number(LIMIT_KEY, 0) if LIMIT_KEY in orchestrator.request.query else None
+    return await documents(orchestrator, "whole", as_lines=format == "jsonl", limit=limit)
 
 
 async def collection(orchestrator: Orchestrator) -> Answer:

@@ -43,6 +43,7 @@ def test_a_scan_with_bounds_is_a_slice_of_the_whole_scan(db: pynori.Database) ->
         ({"prefix": "rooks/", "start_after": "rooks/1-Z"}, 3),
         ({"collection": "rooks"}, 4),
         ({"newest_first": True}, 8),
+        ({"newest_first": True, "collection": "rooks"}, 4),
     ]
     for source, count in sources:
         ids = [document.id for document in db.scan(**source)]
@@ -53,6 +54,17 @@ def test_a_scan_with_bounds_is_a_slice_of_the_whole_scan(db: pynori.Database) ->
     scanned = next(db.scan(prefix="rooks/", limit=1))
     for name in pynori.Document.__slots__:
         assert getattr(scanned, name) == getattr(db.get(scanned.id), name)
+
+
+def test_a_scan_takes_a_special_name_for_one_collection(db: pynori.Database) -> None:
+    names = ["@empty", "@All_Docs", "@other"]
+    for number in range(9):
+        db.put(str(number), {}, collection=names[number % 3])
+    for name, ids in zip([*map(str.lower, names), "", "@none"], ["036", "147", "258", "", ""], strict=True):
+        for newest_first, expected in [(False, ids), (True, ids[::-1])]:
+            for skip, limit in [(0, None), (1, 1), (1, None)]:
+                scan = db.scan(collection=name, skip=skip, limit=limit, newest_first=newest_first)
+                assert "".join(document.id for document in scan) == expected[skip:][:limit], (name, skip, limit)
 
 
 def test_rows_get_the_ids_that_their_keys_name(db: pynori.Database) -> None:
@@ -117,6 +129,12 @@ def test_a_scan_keeps_its_connection_unless_a_part_of_its_response_is_outstandin
         for source in ({}, {"prefix": "rows/"}, {"collection": "Rows"}):
             assert [row.id for row in db.scan(**source, limit=2)] == ids[:2]
             assert [row.id for row in db.scan(**source)] == ids
+        for number in range(9):
+            db.put(f"bare/{number}", {"text": "x" * 100_000}, collection="@empty")
+        db.collection("Latest").put({"name": "@hilo"})
+        for name in (None, "Rows", "@empty"):
+            for newest_first in (False, True):
+                assert len(list(db.scan(collection=name, newest_first=newest_first, skip=1, limit=2))) == 2
         assert not dialled
         with db.scan() as scan:
             next(scan)
