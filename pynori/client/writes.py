@@ -162,11 +162,12 @@ def write(
     can_be_read = guards is None and not (checks and any(checks.values()))
     for _ in range(limits.WRITE_TRIES_MAX + 1):
         try:
-            return send(commands, bulk)
+            return send(bulk, commands)
         except _Lost as error:
             lost = error
         can_be_read = can_be_read and not (router.is_strong or is_strong_ticket(lost.request_id))
-        by_documents = partial(_recover_by_documents, router, database, commands, merged(*known_versions), lost, send)
+        resend = partial(send, None)  # It gets other commands than those in `bulk`.
+        by_documents = partial(_recover_by_documents, router, database, commands, merged(*known_versions), lost, resend)
         has_whole_ids = all(isinstance(command, Command) and not command.id.endswith("/") for command in commands)
         results = _recover(router, database, lost, _results, by_documents if can_be_read and has_whole_ids else None)
         if results is not None:
@@ -367,8 +368,8 @@ def _send(
     guards: Guards | None,
     unique: str,
     needs_strong: bool,
+    bulk: BulkBody | None,
     commands: list[Command],
-    bulk: BulkBody | None = None,
 ) -> list[ReceivedResult]:
     """Send the commands as one batch, and raise _Lost if its outcome is unknown."""
     path, query_parts = database_path(database, "/bulk_docs"), [f"{UNIQUE_KEY}={unique}"] if unique else []
