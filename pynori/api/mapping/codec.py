@@ -325,6 +325,7 @@ class RecordCodec:
         self._escaping = {field.name for field in codec_fields if parent and _escapes_pydantic(field.kind)}
         self._is_native = not _has_private_fields(shape)  # `to_json` would not leave out any of its fields
         self._loader_of = cache(lambda name: loader_of(shape.by_name[name].kind))
+        self._has_init_var = any(map(_is_init_var, getattr(shape.of, "__dataclass_fields__", {}).values()))
         self.changes_nothing = self._is_native and not self._dumpers  # `dump` returns every object as it is
         let_vectors_compare(shape)
 
@@ -423,7 +424,7 @@ class RecordCodec:
         if shape.library == "attrs":
             sys.modules["attr"].validate(instance)
             getattr(instance, "__attrs_post_init__", NoneType)()
-        elif not any(map(_is_init_var, model.__dataclass_fields__.values())):
+        elif not self._has_init_var:
             # With an InitVar it cannot be called, and its results are among the stored fields anyway.
             getattr(instance, "__post_init__", NoneType)()
         return instance

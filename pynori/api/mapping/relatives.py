@@ -63,10 +63,11 @@ def _names_in(module: str) -> dict[str, Any]:
 
 def relatives_of(declared: Iterable[Shape]) -> set[str]:
     """Return the names of the relatives of some classes. Their own subclasses are not included."""
-    family = [shape for base in declared for shape in base.family()]
-    ancestors = {ancestor for shape in family for ancestor in shape.of.__mro__}
-    related = _families_of(ancestors | _partners_of(ancestors))
-    return {shape.of.__name__ for shape in related} - {shape.of.__name__ for shape in family}
+    family = {shape.of for base in declared for shape in base.family()}
+    ancestors = {ancestor for member in family for ancestor in member.__mro__[:-1]}  # without `object`
+    if not (others := (ancestors | _partners_of(ancestors)) - family):
+        return set()
+    return {shape.of.__name__ for shape in _families_of(others)} - {member.__name__ for member in family}
 
 
 def is_view_of(view: Shape, relative: str) -> bool:
