@@ -15,7 +15,7 @@ from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer
 from pynori.client.router import Router
 from pynori.client.writes import BulkBody, check_commands
-from pynori.errors import PynoriError, RouteNotFound
+from pynori.errors import PayloadTooLarge, PynoriError, RouteNotFound
 
 
 class _Put(msgspec.Struct, rename="pascal", tag_field="Type", tag="PUT", gc=False):
@@ -42,20 +42,27 @@ class Stager:
     def __init__(self, router: Router, database: str) -> None:
         self._router = router
         self._path = database_path(database, "/bulk_docs/stage")
-        self._has_route = True  # until an older server or a proxy has refused it
+        self._has_route: bool | None = None  # False once an older server or a proxy has refused it
 
     def stage(self, transaction: Transaction) -> BulkBody:
         """Encode a transaction, and stage it unless it is too short to be worth a request."""
         body = encode_puts(transaction)
-        if not self._has_route or len(body.json) <= limits.LOOP_BODY_SIZE_BYTES_MAX:
+        if self._has_route is False or len(body.json) <= limits.LOOP_BODY_SIZE_BYTES_MAX:
             return body
-        call = Call("POST", self._path, body.json, document_id=transaction.commands[0].id, is_optional=True)
+        document_id = transaction.commands[0].id
         try:
-            reply, node = self._router.send(call, is_once=True)
-            staged = msgspec.json.decode(reply.body, type=_Staged)
-        except (RouteNotFound, msgspec.DecodeError):
+            if self._has_route is None:  # An older server may drop the connection for a long body.
+                self._send(b"", document_id)
+                self._has_route = True
+            return self._send(body.json, document_id)
+        except (RouteNotFound, PayloadTooLarge, msgspec.DecodeError):
             self._has_route = False
             return body
         except (PynoriError, NoAnswer):
             return body
-        return BulkBody(body.json, node, staged.id) if staged.id else body
+
+    def _send(self, json: bytes, document_id: str) -> BulkBody:
+        call = Call("POST", self._path, json, document_id=document_id, is_optional=True)
+        reply, node = self._router.send(call, is_once=True)
+        staged_id = msgspec.json.decode(reply.body, type=_Staged).id
+        return BulkBody(json, node if staged_id else None, staged_id)

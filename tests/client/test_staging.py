@@ -13,7 +13,7 @@ from tests.api.relay import Relay
 from tests.client.databases import NAMES, call, made_on
 from tests.waiting import wait_until
 
-ROWS = [{"number": number, "text": "x" * (limits.LOOP_BODY_SIZE_BYTES_MAX // 2)} for number in range(6)]
+ROWS = [{"number": number, "text": "x" * (limits.UNREAD_BODY_SIZE_BYTES_MAX // 2)} for number in range(6)]
 
 
 @dataclass
@@ -110,7 +110,7 @@ def test_a_staged_body_is_not_written_after_a_refused_transaction(url: str, requ
         rows = db.collection("Rows", unique=["number"])
         with pytest.raises(DuplicateValue) as caught:
             rows.put_many([*ROWS[:3], ROWS[0], *ROWS[4:]])
-        assert routes.count("bulk_docs/stage") == 2
+        assert routes.count("bulk_docs/stage") == 3  # The first only looks for the route.
         assert caught.value.__notes__[-1].endswith("The first 2 rows are stored.")
         assert list(rows) == ROWS[:2]
 

@@ -78,8 +78,8 @@ def post(request: Request) -> Reply:
 
 
 def stage(request: Request) -> Response:
-    """Keep the body of a batch for a later request, and return its `Id`. An empty one means that there is no room."""
-    return json_response({"Id": stage_body(request)})
+    """Keep the body of a batch for a later request, and return its `Id`. An empty one means that it is not kept."""
+    return json_response({"Id": stage_body(request) if request.body else ""})
 
 
 async def _post_staged(request: Request) -> Answer:
