@@ -37,12 +37,12 @@ class AsyncDatabase:
         self.sync = database
         self.name = database.name
         self.session_hooks = database.session_hooks
-        self._calls = Calls(database.backend.is_remote, database.backend.timeout_ms / 1_000)
+        self._calls = Calls(database.connected)
 
     put = awaited(Database.put, "write")
     update = awaited(Database.update, "write")
     delete = awaited(Database.delete, "write")
-    query = awaited(Database.query, "read")
+    query = awaited(Database.query, "query")
     get_json = awaited(Database.get_json, "read")
     collections = awaited(Database.collections)
     conflicts = awaited(Database.conflicts)

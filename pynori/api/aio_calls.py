@@ -1,9 +1,9 @@
 """The machinery of the asyncio API, which runs the code of the blocking API.
 
 Each asyncio class wraps a blocking object, `sync`, and runs its methods through `Calls`. Reads and writes of a server
-run on the event loop, as fibers. Other calls run in threads: those of an embedded database, administration, and
-whatever calls a function, an iterator or a validator of the program. `awaited`, `immediate` and `like` derive an
-asyncio method, or only its docstring, from the blocking method.
+run on the event loop, as fibers. Short queries of an embedded database run there too (`inline.py`). Other calls run in
+threads: the rest of an embedded database, administration, and whatever calls a function, an iterator or a validator of
+the program. `awaited`, `immediate` and `like` derive an asyncio method, or only its docstring, from the blocking one.
 """
 
 from __future__ import annotations
@@ -24,9 +24,12 @@ from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar
 from pynori import limits
 from pynori.api.aio_order import Leftovers, Outcome, SessionLock, running_future
 from pynori.api.cancellation import Cancellation
+from pynori.api.connected import Connected
 from pynori.api.hooks import Hooks
+from pynori.api.inline import NeedsThread, run_inline
 from pynori.api.long_writes import LongWrite, current_long_write
 from pynori.api.mapping.class_code import runs_own_code
+from pynori.api.session import Session
 from pynori.api.watch import Change, Watch
 from pynori.errors import Overloaded
 from pynori.runtime.scheduling.fibers import Fiber
@@ -38,7 +41,9 @@ F = TypeVar("F", bound=Callable[..., Any])
 has_precedence = contextvars.ContextVar("has_precedence", default=False)  # within such an attempt of a transaction
 _is_nested = contextvars.ContextVar("is_nested", default=False)  # within a function that another call has called
 _NO_HOOKS = Hooks()
-Kind = Literal["read", "shared read", "write", "long write", "other"]
+# A query is a read that can begin again, and that asks only through `Backend.ask` and its variants.
+Kind = Literal["query", "read", "shared read", "write", "long write", "other"]
+_STOPPABLE = ("query", "read")
 _WRITES = ("write", "long write")
 
 
@@ -108,10 +113,13 @@ class _FiberSlots(threading.local):
 
 
 class Calls:
-    """Runs the blocking calls of one database for any event loop. With `is_remote`, it can run them as fibers."""
+    """Runs the blocking calls of one database for any event loop. Without a database, it uses only threads."""
 
-    def __init__(self, is_remote: bool = False, timeout_s: float | None = None) -> None:
-        self._timeout_s = timeout_s
+    def __init__(self, database: Connected | None = None) -> None:
+        self._timeout_s = None if database is None else database.backend.timeout_ms / 1_000
+        is_remote = database is not None and database.backend.is_remote
+        self._embedded = None if is_remote else database  # None if no query may run inline
+        self._run_inline: Callable[[Callable[[], Any]], Any] = run_inline
         self._uses_fibers = is_remote and hasattr(select, "epoll")  # gevent removes it.
         self._pool = Pool(limits.ASYNC_THREADS_MAX, "pynori-call")
         # Writes that wait for a transaction may occupy all threads of the first pool.
@@ -123,11 +131,12 @@ class Calls:
         self._session_lock: SessionLock | None = None
         self._hooks = _NO_HOOKS
 
-    def for_session(self, hooks: Hooks) -> Calls:
+    def for_session(self, session: Session) -> Calls:
         """Return a view whose calls run one at a time, and in threads whenever there are hooks."""
         calls = copy.copy(self)
         calls._session_lock = SessionLock()
-        calls._hooks = hooks
+        calls._hooks = session.hooks
+        calls._run_inline = session._run_inline
         return calls
 
     def for_class(self, kind: Any) -> Calls:
@@ -135,14 +144,18 @@ class Calls:
 
         A session then keeps to threads, since any later call of it may handle those objects.
         """
-        if not self._uses_fibers or not runs_own_code(kind):
+        if not (self._uses_fibers or self._embedded) or not runs_own_code(kind):
             return self
         calls = copy.copy(self) if self._session_lock is None else self
         calls._uses_fibers = False
+        calls._embedded = None
         return calls
 
     def __call__(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Coroutine[Any, Any, T]:
         return self.run(partial(call, *arguments, **keywords), "other")
+
+    def query(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Coroutine[Any, Any, T]:
+        return self.run(partial(call, *arguments, **keywords), "query")
 
     def read(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Coroutine[Any, Any, T]:
         return self.run(partial(call, *arguments, **keywords), "read")
@@ -169,6 +182,11 @@ class Calls:
         """Wait for what must precede a call, and run it. If it is cancelled, it joins `leftovers`."""
         if self._begun:
             await self._begun.wait()
+        if kind == "query" and not in_thread and self._embedded is not None and self._embedded.backend.reads_inline:
+            await asyncio.sleep(0)  # A task that only queries would otherwise keep the loop to itself.
+            with suppress(NeedsThread):
+                result: T = self._run_inline(call)
+                return result
         if kind in _WRITES:
             leftovers.append(self._cancelled_writes)
             await self.wait_for_cancelled_writes()
@@ -213,7 +231,7 @@ class Calls:
             # A task whose calls need no request would otherwise keep the loop to itself.
             await (asyncio.sleep(0) if outcome.done() else outcome)
         except asyncio.CancelledError:
-            if kind == "read":
+            if kind in _STOPPABLE:
                 fiber.interrupt()
             outcome.delay_shutdown()
             raise
@@ -226,7 +244,7 @@ class Calls:
         def run() -> None:
             current_long_write.set(outcome.long_write)
             _is_nested.set(kind in _WRITES or _is_nested.get())
-            outcome.run(partial(cancellation.run, call) if kind == "read" else call)
+            outcome.run(partial(cancellation.run, call) if kind in _STOPPABLE else call)
             with suppress(RuntimeError):  # The loop is closed.
                 loop.call_soon_threadsafe(outcome.end)
 

@@ -92,18 +92,18 @@ class AsyncCollection(Generic[T]):
 
     @like(Collection.get_many)
     async def get_many(self, ids: Iterable[Key]) -> list[T | None]:
-        return await self._calls.run(partial(self.sync.get_many, ids), "read", may_block(ids))
+        return await self._calls.run(partial(self.sync.get_many, ids), "query", may_block(ids))
 
     def __aiter__(self) -> AsyncIterator[T]:
         return self._calls.each(self.sync.__iter__)
 
     @like(Collection.query)
     async def query(self, condition: str = "", /, **parameters: Any) -> Results[T]:
-        return await self._calls.read(self.sync.query, condition, **parameters)
+        return await self._calls.query(self.sync.query, condition, **parameters)
 
     @like(Collection.count)
     async def count(self, condition: str = "", /, **parameters: Any) -> int:
-        return await self._calls.read(self.sync.count, condition, **parameters)
+        return await self._calls.query(self.sync.count, condition, **parameters)
 
     @like(Collection.watch)
     def watch(self, *, since: str | None = None, timeout: float | None = None) -> AsyncWatch[T]:

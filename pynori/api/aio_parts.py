@@ -39,12 +39,12 @@ class _Async(Generic[T]):
 class AsyncSelection(_Async[Selection[T]]):
     """The asyncio form of `Selection`. Iterate over it with `async for`."""
 
-    count = awaited(Selection.count, "read")
-    sum = awaited(Selection.sum, "read")
-    avg = awaited(Selection.avg, "read")
-    min = awaited(Selection.min, "read")
-    max = awaited(Selection.max, "read")
-    group_by = awaited(Selection.group_by, "read")
+    count = awaited(Selection.count, "query")
+    sum = awaited(Selection.sum, "query")
+    avg = awaited(Selection.avg, "query")
+    min = awaited(Selection.min, "query")
+    max = awaited(Selection.max, "query")
+    group_by = awaited(Selection.group_by, "query")
     update = awaited(Selection.update, "write")
     delete = awaited(Selection.delete, "write")
 
@@ -52,7 +52,7 @@ class AsyncSelection(_Async[Selection[T]]):
         raise TypeError("an async selection has no truth value. Use `await selection.count()`.")
 
     async def __aiter__(self) -> AsyncIterator[T]:
-        for each in await self._calls.read(iter, self.sync):
+        for each in await self._calls.query(iter, self.sync):
             yield each
 
     @like(Selection.where)
@@ -81,15 +81,15 @@ class AsyncSelection(_Async[Selection[T]]):
 
     @like(Selection.all)
     async def all(self) -> Results[T]:
-        return await self._calls.read(_counted, self.sync.all)
+        return await self._calls.query(_counted, self.sync.all)
 
     @like(Selection.select)
     async def select(self, *fields: Field) -> Results[Document]:
-        return await self._calls.read(_counted, self.sync.select, *fields)
+        return await self._calls.query(_counted, self.sync.select, *fields)
 
     @like(Selection.first)
     async def first(self) -> T | None:
-        return await self._calls.read(self.sync.first)
+        return await self._calls.query(self.sync.first)
 
     @like(Selection.nearest)
     async def nearest(self, to: Any, k: int = 10, *, field: Field | None = None) -> list[Match[T]]:

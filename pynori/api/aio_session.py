@@ -42,7 +42,7 @@ class AsyncSession:
     def __init__(self, session: Session, calls: Calls) -> None:
         self.sync = session
         self.hooks = session.hooks
-        self._calls = calls.for_session(session.hooks)
+        self._calls = calls.for_session(session)
 
     changes = immediate(Session.changes)
     id_of = immediate(Session.id_of)
@@ -80,7 +80,7 @@ class AsyncSession:
     async def get(self, kind: Typed[T], id: Key, *, include: Paths = ()) -> T | None: ...
     @like(Session.get)
     async def get(self, kind: Any, id: Key, *, include: Paths = ()) -> Any:
-        return await self._calls.read(partial(self.sync.get, self._use(kind), id, include=include))
+        return await self._calls.query(partial(self.sync.get, self._use(kind), id, include=include))
 
     @overload
     async def get_many(self, kind: str, ids: Iterable[Key], *, include: Paths = ()) -> list[Document | None]: ...
@@ -89,7 +89,7 @@ class AsyncSession:
     @like(Session.get_many)
     async def get_many(self, kind: Any, ids: Iterable[Key], *, include: Paths = ()) -> Any:
         return await self._calls.run(
-            partial(self.sync.get_many, self._use(kind), ids, include=include), "read", may_block(ids)
+            partial(self.sync.get_many, self._use(kind), ids, include=include), "query", may_block(ids)
         )
 
     @overload
@@ -98,7 +98,7 @@ class AsyncSession:
     async def query(self, kind: Typed[T], condition: Condition | str = "", /, **parameters: Any) -> Results[T]: ...
     @like(Session.query)
     async def query(self, kind: Any, condition: Condition | str = "", /, **parameters: Any) -> Any:
-        return await self._calls.read(partial(self.sync.query, self._use(kind), condition, **parameters))
+        return await self._calls.query(partial(self.sync.query, self._use(kind), condition, **parameters))
 
     @overload
     def where(self, kind: str, /, *conditions: Condition | str, **parameters: Any) -> AsyncSelection[Document]: ...

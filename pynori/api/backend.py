@@ -25,10 +25,11 @@ import msgspec
 from pynori import limits
 from pynori.api.document import METADATA, Document, body_of, stored_members
 from pynori.api.names import folded
-from pynori.api.records import ReceivedDocument, Stored, Written
+from pynori.api.records import Answer, ReceivedDocument, Response, Stored, Written, read_answer
 from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
 from pynori.api.unpickling import reconnect
-from pynori.documents.wire import ChangePage, ExpiryResult, SeriesArrays
+from pynori.api.values import to_json
+from pynori.documents.wire import ChangePage, ExpiryResult, QueryBody, SeriesArrays
 from pynori.errors import (
     ConcurrencyError,
     DocumentConflict,
@@ -181,10 +182,20 @@ class Load(msgspec.Struct, frozen=True, tag=True):
     includes: tuple[str, ...] = ()
 
 
-class Query(msgspec.Struct, frozen=True, tag=True):
-    """A request to run a query. `body` is the JSON body of `POST /queries`."""
+class Query(msgspec.Struct, tag=True, omit_defaults=True):
+    """A request to run a query: the body of `POST /queries`, either as JSON or as its `members`.
 
-    body: bytes
+    The process that has a database's files open runs the members as they are, and may respond with an `Answer`.
+    """
+
+    _json: bytes = msgspec.field(name="body")  # With members, it is empty until it is needed.
+    members: QueryBody | None = None
+
+    @property
+    def body(self) -> bytes:
+        if not self._json and self.members is not None:
+            self._json = to_json(self.members)
+        return self._json
 
 
 Question = Load | Query
@@ -294,6 +305,7 @@ class Backend(ABC):
     name: str
     location: str  # a folder, mem:// or an address
     is_local = False  # This process has the files open, so a read takes microseconds.
+    reads_inline = False  # Its queries and loads keep to the budget of an inline read (`inline.py`).
     is_remote = False  # It is on a server, where a check within a write is cheaper than a read before it.
     # The size of each transaction, when a call divides many writes into several.
     batch_size_bytes = limits.PUT_MANY_SIZE_BYTES
@@ -360,20 +372,26 @@ class Backend(ABC):
         return self.head(id)
 
     @abstractmethod
-    def ask(self, questions: Sequence[Question]) -> list[bytes]:
-        """Answer some questions with one request. Each response is JSON with `Results` and `Includes`."""
+    def ask(self, questions: Sequence[Question]) -> Sequence[Response]:
+        """Answer some questions with one request. `read_answer` reads each response."""
 
-    def ask_latest(self, question: Question) -> bytes:
+    def ask_json(self, body: bytes) -> bytes:
+        """Return the JSON of the whole response to a body of `POST /queries`."""
+        (response,) = self.ask([Query(body)])
+        assert not isinstance(response, Answer)
+        return response
+
+    def ask_latest(self, question: Question) -> Response:
         """As `ask`, from where the next write will go, and confirmed as `read_latest` is."""
         return self.ask([question])[0]
 
-    def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[bytes, str]:
+    def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[Response, str]:
         """As `ask` or `ask_latest`, and also return a stamp that is equal for queries that have read the same
         documents. The stamp is "" if the database gives none.
         """
         return self.ask_latest(query) if is_latest else self.ask([query])[0], ""
 
-    def ask_all_stamped(self, questions: Sequence[Question], is_latest: bool = True) -> list[tuple[bytes, str]]:
+    def ask_all_stamped(self, questions: Sequence[Question], is_latest: bool = True) -> Sequence[tuple[Response, str]]:
         """As `ask_stamped`, for several questions. The stamp of a load is ""."""
         return [
             self.ask_stamped(question, is_latest) if isinstance(question, Query) else (self.ask_latest(question), "")
@@ -397,7 +415,7 @@ class Backend(ABC):
     @abstractmethod
     def release_moment(self, moment_id: str) -> None: ...
 
-    def ask_for_session(self, questions: Sequence[Question]) -> list[bytes]:
+    def ask_for_session(self, questions: Sequence[Question]) -> Sequence[Response]:
         """As `ask`, but confirmed as `read_latest` is.
 
         A session does not write a value that it finds already stored, so a stale read could make it skip a write.
@@ -459,7 +477,7 @@ class Backend(ABC):
         if not (versions := transaction.checks | versions):  # as in a write, a failed check is reported first
             return
         try:
-            texts = msgspec.json.decode(self.ask_latest(Load(tuple(versions))), type=LoadResponse).results
+            texts = read_answer(self.ask_latest(Load(tuple(versions)))).results
         except DocumentConflict:  # the transaction may be its resolution
             return
         documents = [ReceivedDocument.of(text) for text in texts if len(text) > len(b"null")]
@@ -603,10 +621,6 @@ def incremented(stored: Stored, amounts: Amounts) -> bytes:
         if abs(members[name]) == float("inf"):
             raise InvalidArgument(f"the sum in '{name}' must be finite, got {members[name]}")
     return body_of(members | {METADATA: metadata}, stored.collection)
-
-
-class LoadResponse(msgspec.Struct, rename="pascal"):
-    results: list[msgspec.Raw]
 
 
 _reconnected = reconnect  # the name in the pickles of version 0.3.0

@@ -19,12 +19,12 @@ from typing import TYPE_CHECKING, Any, Protocol
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Backend, BulkTransaction, Command, Load, LoadResponse, Transaction
+from pynori.api.backend import Backend, BulkTransaction, Command, Load, Transaction
 from pynori.api.document import is_due
 from pynori.api.expiries import Expiries, delete_expired, expire, is_expiration_enabled
 from pynori.api.names import folded, is_possible_id
 from pynori.api.options import Options
-from pynori.api.records import ReceivedDocument, Stored, Written, metadata_of
+from pynori.api.records import ReceivedDocument, Stored, Written, metadata_of, read_answer
 from pynori.api.unpickling import reconnect
 from pynori.errors import (
     ConcurrencyError,
@@ -323,7 +323,7 @@ class Connected(Locked):
         new_ids = (command.id for command in commands if command.expected == "" and not command.is_generated)
         if not (ids := tuple(id for id in new_ids if id and not id.endswith(("/", "|")))):
             return False
-        texts = msgspec.json.decode(self.backend.ask_latest(Load(ids)), type=LoadResponse).results
+        texts = read_answer(self.backend.ask_latest(Load(ids))).results
         return bool(self.sweep(*(ReceivedDocument.of(text) for text in texts if len(text) > len(b"null"))))
 
     def expiries(self) -> Expiries | None:

@@ -23,7 +23,7 @@ import msgspec
 import pynori
 from pynori import limits
 from pynori.api import page_queries
-from pynori.api.backend import Backend, Query
+from pynori.api.backend import Backend
 from pynori.documents.shortening import shortened
 from pynori.errors import Forbidden, InvalidArgument, PynoriError, RouteNotFound, with_our_errors
 from pynori.rql.outline import outline
@@ -79,7 +79,7 @@ class Page(ThreadingTCPServer):
             return {"CountOfDocuments": backend.count(), "Collections": backend.collections()}
         if route == "/queries":
             asked = msgspec.json.decode(body, type=dict[str, Any]) | {"WaitForNonStaleResults": True}
-            return msgspec.Raw(backend.ask([Query(msgspec.json.encode(asked))])[0])
+            return msgspec.Raw(backend.ask_json(msgspec.json.encode(asked)))
         if route == "/queries/page":
             return page_queries.page(backend, body)
         if route == "/queries/values":

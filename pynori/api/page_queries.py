@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
-from pynori.api.backend import Backend, Query
+from pynori.api.backend import Backend
 from pynori.documents.frequencies import Frequencies
 from pynori.documents.shortening import shortened
 from pynori.errors import IndexDoesNotExist
@@ -66,4 +66,4 @@ def export_collection(backend: Backend, name: str | None, count: int, form: str)
 
 def _ask(backend: Backend, body: bytes, **changes: object) -> bytes:
     members = msgspec.json.decode(body, type=dict[str, msgspec.Raw])
-    return backend.ask([Query(msgspec.json.encode({**members, **changes}))])[0]
+    return backend.ask_json(msgspec.json.encode({**members, **changes}))

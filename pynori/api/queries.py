@@ -22,6 +22,7 @@ from pynori.api.backend import Query
 from pynori.api.names import NAMES_CACHED, quoted
 from pynori.api.options import Options
 from pynori.api.values import plain, to_json
+from pynori.documents.wire import QueryBody
 from pynori.errors import InvalidArgument, InvalidQuery
 
 # Matches after a keyword that begins a clause. A field may have the same name, but then a comparison follows it.
@@ -86,7 +87,10 @@ def request(
             raise InvalidQuery(f"the query does not use the parameter '{name}'. Refer to it as ${name}.")
         if isinstance(value, timedelta):
             raise InvalidArgument(f"${name} is a timedelta, which queries cannot compare. Store seconds instead.")
+    if text.isascii() and all(map(_is_plain, parameters.values())):
+        return unchecked_request(text, dict(parameters), options, page_size, start)
     try:
+        text.encode()  # This refuses a surrogate.
         values = b"null"
         with contextlib.suppress(ValueError):  # an infinite Decimal
             values = to_json(parameters)
@@ -99,27 +103,24 @@ def request(
 
 
 def unchecked_request(
-    text: str, parameters: object, options: Options, page_size: int | None, start: int, is_exact: bool = False
+    text: str, parameters: Any, options: Options, page_size: int | None, start: int, is_exact: bool = False
 ) -> Query:
-    """Return the request for a query whose parameters are known to be valid.
+    """Return the request for a query whose parameters are known to be valid. They are a dict, or its JSON.
 
     With `is_exact`, numbers are compared with all their digits.
     """
-    body = {"Query": text, "QueryParameters": parameters}
+    members = QueryBody(text, parameters, start or None, page_size)
     if not options.allow_stale:
-        body |= _waiting_for(options.timeout)
+        members.wait_for_non_stale_results = True
+        members.wait_for_non_stale_results_timeout = _timeout_text(options.timeout)
     if is_exact:
-        body["ExactNumbers"] = True
-    if page_size is not None:
-        body["PageSize"] = page_size
-    if start:
-        body["Start"] = start
-    return Query(to_json(body))
+        members.exact_numbers = True
+    return Query(b"", members)
 
 
 @lru_cache(NAMES_CACHED)
-def _waiting_for(timeout_s: float) -> Mapping[str, Any]:
-    return waiting(max(1, round(timeout_s * 1_000)))
+def _timeout_text(timeout_s: float) -> str:
+    return duration_text(max(1, round(timeout_s * 1_000)))
 
 
 def waiting(timeout_ms: int) -> Mapping[str, Any]:
@@ -131,6 +132,16 @@ def duration_text(duration_ms: int) -> str:
     """Format a duration of less than an hour as requests expect it, such as `00:01:30.000`."""
     minutes, ms = divmod(duration_ms, 60_000)
     return f"00:{minutes:02}:{ms / 1_000:06.3f}"
+
+
+def _is_plain(value: Any) -> bool:
+    """Return whether a parameter is immutable, and needs neither a conversion nor a further check."""
+    kind = type(value)
+    if kind is str:
+        return bool(value.isascii() or value.isprintable())
+    if kind is int or kind is float:
+        return bool(-(2**63) <= value < 2**63)
+    return value is None or kind is bool
 
 
 def _has_long_decimal(value: Any) -> bool:

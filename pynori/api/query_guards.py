@@ -17,6 +17,7 @@ from pynori.api import queries
 from pynori.api.backend import Backend, Query, Question
 from pynori.api.names import quoted
 from pynori.api.options import Options
+from pynori.api.records import Response
 from pynori.api.results import Answer, Results, read_answer
 from pynori.documents.guards import (
     ANY_CHANGE,
@@ -35,7 +36,7 @@ STAMP_IS_LOST: Final = f"transactions are not serializable, because a proxy drop
 ALL_DOCUMENTS: Final = "@all_docs"
 
 
-def guard_of(query: Query, response: bytes, stamp: str) -> QueryGuard:
+def guard_of(query: Query, response: Response, stamp: str) -> QueryGuard:
     """Return the guard of a query's whole result."""
     answer = read_answer(response)
     return QueryGuard(query.body.decode(), stamp, result_digest(answer), answer.total_results)
@@ -104,7 +105,7 @@ class QueryGuards(Locked):
 
     # ---- reads
 
-    def ask(self, questions: Sequence[Question]) -> list[bytes]:
+    def ask(self, questions: Sequence[Question]) -> Sequence[Response]:
         """Return the responses to some questions, and guard the queries among them."""
         try:
             stamped = self._backend.ask_all_stamped(questions)

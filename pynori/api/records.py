@@ -39,6 +39,28 @@ def metadata_of(text: bytes | msgspec.Raw) -> Metadata:
     return _decode(text).metadata
 
 
+class Answer(msgspec.Struct, rename="pascal"):
+    """The response to a load or a query. Each result is still undecoded JSON."""
+
+    results: list[msgspec.Raw]
+    includes: dict[str, msgspec.Raw] = {}
+    total_results: int = 0
+    index_name: str | None = None
+    is_stale: bool = False
+    highlightings: Any = None
+    explanations: Any = None
+    timings: Any = None
+    scanned_results: int | None = None  # only with a `filter`
+
+
+Response = bytes | Answer  # It is JSON, unless the engine has run the query in this process.
+_decode_answer = msgspec.json.Decoder(Answer).decode
+
+
+def read_answer(response: Response) -> Answer:
+    return response if isinstance(response, Answer) else _decode_answer(response)
+
+
 class ReceivedDocument(msgspec.Struct, frozen=True, array_like=True):
     """A stored document, with the attributes of the engine's StoredDocument."""
 

@@ -1,4 +1,4 @@
-"""`Results`, which a query returns, and `Answer`, the parsed response from which it is built.
+"""`Results`, which a query returns.
 
 `Results` is both a sequence of objects and a table. It keeps each result as undecoded JSON, and builds the objects, or
 the table's columns, only when they are first used.
@@ -18,7 +18,9 @@ from pynori.api.document import Document, decode
 from pynori.api.models import Key, model_of
 from pynori.api.names import folded
 from pynori.api.options import Options
-from pynori.api.records import ReceivedDocument, Stored, metadata_of
+from pynori.api.records import Answer as Answer
+from pynori.api.records import ReceivedDocument, Response, Stored, metadata_of
+from pynori.api.records import read_answer as read_answer
 from pynori.documents.numbers import id_prefix
 from pynori.errors import DocumentDoesNotFit, InvalidArgument, RequestTimeout
 
@@ -30,26 +32,9 @@ T = TypeVar("T")
 Other = TypeVar("Other")
 
 
-class Answer(msgspec.Struct, rename="pascal"):
-    """The response to a load or a query. Each result is still undecoded JSON."""
-
-    results: list[msgspec.Raw]
-    includes: dict[str, msgspec.Raw] = {}
-    total_results: int = 0
-    index_name: str | None = None
-    is_stale: bool = False
-    highlightings: Any = None
-    explanations: Any = None
-    timings: Any = None
-    scanned_results: int | None = None  # only with a `filter`
-
-
-read_answer = msgspec.json.Decoder(Answer).decode
-
-
-def fresh_answer(text: bytes, options: Options) -> Answer:
+def fresh_answer(response: Response, options: Options) -> Answer:
     """Parse the response to a query. Raises RequestTimeout if its index was stale and the options do not allow that."""
-    answer = read_answer(text)
+    answer = read_answer(response)
     if answer.is_stale and not options.allow_stale:
         raise stale_index_error(answer.index_name, options)
     return answer

@@ -34,11 +34,12 @@ from pynori.api.documents import Documents
 from pynori.api.expiries import Expiries
 from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
 from pynori.api.increments import check_amounts
+from pynori.api.inline import NeedsThread, run_inline
 from pynori.api.models import Key
 from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.api.precedence import Precedence
 from pynori.api.query_guards import QueryGuards
-from pynori.api.records import Stored, metadata_of
+from pynori.api.records import Response, Stored, metadata_of
 from pynori.api.results import Answer, Results, fresh_answer, read_answer, received
 from pynori.api.session_commits import SessionCommits
 from pynori.api.tracking import Differences, Tracked, replace_state
@@ -103,7 +104,7 @@ class Session:
         self._deleted: dict[str, tuple[Command, DocumentEvent]] = {}
         self._by_object: dict[int, Tracked] = {}
         # The queued questions, each with the list that will receive its response.
-        self._waiting: list[tuple[Question, list[bytes]]] = []
+        self._waiting: list[tuple[Question, list[Response]]] = []
         self._deferred = DeferredUpdates(database)
         self._query_guards = query_guards
         self._expiries = expiries
@@ -405,15 +406,15 @@ class Session:
         collection = collection_of(self._database, kind, name) if kind not in (dict, Document) else name
         return self._object_at(self._collection(collection), folded(stored.id))
 
-    def _later(self, question: Question) -> Callable[[], bytes]:
+    def _later(self, question: Question) -> Callable[[], Response]:
         """Queue a question, and return a function that gives its response.
 
         If the question has not been sent yet, that function sends it together with all other queued ones.
         """
-        answer: list[bytes] = []
+        answer: list[Response] = []
         self._waiting.append((question, answer))
 
-        def answered() -> bytes:
+        def answered() -> Response:
             if not answer:
                 others = [(other, slot) for other, slot in self._waiting if slot is not answer]
                 self._waiting = []
@@ -427,7 +428,7 @@ class Session:
 
         return answered
 
-    def _ask(self, waiting: list[tuple[Question, list[bytes]]]) -> None:
+    def _ask(self, waiting: list[tuple[Question, list[Response]]]) -> None:
         self._count_request()
         questions = [question for question, _ in waiting]
         guards = self._active_guards()
@@ -437,6 +438,17 @@ class Session:
             texts = self._database.backend.ask_for_session(questions)
         for (_, answer), text in zip(waiting, texts, strict=True):
             answer.append(text)
+
+    def _run_inline(self, read: Callable[[], T]) -> T:
+        """As `run_inline`. A read that has to begin again has made no request, and has sent no queued question."""
+        request_count = self.requests
+        waiting = self._waiting.copy()
+        try:
+            return run_inline(read)
+        except NeedsThread:
+            self.requests = request_count
+            self._waiting = [(question, answer) for question, answer in waiting if not answer]
+            raise
 
     def _count_request(self) -> None:
         if self._requests_max is not None and self.requests >= self._requests_max:

@@ -24,7 +24,7 @@ from pynori.api.database import Database
 from pynori.api.document import WRITE_ID, Document
 from pynori.api.names import folded
 from pynori.api.options import Keywords, Options
-from pynori.api.records import ReceivedDocument, ReceivedResult, Stored, Written
+from pynori.api.records import ReceivedDocument, ReceivedResult, Response, Stored, Written
 from pynori.api.results import read_answer, received
 from pynori.api.snapshot import Scan, check_scan
 from pynori.client import writes
@@ -219,7 +219,7 @@ class ServerBackend(Backend):
             raise
         return _body_of(reply), reply.fields.get(STAMP_FIELD.lower(), "")
 
-    def ask_all_stamped(self, questions: Sequence[Question], is_latest: bool = True) -> list[tuple[bytes, str]]:
+    def ask_all_stamped(self, questions: Sequence[Question], is_latest: bool = True) -> Sequence[tuple[Response, str]]:
         if len(questions) == 1:
             return super().ask_all_stamped(questions, is_latest)
         multi_get = self._multi_get(list(map(self._call_for, questions)), {"Headers": {STAMP_FIELD: "true"}})

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import zlib
 from collections.abc import Iterable, Sequence
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -121,3 +121,19 @@ def merged(first: Counts, second: Counts) -> Counts:
 def covers(counts: Counts, others: Counts) -> bool:
     """Return whether a change vector includes everything that another one has."""
     return all(counts.get(id, 0) >= number for id, number in others.items())
+
+
+class QueryBody(msgspec.Struct, rename="pascal", gc=False, omit_defaults=True):
+    """The body of `POST /queries`, with the types that clients send. Any other body is read by `from_body`."""
+
+    query: str
+    query_parameters: dict[str, Any] | None = None
+    start: int | None = None
+    page_size: int | None = None
+    wait_for_non_stale_results: bool | None = None
+    wait_for_non_stale_results_timeout: str | int | None = None
+    disable_caching: bool | None = None
+    skip_duplicate_checking: bool | None = None
+    projection_behavior: str | None = None
+    exact_numbers: bool | None = None
+    disable_auto_index_creation: bool | None = None

@@ -37,7 +37,9 @@ from pynori_core.writer import DocumentWriter
 
 from pynori import limits
 from pynori.api.backend import Backend, Command, Edited, Load, Query, Question, Transaction
+from pynori.api.inline import Budget, NeedsThread, inline_read, require_thread
 from pynori.api.options import Options
+from pynori.api.records import Response
 from pynori.api.snapshot import sizes
 from pynori.api.unique import declare
 from pynori.documents.edits import Edit, EditDeclined
@@ -81,6 +83,7 @@ class Held(Backend):
     """The backend over an open store. `directory` is None for a database in memory."""
 
     is_local = True
+    reads_inline = True
     operations: HeldOperations
 
     def __init__(self, store: DocumentStore, directory: Path | None, options: Options) -> None:
@@ -184,16 +187,30 @@ class Held(Backend):
         return self._reader.head(id)
 
     @with_our_errors
-    def ask(self, questions: Sequence[Question]) -> list[bytes]:
-        return [
-            self._reader.load(list(question.ids), list(question.includes)).body if isinstance(question, Load)
-            else self._queries_for(question).answer(question.body)
-            for question in questions
-        ]  # fmt: skip
+    def ask(self, questions: Sequence[Question]) -> list[Response]:
+        return list(map(self._answer, questions))
+
+    def _answer(self, question: Question) -> Response:
+        if isinstance(question, Query):
+            return self._queries_for(question).answer(question)[0]
+        if (budget := inline_read.budget) is not None:
+            return self._load_inline(question, budget)
+        return self._reader.load(list(question.ids), list(question.includes)).body
+
+    def _load_inline(self, load: Load, budget: Budget) -> bytes:
+        """Load documents, after charging them one by one, since each may be large."""
+        if load.includes:
+            raise NeedsThread
+        budget.charge_documents(len(load.ids), 0)
+        for id in load.ids:
+            with contextlib.suppress(EngineError):  # The load decides what is an error.
+                if (stored := self._reader.get(id)) is not None:
+                    budget.charge_documents(0, len(stored.json))
+        return self._reader.load(list(load.ids), []).body
 
     @with_our_errors
-    def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[bytes, str]:
-        return self._queries_for(query).answer_stamped(query.body)
+    def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[Response, str]:
+        return self._queries_for(query).answer_stamped(query)
 
     @with_our_errors
     def hold_moment(self, queries: Sequence[Query], is_latest: bool = False) -> str:
@@ -210,6 +227,7 @@ class Held(Backend):
     def _queries_for(self, query: Query) -> EmbeddedQueries:
         """Return what runs queries, after checking the embedding model if this one may use it."""
         if self._options.embed is not None and b"vector.search" in query.body.lower():
+            require_thread()
             self.operations.check_model()
         return self.loaded_queries()
 
@@ -484,6 +502,7 @@ class Held(Backend):
         self._check_open()  # the child of a fork must not wait for the lock
         if (queries := self._queries) is not None:
             return queries
+        require_thread()
         with self._loading:
             self._check_open()
             if self._queries is None:
@@ -502,6 +521,10 @@ class Held(Backend):
         them.
         """
         self._check_open()
+        if inline_read.budget is not None:  # An inline read must not wait for the lock.
+            if (parts := self._parts) is None:
+                raise NeedsThread
+            return parts
         with self._loading:
             self._check_open()
             if self._parts is None:

@@ -29,7 +29,7 @@ from pynori.api.backend import Amounts, Command, Edited, Query, Question, Transa
 from pynori.api.cancellation import Cancellation
 from pynori.api.names import folded
 from pynori.api.options import Options
-from pynori.api.records import Stored, Written
+from pynori.api.records import Response, Stored, Written
 from pynori.api.unanswered import result_of, shows
 from pynori.documents.editing import outcome_of
 from pynori.documents.edits import Edit
@@ -178,10 +178,10 @@ class Guest:
                 None, (code, f"{type(error).__name__} in the process that holds the folder: {error}", {})
             )
 
-    def ask(self, questions: list[Any]) -> list[bytes]:
+    def ask(self, questions: list[Any]) -> list[Response]:
         return self._cancellable(partial(self._held.ask, msgspec.convert(questions, list[Question])))
 
-    def ask_stamped(self, query: Any) -> tuple[bytes, str]:
+    def ask_stamped(self, query: Any) -> tuple[Response, str]:
         return self._cancellable(partial(self._held.ask_stamped, msgspec.convert(query, Query)))
 
     def hold_moment(self, queries: list[Any]) -> str:

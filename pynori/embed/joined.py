@@ -28,7 +28,7 @@ from pynori.api.backend import Amounts, Backend, Command, Edited, Operations, Qu
 from pynori.api.cancellation import on_cancel
 from pynori.api.document import Document
 from pynori.api.options import Options
-from pynori.api.records import ReceivedDocument, ReceivedResult, Stored, Written
+from pynori.api.records import ReceivedDocument, ReceivedResult, Response, Stored, Written
 from pynori.api.snapshot import Scan, SnapshotSource
 from pynori.api.unanswered import with_whole_id
 from pynori.api.unique import declare
@@ -437,12 +437,16 @@ class Joined(Backend):
     def head(self, id: str) -> Stored | None:
         return self._document("head", id)
 
-    def ask(self, questions: Sequence[Question]) -> list[bytes]:
-        return list(self._query("ask", questions))
+    def _for_holder(self, question: Question) -> Question:
+        """Return a question in the form that the holder takes. Another process takes a query as JSON."""
+        return Query(question.body) if isinstance(question, Query) and self._held is None else question
 
-    def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[bytes, str]:
+    def ask(self, questions: Sequence[Question]) -> list[Response]:
+        return list(self._query("ask", list(map(self._for_holder, questions))))
+
+    def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[Response, str]:
         try:
-            response, stamp = self._query("ask_stamped", query)
+            response, stamp = self._query("ask_stamped", self._for_holder(query))
         except InvalidArgument as error:
             if "does not support 'ask_stamped'" not in error.message:
                 raise
@@ -451,7 +455,7 @@ class Joined(Backend):
 
     def hold_moment(self, queries: Sequence[Query], is_latest: bool = False) -> str:
         try:
-            return str(self._query("hold_moment", queries))
+            return str(self._query("hold_moment", list(map(self._for_holder, queries))))
         except InvalidArgument as error:
             if "does not support 'hold_moment'" not in error.message:
                 raise
@@ -459,7 +463,7 @@ class Joined(Backend):
 
     def ask_held(self, moment_id: str, query: Query) -> bytes:
         try:
-            return bytes(self._query("ask_held", moment_id, query))
+            return bytes(self._query("ask_held", moment_id, self._for_holder(query)))
         except InvalidArgument as error:
             if "does not support 'ask_held'" not in error.message:
                 raise

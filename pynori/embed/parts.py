@@ -27,6 +27,7 @@ from pynori_core.writer import DocumentWriter
 
 from pynori import limits
 from pynori.api.cancellation import on_cancel
+from pynori.api.inline import require_thread
 from pynori.api.options import Options
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.embed.definitions import data_directory_of, read_configuration, save_configuration
@@ -144,6 +145,7 @@ class EmbeddedParts:
             raise
 
     def _submit(self, work: Callable[[], Awaitable[T]]) -> LoopCall[T]:
+        require_thread()
         if self.thread.is_current():
             raise OperationFailed(
                 "the database cannot be used from its own thread, where a finalizer (__del__) may run"

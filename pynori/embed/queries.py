@@ -2,6 +2,9 @@
 
 A query runs in the caller's thread, because the switch to the database's event loop and back costs more than a small
 query. Only what belongs to the loop goes there: creating an index, and waiting for its worker.
+
+The engine takes the members of a request, and returns the documents one by one. A whole response in JSON is written
+only for a request that came as JSON, for one with includes or the like, and by the stages in Python.
 """
 
 from __future__ import annotations
@@ -12,18 +15,25 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-from pynori_core.plans import Finished
+import msgspec
+from pynori_core.plans import Call, Finished
 
 from pynori import limits
+from pynori.api.backend import Query
 from pynori.api.cancellation import CANCELLED, on_cancel
+from pynori.api.inline import inline_read, require_thread
+from pynori.api.records import Answer, Response, read_answer
 from pynori.documents.database import Database
 from pynori.embed.definitions import FolderDefinitions
 from pynori.embed.parts import CLOSED, EmbeddedParts
 from pynori.errors import DatabaseClosed, InvalidQuery, OperationCanceled
+from pynori.indexes.index import Index
 from pynori.indexes.indexes import Indexes
+from pynori.indexes.moment import Moment
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.part import Part
 from pynori.queries.candidate_ids import read_candidates
+from pynori.queries.match.index_source import moment_at_once
 from pynori.queries.pipeline.cache import NO_FLAGS, Pipelines
 from pynori.queries.pipeline.held import HeldMoments, stamp_of
 from pynori.queries.pipeline.planned import PlannedQuery, plan_query
@@ -38,12 +48,11 @@ from pynori.runtime.time.clock import Clock
 T = TypeVar("T")
 Read = Callable[[PlannedQuery], tuple[bytes, int]]
 Argument = TypeVar("Argument")
+LOCK_WAIT_S = 0.005  # how long a query waits for another thread's batch of an index, before it asks the worker
 
 
 class _PipelinesForAnyThread(Pipelines):
     """Forwards to the event loop what belongs to it. An embedded database has no compare-exchange values."""
-
-    lock_wait_s = 0.005
 
     def __init__(
         self, database: Database, indexes: Indexes, clock: Clock, running: RunningQueries, on_loop: OnLoop
@@ -53,6 +62,9 @@ class _PipelinesForAnyThread(Pipelines):
 
     def block_on(self, work: Callable[[], Awaitable[T]]) -> T:
         return self._on_loop(work)
+
+    def open_moment(self, index: Index, waits: bool) -> Moment | None:
+        return moment_at_once(index, waits, LOCK_WAIT_S if inline_read.budget is None else 0)
 
 
 class EmbeddedQueries(Part):
@@ -97,21 +109,23 @@ class EmbeddedQueries(Part):
         await calls
         await self.indexes.close()
 
-    def answer(self, body: bytes) -> bytes:
-        """Return the response to a body of `POST /queries`."""
-        return self._while_open(self._answer, body)[0]
+    def answer(self, query: Query) -> tuple[Response, int]:
+        """Return the response to a query, and the last etag of the documents that it has read."""
+        if query.members is None:
+            return self.answer_with_etag(query.body)
+        return self._while_open(self._answer_directly, query)
 
     def answer_ids(self, body: bytes) -> bytes:
-        """As `answer`, for the candidates of an edit."""
+        """Return the response to a body of `POST /queries` for the candidates of an edit."""
         return self._while_open(partial(self._answer, read=read_candidates), body)[0]
 
     def answer_with_etag(self, body: bytes) -> tuple[bytes, int]:
-        """As `answer`, together with the last etag of the documents that the query has read."""
+        """As `answer`, from JSON to JSON."""
         return self._while_open(self._answer, body)
 
-    def answer_stamped(self, body: bytes) -> tuple[bytes, str]:
-        """As `answer`, together with the stamp of the documents that the query has read."""
-        response, last_etag = self._while_open(self._answer, body)
+    def answer_stamped(self, query: Query) -> tuple[Response, str]:
+        """As `answer`, with the stamp of the documents in place of their etag."""
+        response, last_etag = self.answer(query)
         return response, stamp_of(self._database, last_etag)
 
     def hold_moment(self, bodies: Sequence[bytes]) -> str:
@@ -120,7 +134,7 @@ class EmbeddedQueries(Part):
         return self._while_open(self._on_loop, hold)
 
     def answer_held(self, id: str, body: bytes) -> bytes:
-        """As `answer`, at a held moment."""
+        """Return the response to a body of `POST /queries` at a held moment."""
         planned = self._on_loop(partial(self.held_moments.plan, id, request_in(body)))
         return self._while_open(self._run, planned)[0]
 
@@ -132,14 +146,31 @@ class EmbeddedQueries(Part):
                 raise DatabaseClosed(CLOSED) from error
             raise
 
+    def _answer_directly(self, query: Query) -> tuple[Response, int]:
+        if (budget := inline_read.budget) is not None:
+            budget.charge_request()
+        outcome = self._pipelines.try_run_directly(query, NO_FLAGS)
+        if not isinstance(outcome, Finished):
+            return self._finish(outcome, query.body, read_response)
+        answer = _answer_of(outcome)
+        if budget is not None:
+            size_bytes = len(outcome.body) or sum(map(len, answer.results))
+            budget.charge_documents(len(answer.results) + len(answer.includes), size_bytes)
+        return answer, outcome.last_etag
+
     def _answer(self, body: bytes, read: Read = read_response) -> tuple[bytes, int]:
         outcome = self._pipelines.try_run(body, NO_FLAGS)
         if isinstance(outcome, Finished):
             return outcome.body, outcome.last_etag
+        return self._finish(outcome, body, read)
+
+    def _finish(self, call: Call | None, body: bytes, read: Read) -> tuple[bytes, int]:
+        """Run a query that the engine could not answer at once."""
+        require_thread()
         planned = None
         try:
-            if outcome is not None:
-                planned = PlannedQuery.of_call(self._pipelines, outcome)
+            if call is not None:
+                planned = PlannedQuery.of_call(self._pipelines, call)
                 return self._run(planned, read)
         except InvalidQuery:
             if planned is not None and not planned.has_lifted_literals:
@@ -154,16 +185,14 @@ class EmbeddedQueries(Part):
 
     def _run_step(self, job: Job, call: Callable[[], T]) -> T:
         """Make a call as a step of a job, within the limit of CPU time."""
-        step = partial(job.step, call, limits.QUERY_TIME_MS_DEFAULT, _timeout_error, of_cpu=True)
-        if asyncio._get_running_loop() is None:
-            with on_cancel(partial(job.cancel, OperationCanceled(CANCELLED))):
-                return step()
-        # The caller's thread runs an event loop, as the cells of a notebook do. Scripts refuse to block one, so use a
-        # thread of the pool.
+        # Stages refuse to block an event loop. A caller whose thread runs one, as in a notebook, has chosen to.
+        loop = asyncio._get_running_loop()
         try:
-            return self._thread.pool.submit(step).result()
+            asyncio._set_running_loop(None)
+            with on_cancel(partial(job.cancel, OperationCanceled(CANCELLED))):
+                return job.step(call, limits.QUERY_TIME_MS_DEFAULT, _timeout_error, of_cpu=True)
         finally:
-            job.cancel(OperationCanceled("the query was cancelled"))
+            asyncio._set_running_loop(loop)
 
     async def plan(self, request: QueryRequest) -> PlannedQuery:
         """Plan a query and wait for its index."""
@@ -190,6 +219,17 @@ class EmbeddedQueries(Part):
         self._on_loop(change)
         if self.unique_rules() != rules:
             self._on_loop(self._database.finish_writes)
+
+
+def _answer_of(finished: Finished) -> Answer:
+    if finished.results is None:
+        return read_answer(finished.body)
+    binding = finished.call.binding
+    assert binding is not None
+    texts = list(map(msgspec.Raw, finished.results))
+    answer = Answer(texts, {}, finished.total, binding.pipeline.index_name, finished.is_stale)
+    answer.scanned_results = finished.scanned
+    return answer
 
 
 def _timeout_error() -> Exception:

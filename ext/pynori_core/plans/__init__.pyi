@@ -305,6 +305,10 @@ class Finished:
     etag: Final[int]
     last_etag: Final[int]  # of the documents that it was made of
     is_volatile: Final[bool]  # it may change although no document does
+    results: Final[list[bytes] | None]  # in place of the body, with the next three, after `try_run_directly`
+    total: Final[int]
+    scanned: Final[int | None]
+    is_stale: Final[bool]
     call: Final[Call]
     taken_ms: Final[float]  # since the request was read
     waited_ms: Final[float]  # the part of that before its run began
@@ -365,6 +369,12 @@ class Call:
 class _Changing(Protocol):
     changes: int
 
+class _Query(Protocol):
+    @property
+    def members(self) -> object: ...
+    @property
+    def body(self) -> bytes: ...
+
 class QueryRequests:
     """The part of one database's pipelines that runs for every request.
 
@@ -398,6 +408,11 @@ class QueryRequests:
         """Add to `python_stage_count`. Any thread may call this."""
     def read_call(self, body: bytes, flags: Hashable) -> Call | None:
         """Find the shape of a request and its index. Return None if the body is large, unusual or wrong."""
+    def try_run_directly(self, query: _Query, flags: Hashable) -> Finished | Call | None:
+        """As `try_run`, for a request whose `members` are what `decode` returns. The response has no valid etag.
+
+        `body` is read only for parameters that are not plain. Results without includes or the like come as a list.
+        """
     @overload
     def try_run(self, body: bytes, flags: Hashable) -> Finished | Call | None:
         """As `read_call`, but run the query in this thread if its stages are all native, and it need not wait."""

@@ -11,10 +11,13 @@ A slow shape returns to the loop only when its mean has fallen to half of the bo
 places at once, and its requests in threads would wait much longer than the others.
 
 Any request that is not finished here goes back to the caller as a `Call`, whose pipeline Python then runs.
+
+A caller in the same process needs no JSON around its request or its results (`try_run_directly`).
 """
 
 cimport cython
-from libc.stdint cimport INT32_MAX, UINT64_MAX, uint8_t, uint64_t
+from libc.math cimport isfinite
+from libc.stdint cimport INT32_MAX, INT64_MAX, INT64_MIN, UINT64_MAX, uint8_t, uint64_t
 from libc.string cimport strchr
 
 from pynori_core.base cimport OK, hash64, output_byte, output_decimal
@@ -32,6 +35,7 @@ cdef enum:
     RETRY_TIME_DIVISOR = 5             # a run that has timed out is tried once more, with a fifth of the time
     SPARE_SNAPSHOTS_MAX = 8            # index snapshots that a shape keeps for reuse
     VECTOR_BODY_SIZE_BYTES_MAX = 49152     # of a search for a vector, whose 1,536 numbers may take 32 KB
+    PLAIN_VALUE_SIZE_BYTES = 8         # what any parameter counts towards the size of a request that has no JSON
     # So many timeouts in a row make a shape slow. It may be waiting for the disk, which takes no CPU time.
     TIMEOUTS_MAX = 3
 
@@ -49,6 +53,11 @@ cdef class Finished:
     cdef readonly uint64_t etag
     cdef readonly uint64_t last_etag   # of the documents that it was made of
     cdef readonly bint is_volatile     # it may change although no document does
+    # In place of the body, for a direct call whose response has nothing else.
+    cdef readonly list results         # the JSON of each; None if there is a body
+    cdef readonly uint64_t total
+    cdef readonly object scanned       # None without a filter
+    cdef readonly bint is_stale
     # For the log of slow queries.
     cdef readonly Call call
     cdef readonly double taken_ms      # since the request was read
@@ -141,6 +150,7 @@ cdef class Call:
     cdef readonly bint is_unwritten    # a later native stage has
     cdef readonly bint needs_thread
     # While it runs here.
+    cdef bint is_direct
     cdef IndexSnapshot index
     cdef bint is_index_spare           # it goes back to the entry
     cdef DocumentSnapshot documents
@@ -226,27 +236,43 @@ cdef class QueryRequests:
         return call_from_body(self, body, flags)
 
     def try_run(self, bytes body not None, flags, Workers workers=None, bytes cached_etag=None):
-        cdef Call call = call_from_body(self, body, flags)
-        if call is None or call.binding is None or call.written:
+        return call_try_run(self, call_from_body(self, body, flags), workers, cached_etag)
+
+    def try_run_directly(self, query, flags):
+        members = query.members
+        cdef Call call = call_from_members(self, members, flags)
+        if call is None:
+            call = call_from_body(self, <bytes?>query.body, flags)
+        if call is None:
+            return None
+        call.is_direct = True
+        outcome = call_try_run(self, call, None, None)
+        if outcome is call and not call.parameters_json:
+            call.parameters_json = self.encode(members.query_parameters)
+        return outcome
+
+
+cdef object call_try_run(QueryRequests requests, Call call, Workers workers, bytes cached_etag):
+    if call is None or call.binding is None or call.written:
+        return call
+    cdef bint has_stages = call.binding.stages is not None
+    cdef bint uses_workers = has_stages and should_use_workers(requests, call, workers)
+    cdef bint runs_here = uses_workers or (has_stages and not call.entry.is_slow)
+    if not runs_here and cached_etag is None:
+        return call
+    try:
+        if not call_open_moment(call, requests.documents):
             return call
-        cdef bint has_stages = call.binding.stages is not None
-        cdef bint uses_workers = has_stages and should_use_workers(self, call, workers)
-        cdef bint runs_here = uses_workers or (has_stages and not call.entry.is_slow)
-        if not runs_here and cached_etag is None:
-            return call
-        try:
-            if not call_open_moment(call, self.documents):
-                return call
-            if cached_etag is not None and cached_etag == b'"%d"' % <object>call.etag:
-                return finished_new(call, b"")
-            if uses_workers:
-                return give_to_workers(self, call, workers)
-            return measure_on_loop(self, call) if runs_here else call
-        except self.declining_errors:      # Python meets the error again, and words it
-            return call
-        finally:
-            if call.future is None:
-                call_close_moment(call)
+        if cached_etag is not None and cached_etag == b'"%d"' % <object>call.etag:
+            return finished_new(call, b"")
+        if uses_workers:
+            return give_to_workers(requests, call, workers)
+        return measure_on_loop(requests, call) if runs_here else call
+    except requests.declining_errors:      # Python meets the error again, and words it
+        return call
+    finally:
+        if call.future is None:
+            call_close_moment(call)
 
 
 cdef bint may_hold_vector(bytes body) except -1:
@@ -257,19 +283,56 @@ cdef bint may_hold_vector(bytes body) except -1:
 cdef Call call_from_body(QueryRequests requests, bytes body, flags):
     """Decode a request, and find its shape and its index. Return None if it is large, unusual or wrong."""
     cdef Call call = Call.__new__(Call)
-    cdef bint has_decimals = False
-    cdef str name
     call.read_ns = monotonic_ns()
     if len(body) > requests.size_bytes_max and not may_hold_vector(body):
         return None
     try:
         decoded = requests.decode(body)
-        call.text = decoded.query
         call.parameters = decoded.query_parameters or {}
+        call.parameters_json = requests.encode(call.parameters)
+    except requests.decoding_errors:
+        return None
+    return call_prepare(requests, call, decoded, body, flags)
+
+
+cdef Call call_from_members(QueryRequests requests, members, flags):
+    """As `call_from_body`, without JSON. Also return None if only its JSON says what a parameter means."""
+    cdef Py_ssize_t room_bytes = requests.size_bytes_max
+    parameters = members.query_parameters
+    if type(parameters) is not dict:
+        return None
+    for value in (<dict>parameters).values():
+        for item in value if type(value) is list else (value,):
+            room_bytes -= PLAIN_VALUE_SIZE_BYTES + (len(item) if type(item) is str else 0)
+            if room_bytes < 0 or not is_plain_value(item):
+                return None
+    cdef Call call = Call.__new__(Call)
+    call.read_ns = monotonic_ns()
+    call.parameters = (<dict>parameters).copy()
+    call.parameters_json = b""
+    return call_prepare(requests, call, members, None, flags)
+
+
+cdef bint is_plain_value(value) except -1:
+    """Return whether a value is a scalar that would certainly come back from JSON as it is."""
+    if type(value) is str:
+        return value.isascii() or value.isprintable()      # it has no surrogate
+    if type(value) is int:
+        return INT64_MIN <= value <= INT64_MAX
+    if type(value) is float:
+        return isfinite(<double>value)
+    return value is None or value is True or value is False
+
+
+cdef Call call_prepare(QueryRequests requests, Call call, decoded, bytes body, flags):
+    """Complete a call that has its parameters, or return None. `body` is None if the request has no JSON."""
+    cdef bint has_decimals = False
+    cdef str name
+    try:
+        call.text = decoded.query
         call.start = min(<uint64_t>(decoded.start or 0), <uint64_t>INT32_MAX)
         page_size = decoded.page_size
         call.page_size = INT32_MAX if page_size is None else min(<uint64_t>page_size, <uint64_t>INT32_MAX)
-        call.parameters_json = requests.encode(call.parameters)
     except requests.decoding_errors:
         return None
     if len(call.text) > requests.size_bytes_max:
@@ -281,6 +344,8 @@ cdef Call call_from_body(QueryRequests requests, bytes body, flags):
     try:
         call.entry = entry_for(requests, call, decoded, flags)
         if has_decimals and call.entry.written_digits is not None:
+            if body is None:
+                return None
             call.written = call.entry.written_digits(call.parameters, body)
     except requests.declining_errors:
         return None
@@ -298,11 +363,13 @@ cdef CacheEntry entry_for(QueryRequests requests, Call call, decoded, flags):
     # A text without literals is its own shape, and need not be scanned.
     cdef CacheEntry entry = requests.cache.get((call.text, options))
     if entry is None:
-        decoded.query = lifted(call.text, call.parameters)
-        decoded.query_parameters = call.parameters
-        key = (decoded.query, options)
+        text = lifted(call.text, call.parameters)
+        key = (text, options)
         entry = requests.cache.get(key)
         if entry is None:
+            decoded = decoded.__copy__()       # a direct caller still needs its own
+            decoded.query = text
+            decoded.query_parameters = call.parameters
             entry = requests.add_shape(key, decoded, flags)
     return entry if entry.find_variant is None else entry.find_variant(call.parameters)
 
@@ -401,10 +468,19 @@ cdef Run call_new_run(Call call, uint64_t deadline_ns):
     if binding.parameters_for is not None:
         parameters = <dict?>binding.parameters_for(parameters, call.documents)
     cdef Run run = run_new(binding.stages, call.index, call.documents, parameters)
+    run.work.answer.notes_ends = call.is_direct and has_only_results(binding)
     run.work.source.deadline_ns = deadline_ns
     if call.index is not None:
         call.index.deadline_ns = deadline_ns
     return run
+
+
+cdef bint has_only_results(Binding binding) noexcept:
+    """Return whether a response is nothing but its totals and the results that `end_note` follows."""
+    cdef NativeStages stages = binding.stages
+    if binding.add_members is not None or stages.includes is not None or stages.highlights_for is not None:
+        return False
+    return stages.form in (AS_RESULTS, AS_PROJECTED) and not stages.is_distinct
 
 
 cdef int call_begin_run(Call call, Run run) except -1:
@@ -517,6 +593,8 @@ cdef Finished call_finish(Call call, Run run):
     cdef uint64_t count_after_skip = answer.finding.total - min(answer.skip, answer.finding.total)
     cdef bytes members
     run_check(run)
+    if answer.notes_ends:
+        return finished_with_results(call, run)
     if call.binding.add_members is not None:
         members = call.binding.add_members(written_of(run, call.began_ns), call.documents, call.parameters)
         append_text(output, Text(members, len(members)))
@@ -541,6 +619,24 @@ cdef Finished call_finish(Call call, Run run):
     finished.retrieved_ms = finished.taken_ms - ((answer.matched_ns or call.began_ns) - call.read_ns) / 1e6
     if call.binding.counts_results:
         finished.result_count = min(call.limit, call.page_size, count_after_skip)
+    return finished
+
+
+cdef Finished finished_with_results(Call call, Run run):
+    cdef const Answering* answer = &run.work.answer
+    cdef const size_t* ends = <const size_t*>answer.ends.data
+    cdef size_t start = answer.start
+    cdef size_t index
+    if answer.ends.failure != OK:
+        raise NotNative("no memory for the results")
+    cdef Finished finished = finished_new(call, b"")
+    finished.results = []
+    for index in range(answer.ends.size // sizeof(size_t)):
+        finished.results.append(answer.output.data[start:ends[index]])
+        start = ends[index] + 1        # after the comma
+    finished.total = total_of(&run.work)
+    finished.scanned = answer.tested if answer.is_filtered else None
+    finished.is_stale = call.is_stale
     return finished
 
 

@@ -13,7 +13,7 @@ from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memchr, memcmp
 
-from pynori_core.base cimport E_BUSY, E_INVALID, E_NOT_FOUND, OK, Output, output_byte, output_clear
+from pynori_core.base cimport E_BUSY, E_INVALID, E_NOT_FOUND, OK, Output, output_append, output_byte, output_clear
 from pynori_core.documents cimport (
     FORM_FULL, FORM_METADATA, ID_KEY_SIZE_MAX, ID_SIZE_MAX, VECTOR_TEXT_MAX, IncludePath, IncludeSet, Item, Snapshot,
     Text, identifier_key, include_add, include_collect, include_parse, item_write, snapshot_find, snapshot_write,
@@ -64,6 +64,8 @@ cdef struct Answering:
     Builder* builder                   # turns a group into a binary document; NULL until it is needed
     bint notes_ids                     # Python will add includes for the documents of the results
     Output ids                         # of those documents, as JSON strings with commas between them
+    bint notes_ends                    # the caller takes the results one by one
+    Output ends                        # of each result in `output`, as a size_t
     uint64_t matched_ns                # when the page was found in an index, or 0
     # With a `filter` clause, `skip` counts matches whether they pass or not, and `take` counts those that pass.
     bint is_filtered
@@ -120,6 +122,7 @@ cdef int whole_write(Answering* answer, Text id, size_t index) noexcept nogil:
         output.size = start
         return code
     numbers_write(answer, index)
+    end_note(answer)
     if answer.is_explained:
         row_write(answer, id, index)
     return answer_grow(answer, 0)
@@ -163,7 +166,14 @@ cdef int result_write(Answering* answer, const Item* item, Text stored, size_t i
         numbers_write(answer, index)
         if answer.is_explained:
             row_write(answer, Text(item.id, item.header.id_size), index)
+    if code == OK:
+        end_note(answer)
     return code
+
+
+cdef inline void end_note(Answering* answer) noexcept nogil:
+    if answer.notes_ends:
+        output_append(&answer.ends, &answer.output.size, sizeof(size_t))
 
 
 cdef void id_note(Answering* answer, const Item* item) noexcept nogil:

@@ -274,6 +274,7 @@ cdef int run_begin(Run run, uint64_t skip, uint64_t take, uint64_t limit, tuple 
     output_init(&answer.explained, 0)
     output_init(&answer.whole, 0)
     output_init(&answer.ids, 0)
+    output_init(&answer.ends, 0)
     include_set_init(&answer.included)
     append(answer.output, b'{"Results":[')
     answer.start = answer.output.size
@@ -507,6 +508,7 @@ cdef void run_close(Run run) noexcept:
         output_release(&answer.explained)
         output_release(&answer.whole)
         output_release(&answer.ids)
+        output_release(&answer.ends)
         include_set_release(&answer.included)
         builder_free(answer.builder)
         free(answer.seen.slots)

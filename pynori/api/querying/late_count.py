@@ -39,10 +39,10 @@ class LateCount:
 
     def count_ahead(self) -> None:
         """Count now, unless this kind of query has run before without its total being read."""
-        if (is_read := _is_total_read.get(self._kind)) is None:
-            _is_total_read.put(self._kind, False)
-        if is_read is not False:
+        if _is_total_read.get(self._kind) is not False:
             self._total = self._matching.count()
+        if _is_total_read.get(self._kind) is None:  # only now, because an inline read may begin again
+            _is_total_read.put(self._kind, False)
 
     def settle(self, candidates_max: int) -> int:
         """Count before the database closes, if there are at most `candidates_max` candidates. Return the budget

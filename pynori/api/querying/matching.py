@@ -43,7 +43,7 @@ from pynori.api.querying.lookups import EVERYTHING, FILTER_FUNCTION, SELECT_IDS,
 from pynori.api.querying.one_moment import OneMoment
 from pynori.api.querying.rows import Row, read_records
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped, name_in_rql, negated
-from pynori.api.records import metadata_of
+from pynori.api.records import Response, metadata_of
 from pynori.api.results import Answer, fresh_answer, read_answer
 from pynori.documents.edits import FilterPlan
 from pynori.errors import InvalidQuery, RouteNotFound
@@ -67,7 +67,7 @@ _is_present = attrgetter("is_present")
 class _Known(msgspec.Struct):
     """What one attempt of a read has learned of its moment."""
 
-    responses: dict[bytes, bytes] = {}  # to the queries that were asked ahead, by their bodies
+    responses: dict[bytes, Response] = {}  # to the queries that were asked ahead, by their bodies
     page: tuple[Query, Answer] | None = None  # whose total is the number of all candidates
     certain: Clause | None = None
     are_all_certain: bool = False
@@ -186,9 +186,10 @@ class Matching(Generic[T]):
         self._last_query = query
         if self._moment is None:
             return fresh_answer(self._send(query), self._options)
-        return fresh_answer(self._known.responses.get(query.body) or self._moment.ask(text, query), self._options)
+        response = self._known.responses.get(query.body) if self._known.responses else None
+        return fresh_answer(response or self._moment.ask(text, query), self._options)
 
-    def _send(self, question: Question) -> bytes:
+    def _send(self, question: Question) -> Response:
         if self.guards is not None:
             return self.guards.ask([question])[0]
         backend = self.documents.database.backend

@@ -23,6 +23,7 @@ from typing import TypeVar
 from pynori import limits
 from pynori.api.backend import Backend, Query, pause_ms
 from pynori.api.query_guards import QueryGuards, guard_of
+from pynori.api.records import Response
 from pynori.documents.guards import NOTHING_EXPIRES, QueryGuard
 from pynori.errors import OperationFailed, PreconditionFailed, PynoriError, RequestTimeout
 from pynori.runtime.scheduling.threads import sleep
@@ -133,7 +134,7 @@ class OneMoment:
         sleep(duration_ms)
         return duration_ms
 
-    def ask(self, text: str, query: Query) -> bytes:
+    def ask(self, text: str, query: Query) -> Response:
         """Return the response to a query, whose RQL is `text`."""
         if self._held_id:
             try:
@@ -146,7 +147,7 @@ class OneMoment:
             return response
         return self._accept(text, query, *self._backend.ask_stamped(query, self._is_latest))
 
-    def ask_together(self, queries: Sequence[tuple[str, Query]]) -> dict[bytes, bytes]:
+    def ask_together(self, queries: Sequence[tuple[str, Query]]) -> dict[bytes, Response]:
         """Return the responses to some queries by their bodies, from one request. On a held moment, ask nothing."""
         if self._held_id:
             return {}
@@ -155,7 +156,7 @@ class OneMoment:
         pairs = zip(queries, stamped, strict=True)
         return {query.body: self._accept(text, query, response, stamp) for (text, query), (response, stamp) in pairs}
 
-    def _accept(self, text: str, query: Query, response: bytes, stamp: str) -> bytes:
+    def _accept(self, text: str, query: Query, response: Response, stamp: str) -> Response:
         """Return a response, unless it is of other documents than the earlier ones."""
         self.may_expire = not stamp.endswith(NOTHING_EXPIRES)
         if self._guards is not None and self._guards.note_stamp(stamp):

@@ -20,6 +20,7 @@ import msgspec
 from pynori_core.base import EngineError
 from pynori_core.plans import Binding, CacheEntry, NotNative, QueryRequests
 
+from pynori.documents.wire import QueryBody
 from pynori.js.scripts import ScriptWouldBlock
 from pynori.limits import (
     QUERY_BRIEF_MS,
@@ -56,6 +57,7 @@ if TYPE_CHECKING:
     from pynori.documents.database import Database
     from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
+    from pynori.indexes.moment import Moment
     from pynori.queries.running import RunningQueries
     from pynori.rql.ast import Query
     from pynori.runtime.scheduling.turns import Turns
@@ -67,22 +69,6 @@ BINDING_VALID_MS: Final = (
 )
 CALLS_WHEN: Final = re.compile(r"\bwhen\b", re.IGNORECASE)
 DECLINING_ERRORS: Final = (*DECLINED, EngineError)
-
-
-class QueryBody(msgspec.Struct, rename="pascal", gc=False):
-    """The body of `POST /queries`, with the types that clients send. Any other body is read by `from_body`."""
-
-    query: str
-    query_parameters: dict[str, Any] | None = None
-    start: int | None = None
-    page_size: int | None = None
-    wait_for_non_stale_results: bool | None = None
-    wait_for_non_stale_results_timeout: str | int | None = None
-    disable_caching: bool | None = None
-    skip_duplicate_checking: bool | None = None
-    projection_behavior: str | None = None
-    exact_numbers: bool | None = None
-    disable_auto_index_creation: bool | None = None
 
 
 class Flags(NamedTuple):
@@ -114,7 +100,6 @@ class Pipelines(QueryRequests):
     decoding_errors = (msgspec.DecodeError, UnicodeDecodeError, RecursionError, OverflowError)
     declining_errors = DECLINING_ERRORS
     blocking_errors = (ScriptWouldBlock, WouldBlock)
-    lock_wait_s = 0.0  # how long `try_run` may wait for another thread's batch of an index
 
     def __init__(self, database: Database, indexes: Indexes, clock: Clock, running: RunningQueries) -> None:
         decode = msgspec.json.Decoder(QueryBody).decode
@@ -237,7 +222,7 @@ class Pipelines(QueryRequests):
         if index is not None:
             binding.index = index
             binding.store = index.store
-            binding.open_moment = partial(moment_at_once, index, shape.options.wait_ms is not None, self.lock_wait_s)
+            binding.open_moment = partial(self.open_moment, index, shape.options.wait_ms is not None)
         if shape.computed.adds_parameters:
             binding.parameters_for = partial(self._native_parameters, shape)
         if shape.reads_outside:
@@ -249,6 +234,10 @@ class Pipelines(QueryRequests):
         with self._lock:
             shape.binding = binding
         return binding
+
+    def open_moment(self, index: Index, waits: bool) -> Moment | None:
+        """Return the moment for `try_run`, or None if getting it would block."""
+        return moment_at_once(index, waits)
 
     def _find_index(self, shape: Shape) -> Index:
         plan = shape.plan
