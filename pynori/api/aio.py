@@ -191,7 +191,7 @@ class AsyncDatabase:
         limit: int | None = None, newest_first: bool = False,
     ) -> AsyncIterator[Document]:  # fmt: skip
         order = partial(self.sync.scan, prefix=prefix, collection=collection, newest_first=newest_first)
-        return self._calls.each(partial(order, start_after=start_after, skip=skip, limit=limit))
+        return self._calls.each(partial(order, start_after=start_after, skip=skip, limit=limit), first_kind="query")
 
 
 class Opening(Coroutine[Any, Any, AsyncDatabase]):

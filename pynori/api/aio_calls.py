@@ -11,14 +11,13 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import copy
-import operator
 import select
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial, wraps
-from itertools import chain, islice
+from itertools import islice
 from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar
 
 from pynori import limits
@@ -41,7 +40,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 has_precedence = contextvars.ContextVar("has_precedence", default=False)  # within such an attempt of a transaction
 _is_nested = contextvars.ContextVar("is_nested", default=False)  # within a function that another call has called
 _NO_HOOKS = Hooks()
-# A query is a read that can begin again, and that asks only through `Backend.ask` and its variants.
+# A query is a read that can begin again, and that uses only `Backend.scan`, `Backend.ask` and its variants.
 Kind = Literal["query", "read", "shared read", "write", "long write", "other"]
 _STOPPABLE = ("query", "read")
 _WRITES = ("write", "long write")
@@ -92,11 +91,6 @@ def immediate(blocking: Callable[Concatenate[Any, P], T]) -> Callable[Concatenat
         return result
 
     return method
-
-
-def _begin_lazily(begin: Callable[[], Iterator[T]]) -> Iterator[T]:
-    """Return an iterator that calls `begin` at its first step."""
-    return chain.from_iterable(map(operator.call, [begin]))
 
 
 class _FiberSlots(threading.local):
@@ -268,16 +262,23 @@ class Calls:
         """Start a call for which writes may be waiting, without awaiting it."""
         self._urgent_pool.submit(call)
 
-    async def each(self, begin: Callable[[], Iterator[T]], in_thread: bool = False) -> AsyncIterator[T]:
+    async def each(
+        self, begin: Callable[[], Iterator[T]], in_thread: bool = False, first_kind: Kind = "read"
+    ) -> AsyncIterator[T]:
         """Yield the items of the blocking iterator that `begin` returns. They are fetched in chunks."""
-        items = _begin_lazily(begin)
         chunk_length = limits.SCAN_DOCUMENTS_STEP
+
+        def read_first() -> tuple[Iterator[T], list[T]]:
+            items = begin()
+            return items, list(islice(items, chunk_length))
+
+        items, chunk = await self.run(read_first, first_kind, in_thread)
         while True:
-            chunk = await self.run(lambda: list(islice(items, chunk_length)), "read", in_thread)
             for item in chunk:
                 yield item
             if len(chunk) < chunk_length:
                 return
+            chunk = await self.run(lambda: list(islice(items, chunk_length)), "read", in_thread)
 
     def close(self) -> None:
         self._pool.shutdown(wait=False)

@@ -305,7 +305,7 @@ class Backend(ABC):
     name: str
     location: str  # a folder, mem:// or an address
     is_local = False  # This process has the files open, so a read takes microseconds.
-    reads_inline = False  # Its queries and loads keep to the budget of an inline read (`inline.py`).
+    reads_inline = False  # Its queries, loads and scans keep to the budget of an inline read (`inline.py`).
     is_remote = False  # It is on a server, where a check within a write is cheaper than a read before it.
     # The size of each transaction, when a call divides many writes into several.
     batch_size_bytes = limits.PUT_MANY_SIZE_BYTES

@@ -37,10 +37,11 @@ from pynori_core.writer import DocumentWriter
 
 from pynori import limits
 from pynori.api.backend import Backend, Command, Edited, Load, Query, Question, Transaction
+from pynori.api.document import Document
 from pynori.api.inline import Budget, NeedsThread, inline_read, require_thread
 from pynori.api.options import Options
-from pynori.api.records import Response
-from pynori.api.snapshot import sizes
+from pynori.api.records import Response, Stored
+from pynori.api.snapshot import Scan, sizes
 from pynori.api.unique import declare
 from pynori.documents.edits import Edit, EditDeclined
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
@@ -77,6 +78,12 @@ with contextlib.suppress(RuntimeError):
 
 CLOSED = "the database is closed, or was opened before a fork"
 CHECKPOINT_PAUSE_MS = 10
+
+
+def _charge_and_decode(stored: Stored) -> Document:
+    if (budget := inline_read.budget) is not None:
+        budget.charge_documents(0, len(stored.json))
+    return Document.of(stored)
 
 
 class Held(Backend):
@@ -254,6 +261,22 @@ class Held(Backend):
                 return snapshot
         snapshot.close()  # The database is closing, and `close` has already taken its list of snapshots.
         return snapshot
+
+    def scan(
+        self,
+        prefix: str | None,
+        collection: str | None,
+        start_after: str,
+        skip: int,
+        limit: int | None,
+        newest_first: bool,
+    ) -> Scan[Document]:
+        if (budget := inline_read.budget) is None:
+            return super().scan(prefix, collection, start_after, skip, limit, newest_first)
+        if limit is None:
+            raise NeedsThread
+        budget.charge_documents(skip + limit, 0)
+        return super().scan(prefix, collection, start_after, skip, limit, newest_first).of(_charge_and_decode)
 
     @property
     def change_vector(self) -> str:

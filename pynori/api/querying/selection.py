@@ -182,11 +182,14 @@ class Selection(Generic[T]):
         for key in keys:
             if shapes.is_a(shapes.sole(key.path.kind), timedelta):
                 raise InvalidArgument(f"queries cannot sort by a timedelta, got '{key.path.title}'. Store seconds.")
-        return self._with(order=tuple(keys))
+        conditions, _, limit, offset, includes = self._query
+        return Selection(self._documents, self._scope, _Query(conditions, tuple(keys), limit, offset, includes))
 
     def limit(self, count: int) -> Selection[T]:
         """Keep at most this many documents."""
-        return self._with(limit=_validate_count("limit", count))
+        conditions, order, _, offset, includes = self._query
+        query = _Query(conditions, order, _validate_count("limit", count), offset, includes)
+        return Selection(self._documents, self._scope, query)
 
     def offset(self, count: int) -> Selection[T]:
         """Skip this many documents, for pagination."""
