@@ -210,6 +210,8 @@ def use_asyncio(db):
         async with pynori.aopen("mem://", timeout=WAIT_S) as memory:
             notes = memory.collection("Notes")
             await asyncio.gather(*(notes.put({"count": number}) for number in range(8)))
+            await asyncio.gather(*(notes.count("count >= $least", least=least) for least in range(8)))
+            await notes.put({"count": -1})  # The index exists now, so queries on this loop bring it up to date.
             return await asyncio.gather(*(notes.count("count >= $least", least=least) for least in range(8)))
 
     assert asyncio.run(count_at_once()) == [8, 7, 6, 5, 4, 3, 2, 1]
