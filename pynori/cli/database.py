@@ -58,6 +58,8 @@ def list_all(url: str) -> None:
             roles.append("its consistency is being converted")
         elif database.get("Consistency") == strong.STRONG:
             roles.append("strong")
+        if not database.get("ReachesMajority", True):
+            roles.append("this node reaches no majority of its voters")
         show(f"{database['Name']:24} {database['State']:28} {'; '.join(roles)}")
         for tag, status in groups["Status"].items():
             if status["LastError"]:

@@ -51,6 +51,7 @@ class Topology(msgspec.Struct, rename="pascal"):
     etag: int
     shards: list[ListedShard] = []
     consistency: str = ""
+    may_be_outdated: bool = False  # The node may run on an old image, and has not caught up.
 
     @property
     def is_strong(self) -> bool:
@@ -146,6 +147,8 @@ class Discovery:
         encryption, and must not write to an unencrypted database.
         """
         topology = self._ask_within(node, timeout_ms)
+        if self._options.consistency == "strong" and topology.may_be_outdated:
+            raise NoAnswer(f"{node.url} may have old files, and has yet to catch up with its cluster", False)
         if self._options.consistency == "strong" and len(topology.nodes) > 1 and not topology.is_strong:
             raise InvalidArgument(
                 f"consistency='strong' needs a strong database, but '{self._name}' is eventually consistent on "

@@ -1,4 +1,4 @@
-"""A node that starts from an image which is older than a conversion, and reaches no other node."""
+"""A node that starts from an image which does not know the voters of a strong database."""
 
 import shutil
 
@@ -7,7 +7,8 @@ from ravendb import DocumentStore
 
 import pynori
 from pynori.errors import PynoriError
-from tests.sharding.databases import Refused
+from tests.servers import RestartableServer, stop_all
+from tests.sharding.databases import Endpoint, Refused
 from tests.strong.conversions import convert
 from tests.waiting import wait_until
 
@@ -80,9 +81,11 @@ def test_clients_fence_an_image_on_another_machine(own_cluster):
         first.start()
         assert served_version(database) == 1
 
-        with pytest.raises(PynoriError, match="as strong, but node A does not"):
+        with pytest.raises(PynoriError, match="node A has an older state"):
             things.get("things/1")
-        with pytest.raises(Exception, match=r"as strong, but node A does not|none of the attempt"):
+        with pytest.raises(PynoriError, match="has yet to catch up"):
+            pynori.open(f"{first.url}/{database.name}", consistency="strong")
+        with pytest.raises(Exception, match=r"node A has an older state|none of the attempt"):
             save_officially(store, 3)
         assert served_version(database) == 1
 
@@ -103,3 +106,46 @@ def test_the_etag_of_a_topology_grows_with_each_conversion(cluster):
         convert(database, mode)
         etags.append(database.server.ask("GET", "/topology", name=database.name)["Etag"])
     assert etags == sorted(set(etags))
+
+
+def is_outgrown(node):
+    response = Endpoint(node.url).send("GET", "/databases/Shop/docs", id="things/1")
+    return response.status == 503 and b"before the other nodes joined" in response.body
+
+
+def test_an_image_from_before_the_second_node_is_not_its_own_majority(tmp_path):
+    first, second = (RestartableServer(tmp_path / name).start() for name in "ab")
+    try:
+        with pynori.open(f"{first.url}/Shop", consistency="strong") as client:
+            client.collection("Things").put({"version": 1}, id="things/1")
+        image = take_image(first)
+        elsewhere = shutil.copytree(image, tmp_path / "elsewhere")
+        first.ask("PUT", f"/admin/cluster/node?url={second.url}")
+        wait_until(lambda: len(second.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 2)
+        with pynori.open(f"{first.url}/Shop") as client:
+            things = client.collection("Things")
+            things.put({"version": 2}, id="things/1")
+            first.kill()
+            second.kill()
+
+            restore(first, image)
+            assert is_outgrown(first), "The machine knows."
+            assert Endpoint(first.url).send("GET", "/readyz").status == 503
+
+            first.kill()
+            first.directory = elsewhere
+            first.start()
+            with pytest.raises(PynoriError, match="node A has an older state"):
+                things.get("things/1")
+
+        second.start()
+        wait_until(lambda: is_outgrown(first))
+        second.kill()
+        first.kill()
+        first.start()
+        assert is_outgrown(first), "A restart keeps what the other node has said."
+
+        assert first.ask("POST", "/admin/cluster/resume-voting")["WasAbstaining"]
+        wait_until(lambda: Endpoint(first.url).send("GET", "/databases/Shop/docs", id="things/1").status == 200)
+    finally:
+        stop_all([first, second])

@@ -66,6 +66,8 @@ def test_the_lag_of_an_absent_member_and_a_lost_majority_are_reported(own_cluste
     wait_until(lambda: "strong-majority" in problem_keys(database))
     assert "pynori_strong_majority 0.0" in metric_lines(database)
     assert "it has no majority" in run("database", "consistency", database.name, "--url", database.url).stdout
+    assert "reaches no majority" in run("database", "list", "--url", database.url).stdout
+    assert status_of(database)["Members"][0]["Lag"] is None
     second.start()
     third.start()
     wait_until(lambda: "strong-majority" not in problem_keys(database))

@@ -1,7 +1,8 @@
 """The etag of a database's topology, which clients send with each request and only ever replace by a higher one.
 
 It is a raft index until the cluster gets its first strong database. From then on it also says whether the database is
-strong, and so is a fencing token: a node that has forgotten a conversion learns of it from the client.
+strong, and so is a fencing token: a node that has forgotten a conversion or its fellow voters learns that
+from the client.
 """
 
 from __future__ import annotations

@@ -20,13 +20,13 @@ from pynori import limits
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.consensus.vote_guard import Cause, Stage
 from pynori.cluster.model import topology
-from pynori.cluster.recovery.conversion_marks import ConversionMarks
 from pynori.cluster.recovery.file_age import Evidence, FileAge, assess_files, gather_evidence
 from pynori.cluster.recovery.folder_marks import Origin, write_mark
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.recovery.local_node import LocalNode
 from pynori.cluster.recovery.peer_notes import PeerNotebook
 from pynori.cluster.recovery.power_cuts import PowerCut
+from pynori.cluster.recovery.strong_history import OUTGROWN, StrongHistory
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
@@ -39,6 +39,7 @@ class _PeerHello(msgspec.Struct):
     log: tuple[int, int, int]  # its term, and the term and index of its last entry
     voters: set[int]  # the raft ids of the nodes that vote or are to be promoted, as far as it knows
     rebooted: bool = False  # its `has_just_rebooted`
+    strong_topology: int = 0  # its `strong_topology_etag`
 
 
 class _HighWaters:
@@ -61,7 +62,7 @@ class StateRecovery:
         self._high_waters: _HighWaters | None = None  # None in memory
         self._age = FileAge.CURRENT  # the verdict at the start
         self.origin = Origin.SAME  # what the folder's mark said at the start
-        self.conversions = ConversionMarks(node, folder)
+        self.strong_history = StrongHistory(node, folder)
         self.power_cut = PowerCut(trusts_power_cuts)
         self.peers = PeerNotebook(folder, node.driver.node_id, tasks, self._folder_lock)
 
@@ -83,8 +84,7 @@ class StateRecovery:
             position = driver.promise_count
         self._age = assess_files(evidence, position)
         self.origin = evidence.mark.origin
-        for key in self._node.tables["records"]:  # A reboot has erased their marks.
-            self.conversions.note(key)
+        self.strong_history.start()
 
         if driver.is_alone or self._age in (FileAge.CURRENT, FileAge.UNWITNESSED):
             await self.mark_folder()
@@ -152,6 +152,7 @@ class StateRecovery:
             return  # Earlier versions do not send these fields.
         if topology.is_removed(self._node.topology, peer.id):
             return
+        self.strong_history.hear_topology(peer.strong_topology)
         guard = self._node.driver.guard
         term, last_term, last_index = peer.log
         guard.hear(peer.id, term, (last_term, last_index))
@@ -188,6 +189,12 @@ class StateRecovery:
     def problems(self) -> list[Problem]:
         """Return what is wrong because the files of this node, or of another one, are or may be an old copy."""
         driver = self._node.driver
+        if self.strong_history.is_outgrown:
+            advice = (
+                "Remove it from the cluster, and add it with an empty directory. "
+                "If all other nodes are gone for good, run: pynori cluster resume-voting"
+            )
+            return [Problem("old-copy", OUTGROWN, advice, severity=Severity.CRITICAL)]
         if _now() - driver.outgrown_at < limits.CHANNEL_SILENCE_MS / 1_000:
             # A leader keeps calling, although this node takes itself to be the only member.
             text = "this node was started from an old copy of its files, made before the other nodes joined its cluster"

@@ -25,7 +25,7 @@ from pynori.cluster.commands.supervisor import SETTINGS
 from pynori.cluster.consensus.driver import Driver
 from pynori.cluster.consensus.store import SMALL_TABLES, Changed, Loaded, Store
 from pynori.cluster.membership.gossip import Gossip
-from pynori.cluster.model import keyvalue, topology
+from pynori.cluster.model import keyvalue, strong, topology
 from pynori.cluster.raft.types import Membership
 from pynori.cluster.recovery.state_recovery import StateRecovery
 from pynori.cluster.state.certificates import Certificates
@@ -216,7 +216,9 @@ class ClusterState(Replica):
         self.recovery.note_positions()
         for table, key in changed:
             if table == "records":
-                self.recovery.conversions.note(key)
+                self.recovery.strong_history.note_record(key)
+            elif (table, key) in (topology.KEY, ("cluster", strong.GROUP_COUNT)):
+                self.recovery.strong_history.note_topology()
         if topology.KEY in changed:
             self._name_peers()
             self.driver.transport.tell_removed(lambda node_id: topology.is_removed(self.topology, node_id))
@@ -267,6 +269,7 @@ class ClusterState(Replica):
             "log": self.driver.position,
             "voters": self._voters(),
             "rebooted": self.recovery.has_just_rebooted(),
+            "strong_topology": self.recovery.strong_history.strong_topology_etag,
         }
 
     @property

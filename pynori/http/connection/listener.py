@@ -412,6 +412,9 @@ class Listener:
         """Have the etags of each connection's next request compared again."""
         self.shared.state_changes += 1
 
+    def topology_etag(self, database_name: str) -> int:
+        return self._etags_of(database_name)[0]
+
     def _etags_of(self, database_name: str) -> tuple[int, int]:
         """Etags of the topology and of the client configuration, read again when the cluster's state has moved."""
         state = self.server.state

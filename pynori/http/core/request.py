@@ -3,7 +3,7 @@
 `Route.call` is the only way to a handler. A connection calls it for each request, and a multi-get for each request
 inside it. It checks the caller's permission and writes the audit log. It also deals with these cases:
 
-- A client may know that a database is strong before this node does. The node then has to catch up first.
+- A client may have a later topology of a strong database than this node. The node then has to catch up first.
 - A write with an idempotency key reaches its handler only the first time.
 - A request for a sharded database goes to the route's sharding rule first.
 - A request for an unloaded database waits until the database is loaded.
@@ -176,8 +176,8 @@ class Route:
             self.admit(request)
             if self.is_audited and request.audit_line is None and (line := request.begin_audit()):
                 return line.follow(partial(self.call, request, is_admitted=True))
-        if len(request.fields.get(TOPOLOGY_ETAG, b"")) >= DIGITS_WITH_MODE and _reveals_conversion(request):
-            return self._call_converted(request)
+        if len(request.fields.get(TOPOLOGY_ETAG, b"")) >= DIGITS_WITH_MODE and _is_client_ahead(request):
+            return self._call_caught_up(request)
         if IDEMPOTENCY_KEY in request.fields and self._runs_once(request):
             return self._call_once(request)
         if request.listener.sharded and (reply := self._orchestrate(request)) is not None:
@@ -189,15 +189,17 @@ class Route:
             return self._run_by_rule(request, self._run_handler)
         return self._run_handler(request)
 
-    async def _call_converted(self, request: Request) -> Answer:
-        """Serve a request once this node knows of the conversion that its client has seen."""
+    async def _call_caught_up(self, request: Request) -> Answer:
+        """Serve a request once this node has the topology that its client has seen."""
         state = request.server.state
-        refusal = f"the client knows database '{request.database_name}' as strong, but node {state.node_tag} does not"
+        refusal = (
+            f"node {state.node_tag} has an older state of strong database '{request.database_name}' than the client"
+        )
         try:
             await state.driver.read_barrier()
         except PynoriError as error:
             raise Unavailable(f"{refusal}, and cannot catch up: {error.message}") from error
-        if _reveals_conversion(request):
+        if _is_client_ahead(request):
             raise Unavailable(f"{refusal}. If its cluster was restored or replaced on purpose, restart the client.")
         return await settle(self.call(request, is_admitted=True))
 
@@ -347,20 +349,23 @@ class Route:
         request.require(self.permission)
 
 
-def _reveals_conversion(request: Request) -> bool:
-    """Return whether the client has seen a database as strong, later than this node has seen it as eventual."""
-    server = request.listener.server
-    key = request.database_name.lower()
-    opened, _ = server.databases.look_up(key)
-    if opened is not None and opened.strong is not None:
-        return False
-    records = server.state.records
+def _is_client_ahead(request: Request) -> bool:
+    """Return whether a client has a later strong topology than this node, which would serve it without a majority."""
     known_etag = parse_strong(request.etag(TOPOLOGY_ETAG) or "")
-    if not known_etag or not records.has(key):
+    if not known_etag:
         return False
-    if is_strong(records.shared(key)):  # An earlier database of the same name may still be open.
-        return opened is not None and opened.group_id != records.group_id(key)
-    return known_etag > server.state.shapes.database_topology_etag(key)
+    records = request.listener.server.state.records
+    key = request.database_name.lower()
+    if known_etag > request.listener.topology_etag(request.database_name):
+        if not records.has(key):
+            return False
+        voters = records.voters(key)
+        if voters is None or voters.quorum == 1:
+            return True
+    opened, _ = request.listener.server.databases.look_up(key)
+    if opened is None or opened.strong is not None or not records.has(key):
+        return False
+    return opened.group_id != records.group_id(key)  # An earlier database of the same name is still open.
 
 
 def whole(method: str, path: str, handler: Handler, permission: Permission, operation: str = "") -> Route:
@@ -405,6 +410,9 @@ class RequestListener(Protocol):
 
     def find(self, method: str, path: str) -> tuple[Route, str]:
         """The route, and the name of the database in the path. Raises: RouteNotFound."""
+
+    def topology_etag(self, database_name: str) -> int:
+        """Return the etag of a database's topology on this node, or -1 if there is no such database."""
 
     def freeze(self) -> None:
         """Stop reading requests, so that they hang as with a server that is stuck."""

@@ -385,6 +385,8 @@ def database_info(request: Request, name: str) -> dict[str, Any]:
         "DeletionInProgress": dict.fromkeys(state.files.deletions(name), "HardDelete"),
         "IsHere": state.records.is_here(name),
     }
+    if (voters := state.records.voters(name)) is not None:
+        info["ReachesMajority"] = voters.has_majority_without(state.away())
     last_backup = request.server.backups.last_success(name)
     info["BackupInfo"] = {"LastBackup": wire_time(last_backup)} if last_backup else None
     databases = request.server.databases

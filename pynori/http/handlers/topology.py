@@ -14,7 +14,7 @@ import pynori
 from pynori.cluster.model import strong
 from pynori.cluster.model.topology import PROMOTABLE, WATCHER
 from pynori.cluster.state.roll_call import abstaining_nodes
-from pynori.errors import BadRequest, DatabaseDoesNotExist, NodesNotReachable, PynoriError
+from pynori.errors import BadRequest, DatabaseDoesNotExist, NodesNotReachable, PynoriError, Unavailable
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import SERVER_VERSION, Response, encode_json, json_response
@@ -60,6 +60,8 @@ def database(request: Request) -> Response:
     name = request.named_database()
     request.require(Permission.READ, database_name=name)
     state = request.server.state
+    if refusal := state.recovery.strong_history.refusal(name.lower()):
+        raise Unavailable(refusal)
     if (shard_map := state.sharded.get(name)) is not None:
         return json_response(state.shapes.sharded_topology(shard_map, request.node_urls(), request.flag("shards")))
     if not state.records.has(name):
@@ -68,6 +70,8 @@ def database(request: Request) -> Response:
     if strong.is_strong(state.records.shared(name)):
         topology["Consistency"] = strong.STRONG
         _put_leader_first(request, name, topology["Nodes"])
+    elif state.recovery.may_be_old:
+        topology["MayBeOutdated"] = True
     return json_response(topology)
 
 
@@ -163,6 +167,7 @@ async def resume_voting(request: Request) -> Response:
     """Let this node vote although its files may be an old copy. Changes that only it and lost nodes had are lost."""
     server = request.server
     was_abstaining = server.state.driver.resume_voting()  # first, since the shards need a cluster that has a leader
+    was_abstaining |= server.state.recovery.strong_history.accept_image()
     warning = ""
     if server.kv is not None:
         was_abstaining |= bool(server.kv.shards_in_doubt())

@@ -118,6 +118,8 @@ class OpenDatabases:
             raise DatabaseLoadFailure(str(failure)) from failure
         if self.is_closing:
             raise Unavailable("the server is stopping")
+        if refusal := self._state.recovery.strong_history.refusal(name.lower()):
+            raise DatabaseLoadFailure(f"database '{name}' cannot be served here: {refusal}")
         if not self._state.records.is_here(name):  # raises when there is none
             raise DatabaseNotRelevant(f"Database '{name}' is not on node {self._state.node_tag}")
         if self._state.records.restoring_on(name):
@@ -126,11 +128,6 @@ class OpenDatabases:
             raise DatabaseDisabled(f"The database '{name}' is disabled")
         if name.lower() in self.unloaded:
             raise DatabaseNotLoaded(name)
-        if self._state.recovery.conversions.is_forgotten(name.lower()):
-            raise DatabaseLoadFailure(
-                f"database '{name}' is strong, but node {self._state.node_tag} was started from files that are older "
-                "than its conversion. The node has to catch up with a majority of the cluster."
-            )
         # The record is there, and the files are being opened or closed.
         raise DatabaseLoadFailure(f"database '{name}' is being opened or closed. Try again.")
 

@@ -123,7 +123,7 @@ class ConsistencyStatus(Service):
         members = []
         for tag, report in zip(group.instances, reports, strict=True):
             position = report.position if report.consistency else reported_positions.get(tag)
-            lag = None if position is None else max(0, last_number - position)
+            lag = None if position is None or not has_majority else max(0, last_number - position)
             state = report.state if report.consistency in (mode, None) else "Converting"
             members.append({"NodeTag": tag, "State": state, "Position": position, "Lag": lag})
         conversion = strong.conversion_of(record)
