@@ -20,10 +20,12 @@ from pynori.api.results import Results
 T = TypeVar("T")
 
 
-def _counted(query: Callable[..., Results[T]], *fields: Field) -> Results[T]:
+async def _counted(calls: Calls, query: Callable[..., Results[T]], *fields: Field) -> Results[T]:
     """Run a query, and compute its `total` now if that is likely to be used, since an attribute cannot be awaited."""
-    results = query(*fields)
-    results.count_ahead()
+    results = await calls.query(query, *fields)
+    if results.count_ahead is not None:
+        # A session tracks the objects by now, so the query must not begin again if the count does.
+        await calls.query(results.count_ahead)
     return results
 
 
@@ -81,11 +83,11 @@ class AsyncSelection(_Async[Selection[T]]):
 
     @like(Selection.all)
     async def all(self) -> Results[T]:
-        return await self._calls.query(_counted, self.sync.all)
+        return await _counted(self._calls, self.sync.all)
 
     @like(Selection.select)
     async def select(self, *fields: Field) -> Results[Document]:
-        return await self._calls.query(_counted, self.sync.select, *fields)
+        return await _counted(self._calls, self.sync.select, *fields)
 
     @like(Selection.first)
     async def first(self) -> T | None:

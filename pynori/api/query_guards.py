@@ -130,7 +130,7 @@ class QueryGuards(Locked):
         return answer.total_results
 
     def guard_total_at_use(self, query: Query, answer: Answer, results: Results[Any]) -> None:
-        results.count_later(partial(self.use_total, query, answer), bool)
+        results.count_later(partial(self.use_total, query, answer))
 
     def guard_scan(self, collection: str | None) -> None:
         """Let the commit fail after any later change of a collection or, for None, of the database."""

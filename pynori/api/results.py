@@ -119,7 +119,7 @@ class Results(Generic[T]):
         self._kind = kind
         self._count: Callable[[], int] = partial(int, answer.total_results)
         # Computes `total` in advance, for the asyncio API. `bool` serves as a function that does nothing.
-        self.count_ahead: Callable[[], object] = bool
+        self.count_ahead: Callable[[], object] | None = None
         self.read_related: Callable[[type[Any], Stored], Any] = _read_as  # a session puts its own objects here
         self.index = _IndexName(answer.index_name or "")
         self.index.rows = self._rows
@@ -137,13 +137,13 @@ class Results(Generic[T]):
         """
         return self._count()
 
-    def count_later(self, count: Callable[[], int], count_ahead: Callable[[], object]) -> None:
+    def count_later(self, count: Callable[[], int], count_ahead: Callable[[], object] | None = None) -> None:
         self._count = count
         self.count_ahead = count_ahead
 
     def __getstate__(self) -> dict[str, Any]:
         """A copy has its total, and needs no database."""
-        return vars(self) | {"_count": partial(int, self.total), "count_ahead": bool, "read_related": _read_as}
+        return vars(self) | {"_count": partial(int, self.total), "count_ahead": None, "read_related": _read_as}
 
     def know(self, objects: list[T]) -> None:
         """Adopt objects that the caller has already built from the results, so that they are not built again."""

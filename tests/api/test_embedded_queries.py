@@ -12,6 +12,8 @@ import pytest
 import pynori
 from pynori import limits
 from pynori.api import queries
+from pynori.api.inline import require_thread
+from pynori.api.querying.late_count import LateCount
 from pynori.api.records import Answer, read_answer
 from pynori.embed.queries import EmbeddedQueries
 from pynori.queries.pipeline.stages import Pipeline
@@ -176,6 +178,32 @@ def test_a_read_that_begins_again_is_one_request_of_its_session():
             assert await session.query("Items", "rank = 1") == [{"rank": 1}]
             assert await second == {"rank": 2}
             assert session.requests == 1
+
+    asyncio.run(main())
+
+
+def test_a_session_has_the_page_of_one_moment_when_its_count_moves_to_a_thread(monkeypatch):
+    async def main():
+        async with pynori.aopen("mem://") as db:
+            items = db.collection("Ranked")
+            ids = await items.put_many([{"rank": rank, "day": "2020-01-02"} for rank in range(1_100)])
+            count_ahead = LateCount.count_ahead
+
+            def write_and_count(late_count):
+                items.sync.put({"rank": 1.5, "day": "2020-01-02"}, id=ids[0])
+                require_thread()  # as a slow count does
+                count_ahead(late_count)
+
+            def read_page():
+                matches = db.session().where(items, items.fields.day == "2020-01-02")
+                return matches.order_by(items.fields.rank).limit(2).all()
+
+            assert (await read_page()).total == len(ids)  # It creates the index.
+            monkeypatch.setattr(LateCount, "count_ahead", write_and_count)
+            page = await read_page()
+            assert [item["rank"] for item in page] == [0, 1]
+            assert page.total == len(ids)
+            assert (await items.get(ids[0]))["rank"] == 1.5
 
     asyncio.run(main())
 
