@@ -99,9 +99,7 @@ class StrongHistory:
 
     def hear_topology(self, etag: int) -> None:
         """Take note of the `strong_topology_etag` of a peer, or of this node's last run."""
-        known = self._node.topology
-        node_ids = [node["id"] for node in topology.nodes(known).values()]
-        if self.is_outgrown or node_ids != [self._node.driver.node_id] or etag <= known["etag"]:
+        if self.is_outgrown or not self._node.driver.is_alone or etag <= self._node.topology["etag"]:
             return
         self._outgrown_id = self._node.driver.node_id
         log.error("cluster", OUTGROWN)
