@@ -3,6 +3,7 @@
 import shutil
 
 import pytest
+import requests
 from ravendb import DocumentStore
 
 import pynori
@@ -73,6 +74,7 @@ def test_clients_fence_an_image_on_another_machine(own_cluster):
     with DocumentStore(first.url, database.name) as store, pynori.open(f"{first.url}/{database.name}") as client:
         store.initialize()
         save_officially(store, 2)
+        token = {"Topology-Etag": str(database.server.ask("GET", "/topology", name=database.name)["Etag"])}
         things = client.collection("Things")
         assert things.get("things/1")["version"] == 2
         for node in own_cluster.nodes:
@@ -83,6 +85,7 @@ def test_clients_fence_an_image_on_another_machine(own_cluster):
 
         with pytest.raises(PynoriError, match="node A has an older state"):
             things.get("things/1")
+        assert requests.get(f"{first.url}/topology?name={database.name}", headers=token, timeout=60).status_code == 503
         with pytest.raises(PynoriError, match="has yet to catch up"):
             pynori.open(f"{first.url}/{database.name}", consistency="strong")
         with pytest.raises(Exception, match=r"node A has an older state|none of the attempt"):
@@ -122,7 +125,9 @@ def test_an_image_from_before_the_second_node_is_not_its_own_majority(tmp_path):
         elsewhere = shutil.copytree(image, tmp_path / "elsewhere")
         first.ask("PUT", f"/admin/cluster/node?url={second.url}")
         wait_until(lambda: len(second.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 2)
-        with pynori.open(f"{first.url}/Shop") as client:
+        assert not is_outgrown(second)
+        alias = first.url.replace("127.0.0.1", "localhost")  # which the client asks when all listed nodes refuse
+        with pynori.open(f"{first.url},{alias}/Shop") as client:
             things = client.collection("Things")
             things.put({"version": 2}, id="things/1")
             first.kill()

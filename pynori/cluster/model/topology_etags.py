@@ -10,11 +10,13 @@ from __future__ import annotations
 from typing import Final
 
 _FIRST_WITH_MODE: Final = 10**15  # above any raft index, and still exact in JavaScript
+_GROWN_OFFSET: Final = 10**14  # An image of the first node commits alone, and must not overtake its cluster.
 DIGITS_WITH_MODE: Final = len(str(_FIRST_WITH_MODE))
 
 
-def with_mode(raft_index: int, is_strong: bool) -> int:
-    return _FIRST_WITH_MODE + 2 * raft_index + is_strong
+def with_mode(raft_index: int, is_strong: bool, has_had_second_node: bool) -> int:
+    offset = _GROWN_OFFSET if has_had_second_node else 0
+    return _FIRST_WITH_MODE + offset + 2 * raft_index + is_strong
 
 
 def parse_strong(text: str) -> int:

@@ -99,6 +99,12 @@ class StateRecovery:
             log.warn("cluster", "this node was started from a copy of its files, and does not vote until it catches up")
 
     @property
+    def is_older_than_cluster(self) -> bool:
+        """Whether this node takes itself to be the only member, although others have joined its cluster."""
+        is_called_by_leader = _now() - self._node.driver.outgrown_at < limits.CHANNEL_SILENCE_MS / 1_000
+        return is_called_by_leader or self.strong_history.is_outgrown
+
+    @property
     def may_be_old(self) -> bool:
         """Whether the state may be that of an old image, which no leader has brought up to date yet."""
         driver = self._node.driver
@@ -195,7 +201,7 @@ class StateRecovery:
                 "If all other nodes are gone for good, run: pynori cluster resume-voting"
             )
             return [Problem("old-copy", OUTGROWN, advice, severity=Severity.CRITICAL)]
-        if _now() - driver.outgrown_at < limits.CHANNEL_SILENCE_MS / 1_000:
+        if self.is_older_than_cluster:
             # A leader keeps calling, although this node takes itself to be the only member.
             text = "this node was started from an old copy of its files, made before the other nodes joined its cluster"
             advice = "Export what was written to it, remove it from the cluster, and add it with an empty directory."

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from pynori import limits
 from pynori.cluster.model import strong, topology
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.recovery.local_node import LocalNode
@@ -115,6 +116,7 @@ class StrongHistory:
             return False
         if self._marker is not None:
             self._marker.unlink(missing_ok=True)
+            sync_directory(self._marker.parent)
         self._write(_NODE_KEY, 0)
         self._outgrown_id = 0
         self.on_change()
@@ -122,7 +124,11 @@ class StrongHistory:
 
     @property
     def _marker(self) -> Path | None:
-        return None if self._folder is None else self._folder / f"outgrown-{self._node.driver.node_id}"
+        """The file that keeps the verdict, until the node leaves its cluster or an operator re-forms that."""
+        if self._folder is None:
+            return None
+        reform_count = self._node.topology["etag"] // limits.REFORM_INDEX_GAP
+        return self._folder / f"outgrown-{self._node.driver.node_id:014x}-{reform_count}"
 
     # ------------------------------------------------------------ the high-water marks
 

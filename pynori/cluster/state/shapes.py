@@ -63,10 +63,12 @@ class Shapes:
         return self._topology_etag(max(stamp, sequence.epoch), is_strong=True)
 
     def _topology_etag(self, changed_at: int, is_strong: bool) -> int:
-        raft_index = max(changed_at, int(self._replica.topology["etag"]))
+        cluster = self._replica.topology
+        raft_index = max(changed_at, int(cluster["etag"]))
         if strong.GROUP_COUNT not in self._replica.tables["cluster"]:
             return raft_index
-        return topology_etags.with_mode(raft_index, is_strong)
+        has_had_second_node = len(topology.nodes(cluster)) > 1 or bool(topology.removed(cluster))
+        return topology_etags.with_mode(raft_index, is_strong, has_had_second_node)
 
     def cluster_topology(self, url: str, urls: Mapping[str, str] | None = None) -> dict[str, Any]:
         """Return the response of `/cluster/topology`. The arguments are those of `database_topology`."""

@@ -192,9 +192,7 @@ class Route:
     async def _call_caught_up(self, request: Request) -> Answer:
         """Serve a request once this node has the topology that its client has seen."""
         state = request.server.state
-        refusal = (
-            f"node {state.node_tag} has an older state of strong database '{request.database_name}' than the client"
-        )
+        refusal = f"node {state.node_tag} has an older state of this strong database than the client"
         try:
             await state.driver.read_barrier()
         except PynoriError as error:
@@ -355,8 +353,10 @@ def _is_client_ahead(request: Request) -> bool:
     if not known_etag:
         return False
     records = request.listener.server.state.records
-    key = request.database_name.lower()
-    if known_etag > request.listener.topology_etag(request.database_name):
+    # RavenDB's clients take any topology after a failure, so they must not be given an older one.
+    name = request.text("name") if request.route.path == "/topology" else request.database_name
+    key = name.lower()
+    if known_etag > request.listener.topology_etag(name):
         if not records.has(key):
             return False
         voters = records.voters(key)

@@ -278,7 +278,7 @@ class KvService(Service):
         state = self._state
         if self._is_behind:
             return "this node's files may be an old copy, and it has not caught up with its cluster yet"
-        if self._loop.time() - state.driver.outgrown_at < limits.CHANNEL_SILENCE_MS / 1_000:
+        if state.recovery.is_older_than_cluster:
             return _OLDER_THAN_CLUSTER
         # As a cluster of one, it would tell the clients of its former cluster that no key exists.
         if self._claim.holds:

@@ -540,6 +540,7 @@ def simulated_engine() -> Iterator[None]:
         mock.patch("pynori.cluster.recovery.folder_marks._fingerprint", _files_identity),
         mock.patch("pynori.cluster.recovery.file_age.HighWater", _HighWater),
         mock.patch("pynori.cluster.recovery.state_recovery.HighWater", _HighWater),
+        mock.patch("pynori.cluster.recovery.strong_history.HighWater", _HighWater),
         mock.patch("pynori.server.parts.replication.HighWater", _HighWater),
         mock.patch("pynori.documents.database.DocumentStore", _Stores),
         mock.patch("pynori.documents.database.DocumentWriter", Writer),
