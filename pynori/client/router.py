@@ -83,7 +83,8 @@ class Router:
         self.timeout_ms = options.timeout_ms
         self._balance = options.read_balance
         self._topology_etag = 0
-        self._etag_fields = {_TOPOLOGY_FIELD: "0", _CONFIGURATION_FIELD: "0"}  # It is replaced, and never changed.
+        self._strong_etag = 0  # the same, if that topology is of a strong database
+        self.etag_fields = {_TOPOLOGY_FIELD: "0", _CONFIGURATION_FIELD: "0"}  # It is replaced, and never changed.
         self._written: Counts = {}  # the merged change vectors of this client's writes
         self._existing: Counts = {}  # the change vector that a node had when it was last asked
         self._turns = itertools.count()
@@ -206,7 +207,7 @@ class Router:
 
         If the response says that the topology or the client configuration has changed, they are fetched again.
         """
-        fields = {**self._etag_fields, **fields} if fields else self._etag_fields
+        fields = {**self.etag_fields, **fields} if fields else self.etag_fields
         if call.tells_stamp:
             fields = {**fields, STAMP_FIELD: "true"}
         is_watched = self.is_strong and len(self.nodes) > 1
@@ -233,8 +234,13 @@ class Router:
         return reply
 
     def _follow(self, topology: Topology) -> None:
-        """Adopt a topology, and keep what is known about the nodes that remain in it."""
+        """Adopt a topology, and keep what is known about the nodes that remain in it.
+
+        The etag of a strong database never falls, because it fences nodes that were started from an old image.
+        """
         with self._lock:
+            if topology.etag < self._strong_etag:
+                return
             known_nodes = {node.url: node for node in self.nodes}
             nodes = []
             for listed_node in topology.nodes:
@@ -242,8 +248,9 @@ class Router:
                 nodes.append(known_nodes.get(str(address)) or Node(address, self._discovery.tls))
                 nodes[-1].is_member = listed_node.server_role == "Member"
             self.nodes, self._topology_etag = nodes, topology.etag
-            self._etag_fields = {**self._etag_fields, _TOPOLOGY_FIELD: str(topology.etag)}
+            self.etag_fields = {**self.etag_fields, _TOPOLOGY_FIELD: str(topology.etag)}
             self.is_strong = topology.is_strong
+            self._strong_etag = topology.etag if topology.is_strong else 0
             by_url = {listed.url: node for listed, node in zip(topology.nodes, nodes, strict=True)}
             self._shards = ShardTable(topology.shards, by_url) if topology.shards else None
 
@@ -256,7 +263,7 @@ class Router:
             wanted = "" if configuration.get("Disabled") else str(configuration.get("ReadBalanceBehavior"))
             with self._lock:
                 self._balance = BALANCES.get(wanted, self.options.read_balance)
-                self._etag_fields = {**self._etag_fields, _CONFIGURATION_FIELD: str(response_json["Etag"])}
+                self.etag_fields = {**self.etag_fields, _CONFIGURATION_FIELD: str(response_json["Etag"])}
 
     # ---- the order of nodes
 

@@ -264,7 +264,7 @@ def _ask_outcome(router: Router, database: str, node: Node, request_id: str) -> 
     """Ask a node whether the write with this request id is stored. Return UNKNOWN if it does not say."""
     call = Call("POST", database_path(database, f"/bulk_docs/outcome?{QUERY_KEY}={request_id}"), b"")
     try:
-        reply = node.send(call, min(router.options.timeout_ms, limits.NODE_CONNECT_MS))
+        reply = node.send(call, min(router.options.timeout_ms, limits.NODE_CONNECT_MS), router.etag_fields)
         if reply.status != 200:
             return UNKNOWN
         node.has_failed = False  # so a write that is sent again stays at the node that has the earlier ones
