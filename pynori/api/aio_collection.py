@@ -167,7 +167,9 @@ class AsyncCollection(Generic[T]):
     ) -> list[str]:  # fmt: skip
         if not isinstance(values, AsyncIterable):
             return await self._calls.run(partial(self.sync.put_many, values, id=id), "long write", in_thread=True)
-        feed = _Feed(aiter(values))
+        from pynori.api.bulk import capture
+
+        feed: _Feed[Any] = _Feed(aiter(values), partial(capture, self.sync.documents, id))
         try:
             return await self._calls.run(partial(self.sync.put_many, feed.items(), id=id), "long write", in_thread=True)
         finally:
@@ -252,8 +254,9 @@ class _Feed(Generic[T]):
     The thread asks the event loop for a chunk of items at a time. `close` cancels the pending request.
     """
 
-    def __init__(self, source: AsyncIterator[T]) -> None:
+    def __init__(self, source: AsyncIterator[T], capture: Callable[[T], T]) -> None:
         self._source = source
+        self._capture = capture
         self._loop = asyncio.get_running_loop()
         self._is_closed = False
         self._stop: Callable[[], object] = bool
@@ -263,13 +266,16 @@ class _Feed(Generic[T]):
         self._stop()
 
     def items(self) -> Iterator[T]:
-        async def next_part() -> list[T]:
+        async def next_part() -> tuple[list[T], Exception | None]:
             part: list[T] = []
-            async for each in self._source:
-                part.append(each)
-                if len(part) == limits.SCAN_DOCUMENTS_STEP:
-                    break
-            return part
+            try:
+                async for each in self._source:
+                    part.append(self._capture(each))
+                    if len(part) == limits.SCAN_DOCUMENTS_STEP:
+                        break
+            except Exception as error:
+                return part, error
+            return part, None
 
         while True:
             future = asyncio.run_coroutine_threadsafe(next_part(), self._loop)
@@ -277,6 +283,9 @@ class _Feed(Generic[T]):
             if self._is_closed:
                 future.cancel()
                 raise OperationCanceled("put_many() was cancelled")
-            if not (part := future.result()):
-                return
+            part, error = future.result()
             yield from part
+            if error is not None:
+                raise error
+            if not part:
+                return

@@ -5,7 +5,8 @@ fast path, `_plan`, each of whose steps handles the whole chunk. All others go t
 
 Only one transaction is committed at a time, so the stored rows are always the first ones. While a server commits it,
 the next one is encoded and *staged*: the server receives and parses it, but does not write it yet. An iterator is not
-read ahead, since it may block or depend on the earlier writes.
+read ahead, since it may block or depend on the earlier writes. It may also change an object that it has yielded, so
+each of its values is *captured* at once: encoded, with its key.
 
 A *short key*, such as `7`, may name either of two ids, `products/7` or `7` (`documents.py`). One is the id that a new
 document gets. The second is its *other id*, which is nearly always free. Each transaction checks that it still is.
@@ -14,9 +15,10 @@ document gets. The second is its *other id*, which is nearly always free. Each t
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from copy import deepcopy
 from dataclasses import dataclass
 from functools import lru_cache, partial
 from itertools import accumulate, islice, repeat
@@ -27,7 +29,7 @@ import msgspec
 
 from pynori import limits
 from pynori.api.backend import BulkTransaction, Command, Load, Transaction, idle_work
-from pynori.api.document import Members, bodies_of, members_of
+from pynori.api.document import METADATA, Members, bodies_of, members_of
 from pynori.api.documents import Documents
 from pynori.api.long_writes import next_transaction
 from pynori.api.models import Key
@@ -52,6 +54,15 @@ CONTAINERS: tuple[type, ...] = (list, tuple, deque, type({}.values()))
 # After these errors of the fast path, the general path retries, or finds the row.
 _REFUSALS = (ConcurrencyError, InvalidArgument, InvalidJson, LimitExceeded)
 _ID_COLUMNS = ("id", "@id")  # The table of a query has its ids in one of them.
+
+
+@dataclass(slots=True)
+class _Captured:
+    """A value of an iterator, as it was when it was yielded."""
+
+    receiver: Any  # the object that gets the document's id, or None
+    members: Members | bytes
+    key: Key | None
 
 
 class _Encoded(NamedTuple):
@@ -86,6 +97,48 @@ def _with_member(body: bytes, name: str, value: str) -> bytes:
     return to_json(members)
 
 
+def _key_in(column: str, value: Any, members: Members | None) -> Key:
+    """Return the key in a row's id column. Raises InvalidArgument if it is empty or only a prefix."""
+    cell = value.get(column) if members is None else members.get(column)
+    if cell is None and isinstance(value, Mapping):
+        cell = value.get(column)  # a column that the class lacks
+    key: Key | None = msgspec.json.decode(cell) if isinstance(cell, msgspec.Raw) else cell
+    if key is None or key == "":
+        raise InvalidArgument(f"each row must have an id in the column '{column}', got an empty value")
+    if isinstance(key, str) and key.endswith(("/", "|")):
+        raise InvalidArgument(f"the id must not end with '{key[-1]}', got {key!r:.60}")
+    return key
+
+
+def capture(documents: Documents[Any], column: str | None, value: Any) -> _Captured:
+    """Return what to store for a value, which later changes of the value do not affect."""
+    if type(value) is _Captured:  # It comes from an async iterator.
+        return value
+    model = documents.model
+    members = model.usual_text(value) or model.members(value)
+    if not isinstance(members, bytes) and isinstance(members.get(METADATA), dict):
+        members[METADATA] = deepcopy(members[METADATA])
+    if column is None:
+        key = documents.own_key(value)
+    else:
+        key = _key_in(column, value, members_of(members) if isinstance(members, bytes) else members)
+    return _Captured(value if model.id_attribute else None, members, key)
+
+
+def _receivers(values: list[Any]) -> list[Any]:
+    """Return the object that gets the id of each row, or None.
+
+    An object that an iterator uses for several rows gets no id, or its later rows would replace that document.
+    """
+    if type(values[0]) is not _Captured:
+        return values
+    uses = Counter(id(row.receiver) for row in values)
+    for row in values:
+        if uses[id(row.receiver)] > 1:
+            row.receiver = None
+    return [row.receiver for row in values]
+
+
 class BulkPut:
     """One call of `put_many`.
 
@@ -107,6 +160,7 @@ class BulkPut:
         self._table = table
         self._spellings: dict[str, str] = {}  # The string keys so far, by their lower case.
         self._row = 0  # The number of the row that an error would be about, counted from 1.
+        self._is_about_all = False  # An error may also be about any earlier row that is not stored yet.
         self._sent_count = 0  # The rows of the write that has raised an error, if they are or may be stored.
         self._rows = iter(values)
         self._reads_ahead = reads_ahead
@@ -117,9 +171,23 @@ class BulkPut:
             while (chunk := self._next_chunk()).values:
                 self._store(chunk)
         except Exception as error:
-            error.add_note(f"This is row {self._row:,}, counted from 1. {self._describe_stored(error)}")
+            error.add_note(f"This is {self._describe_row()}, counted from 1. {self._describe_stored(error)}")
             raise
         return self.ids
+
+    def _describe_row(self) -> str:
+        first = len(self.ids) + 1
+        if self._is_about_all and first < self._row:
+            return f"one of rows {first:,} to {self._row:,}"
+        return f"row {self._row:,}"
+
+    @contextmanager
+    def _about_next(self, count: int) -> Iterator[None]:
+        """Attribute an error to the next `count` unstored rows together."""
+        self._row = len(self.ids) + count
+        self._is_about_all = True
+        yield
+        self._is_about_all = False
 
     def _describe_stored(self, error: Exception) -> str:
         """Say which rows are stored after an error. Some errors of a write do not mean that it has failed."""
@@ -133,12 +201,11 @@ class BulkPut:
 
     def _commit(self, transaction: Transaction) -> None:
         """Write a transaction and note the ids of its rows. If an error leaves them stored, note their number."""
-        self._row = len(self.ids) + len(transaction.commands)
         database = self._documents.database
         # The fast path has not read the other ids, so it cannot do without its checks.
         write = database.write if isinstance(transaction, BulkTransaction) else database.write_short_keys
         try:
-            with next_transaction():
+            with self._about_next(len(transaction.commands)), next_transaction():
                 self.ids += map(attrgetter("id"), write(transaction))
         except (TimeoutExpired, OutcomeNotKnown, UnknownOutcome):
             self._sent_count = len(transaction.commands)
@@ -164,7 +231,8 @@ class BulkPut:
         """Write one chunk by the fast path if it applies, and whatever that leaves by the general path."""
         stored_before = len(self.ids)
         with suppress(*_REFUSALS):
-            planned = self._plan(chunk.values) if chunk.planned is None else chunk.planned
+            with self._about_next(len(chunk.values)):
+                planned = self._plan(chunk.values) if chunk.planned is None else chunk.planned
             while planned:
                 self._commit_first(planned)
         if rest := chunk.values[len(self.ids) - stored_before :]:
@@ -201,6 +269,8 @@ class BulkPut:
     def _encode(self, values: Sequence[Any]) -> _Encoded | None:
         """Return a chunk in the form for the fast path, or None. This has no effects."""
         documents = self._documents
+        if type(values[0]) is _Captured:
+            return self._encode_captured(values)
         if self._column is None and documents.model.shapes and documents.model.has_id:
             return self._encode_with_own_keys(values)
         if self._table is not None or not (bodies := documents.model.usual_bodies(values, documents.name)):
@@ -211,6 +281,22 @@ class BulkPut:
             return _Encoded(bodies, list(map(attrgetter("key"), map(_key_decoder(self._column), bodies))))
         except (msgspec.DecodeError, TypeError, ValueError):
             return None
+
+    def _encode_captured(self, rows: Sequence[_Captured]) -> _Encoded | None:
+        texts = [row.members for row in rows if isinstance(row.members, bytes)]
+        if len(texts) < len(rows):
+            return None
+        bodies = bodies_of(texts, self._documents.name)
+        keys: list[Any] = [row.key for row in rows]
+        kinds = set(map(type, keys))
+        has_id_field = self._documents.model.id_attribute is not None
+        if kinds == {type(None)}:
+            return _Encoded(bodies, None, has_id_field)
+        if has_id_field:
+            are_final = self._column is None and kinds == {str} and all(map(contains, keys, repeat("/")))
+        else:
+            are_final = kinds <= ({int} if self._column is None else {int, str})
+        return _Encoded(bodies, keys) if are_final else None
 
     def _encode_with_own_keys(self, values: Sequence[Any]) -> _Encoded | None:
         """As `_encode`, for objects whose field `id` has a number, a whole id, or None."""
@@ -248,11 +334,12 @@ class BulkPut:
             ids, checks = self._usual_places(keys)
             commands = list(map(Command, ids, bodies))
         offsets = list(accumulate(map(add, map(len, ids), map(len, bodies)), initial=0))
+        unnamed = _receivers(values) if lacks_ids else []
         start = 0
         while start < len(commands):
             end = max(start + 1, bisect_right(offsets, offsets[start] + backend.batch_size_bytes) - 1)
             transaction = BulkTransaction(commands[start:end], checks, offsets[end] - offsets[start])
-            planned.append(_Planned(transaction, values[start:end] if lacks_ids else ()))
+            planned.append(_Planned(transaction, unnamed[start:end]))
             start = end
         return planned
 
@@ -282,15 +369,24 @@ class BulkPut:
         model = documents.model
         keys: list[Key | None] = []
         members: list[Members | bytes | None] = []
-        texts = model.usual_texts(values) if self._column is None else None
+        self._is_about_all = False
+        are_captured = type(values[0]) is _Captured
+        texts = model.usual_texts(values) if self._column is None and not are_captured else None
         for self._row, value in enumerate(values, stored_before + 1):
-            if self._column is None:
+            if are_captured:
+                needs_members = self._column is not None and isinstance(value.members, bytes)
+                members.append(members_of(value.members) if needs_members else value.members)
+                keys.append(self._check_spelling(value.key))
+            elif self._column is None:
                 members.append(texts[len(members)] if texts else model.usual_text(value) or model.members(value))
                 keys.append(self._check_spelling(documents.own_key(value)))
             else:
                 row_members = None if self._table else model.members(value)
                 members.append(row_members)
-                keys.append(self._check_spelling(self._key_in(self._column, value, row_members)))
+                keys.append(self._check_spelling(_key_in(self._column, value, row_members)))
+            if (key := keys[-1]) is not None and type(key) not in (str, int):
+                documents.id_of(key)  # This refuses a key of a wrong type while its row is known.
+        values = _receivers(values)
         for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
             done = len(self.ids) - stored_before
             try:
@@ -299,18 +395,6 @@ class BulkPut:
             except ConcurrencyError:  # a new id is taken, or a document has changed under its row
                 if not tries_left:
                     raise
-
-    def _key_in(self, column: str, value: Any, members: Members | None) -> Key:
-        """Return the key in a row's id column. Raises InvalidArgument if it is empty or only a prefix."""
-        cell = value.get(column) if members is None else members.get(column)
-        if cell is None and isinstance(value, Mapping):
-            cell = value.get(column)  # a column that the class lacks
-        key: Key | None = msgspec.json.decode(cell) if isinstance(cell, msgspec.Raw) else cell
-        if key is None or key == "":
-            raise InvalidArgument(f"each row must have an id in the column '{column}', got an empty value")
-        if isinstance(key, str) and key.endswith(("/", "|")):
-            raise InvalidArgument(f"the id must not end with '{key[-1]}', got {key!r:.60}")
-        return key
 
     def _check_spelling(self, key: Key | None) -> Key | None:
         """Return a key unchanged. Raise InvalidArgument if an earlier row had it in another case, and would be
@@ -358,11 +442,12 @@ class BulkPut:
         documents = self._documents
         stored_before = len(self.ids)
         given_keys = [key for key in keys if key is not None]
-        with_other_ids = self._with_other_ids(given_keys)
-        checks = self._free_other_ids(given_keys, with_other_ids)
-        keys_to_read = given_keys if self._table else with_other_ids
-        stored_by_key = dict(zip(keys_to_read, documents.find_many(keys_to_read, is_for_write=True), strict=True))
-        new_ids = iter(documents.database.backend.new_ids(documents.prefix, keys.count(None)))
+        with self._about_next(len(values)):
+            with_other_ids = self._with_other_ids(given_keys)
+            checks = self._free_other_ids(given_keys, with_other_ids)
+            keys_to_read = given_keys if self._table else with_other_ids
+            stored_by_key = dict(zip(keys_to_read, documents.find_many(keys_to_read, is_for_write=True), strict=True))
+            new_ids = iter(documents.database.backend.new_ids(documents.prefix, keys.count(None)))
         backend = documents.database.backend
         transaction = backend.transaction(checks)
         written = set()  # The ids that a row has replaced already, whose change vectors are therefore out of date.

@@ -374,19 +374,21 @@ class Collection(Generic[T]):
 
         The documents are written in several transactions. If the call fails, a note on the exception says how many
         rows were stored. When the row of a table replaces a document, unchanged cells and the metadata keep their
-        stored form.
+        stored form. A value of an iterator is stored as it was when it was yielded.
 
         Args:
             values: An iterable of objects, or a pandas, Polars, DuckDB or Arrow table.
             id: The column that contains the ids. A new document gets the collection's prefix before a short key.
         """
-        from pynori.api.bulk import CONTAINERS, BulkPut
+        from pynori.api.bulk import CONTAINERS, BulkPut, capture
 
         if isinstance(values, str | bytes | Mapping):
             raise InvalidArgument(f"put_many() expects objects or a table, got a {type(values).__name__}")
         is_own = type(values).__module__.startswith("pynori.")
         if is_own or not (hasattr(values, "__arrow_c_stream__") or type(values).__name__ == "LazyFrame"):
-            return BulkPut(self.documents, id, None, values, type(values) in CONTAINERS).run()  # type: ignore[arg-type]
+            is_container = type(values) in CONTAINERS
+            rows = values if is_container else map(partial(capture, self.documents, id), values)  # type: ignore[arg-type]
+            return BulkPut(self.documents, id, None, rows, is_container).run()  # type: ignore[arg-type]
         from pynori.api.arrow import rows_of
         from pynori.api.round_trip import RoundTrip
 

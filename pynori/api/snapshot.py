@@ -17,6 +17,7 @@ from pynori.errors import InvalidArgument, engine_errors, from_engine, with_our_
 
 Found = TypeVar("Found")
 Other = TypeVar("Other")
+SCAN_COUNT_MAX = 2**61  # No database has more documents, and the sum of two such counts fits 64 bits.
 
 
 class ScanSource(Protocol):
@@ -76,9 +77,9 @@ def begin_scan(
     limit: int | None, newest_first: bool, ends_snapshot: bool,
 ) -> Scan[Document]:  # fmt: skip
     """Start the scan that the arguments of `Database.scan` ask for."""
-    bounds: dict[str, Any] = {"start": skip, "ends_snapshot": ends_snapshot}
+    bounds: dict[str, Any] = {"start": min(skip, SCAN_COUNT_MAX), "ends_snapshot": ends_snapshot}
     if limit is not None:
-        bounds["count"] = limit
+        bounds["count"] = min(limit, SCAN_COUNT_MAX)
     check_scan(prefix, collection, start_after, skip, limit, newest_first)
     if collection is not None:
         return Scan(snapshot.of_collection(collection, descending=newest_first, **bounds), Document.of)

@@ -20,7 +20,7 @@ from pynori.api.document import Document
 from pynori.api.names import folded, quoted
 from pynori.api.query_guards import ALL_DOCUMENTS
 from pynori.api.records import ReceivedDocument, Stored, metadata_of
-from pynori.api.snapshot import Scan
+from pynori.api.snapshot import SCAN_COUNT_MAX, Scan
 from pynori.client.http import database_path
 from pynori.client.ids import HILO
 from pynori.client.node import Call
@@ -59,8 +59,8 @@ def begin_scan(
     newest_first: bool,
 ) -> Scan[Document]:
     """Start the scan that the arguments of `Database.scan` ask for."""
-    skip = index(skip)
-    end = None if limit is None else skip + index(limit)
+    skip = min(index(skip), SCAN_COUNT_MAX)
+    end = None if limit is None else skip + min(index(limit), SCAN_COUNT_MAX)
     if limit == 0 or collection == "":
         request = _Request(database_path(database, "/streams/docs", {"pageSize": 0}), is_exact=True)
     elif collection is not None:

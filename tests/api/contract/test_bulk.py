@@ -1,5 +1,6 @@
 """Scans with bounds, and `put_many` over several transactions."""
 
+import asyncio
 from dataclasses import dataclass
 
 import msgspec
@@ -48,7 +49,7 @@ def test_a_scan_with_bounds_is_a_slice_of_the_whole_scan(db: pynori.Database) ->
     for source, count in sources:
         ids = [document.id for document in db.scan(**source)]
         assert len(ids) == count, source
-        for skip, limit in [(0, 0), (0, 5), (1, 2), (2, None), (5, 9), (1, 2**31)]:
+        for skip, limit in [(0, 0), (0, 5), (1, 2), (2, None), (5, 9), (1, 2**31), (1, 2**64), (2**64, 1)]:
             page = [document.id for document in db.scan(**source, skip=skip, limit=limit)]
             assert page == ids[skip:][:limit], (source, skip, limit)
     scanned = next(db.scan(prefix="rooks/", limit=1))
@@ -102,9 +103,56 @@ def test_an_error_in_a_later_transaction_names_its_row_and_keeps_the_earlier_one
 def test_nothing_is_stored_after_a_refused_transaction(url: str) -> None:
     with pynori.open(url) as db:
         users = db.collection("Users", unique=["name"])
-        with pytest.raises(DuplicateValue):
+        with pytest.raises(DuplicateValue, match="one of rows 4 to 6,"):
             users.put_many([{"name": name} for name in "abcdafghi"])
         assert [user["name"] for user in users] == list("abc")
+
+
+@dataclass
+class Path:
+    steps: list[int]
+    id: str | None = None
+
+
+def test_a_value_is_stored_as_it_was_yielded(db: pynori.Database) -> None:
+    steps = [0]
+
+    def reused(make):
+        for steps[0] in range(7):
+            yield make()
+
+    expected = [[number] for number in range(7)]
+    rows = db.collection("Rows")
+    for column in (None, "key"):
+        ids = rows.put_many(reused(lambda: {"steps": steps, "key": steps[0]}), id=column)
+        assert [row["steps"] for row in rows.get_many(ids)] == expected
+    paths = db.collection(Path)
+    path = Path(steps)
+    for make in (lambda: path, lambda: Path(steps, f"p{steps[0]}")):
+        assert [row.steps for row in paths.get_many(paths.put_many(reused(make)))] == expected
+    fresh = list(map(Path, expected))
+    assert paths.put_many(iter(fresh)) == [row.id for row in fresh]
+
+
+def test_an_async_iterator_may_reuse_its_value_and_has_its_bad_row_named() -> None:
+    async def reused():
+        row = {}
+        for row["n"] in (0, 1, 2, 3, object()):
+            yield row
+
+    async def main() -> None:
+        async with pynori.aopen("mem://") as db:
+            rows = db.collection("Rows")
+            with pytest.raises(InvalidArgument, match="row 5,"):
+                await rows.put_many(reused())
+            assert [row["n"] async for row in rows.scan()] == [0, 1, 2]
+
+    asyncio.run(main())
+
+
+def test_the_row_with_a_key_of_a_wrong_type_is_named(memory: pynori.Database) -> None:
+    with pytest.raises(InvalidArgument, match="row 2,"):
+        memory.collection("Rows").put_many([{"key": key} for key in (1, 2.5, 3)], id="key")
 
 
 def test_the_row_with_invalid_json_is_named(memory: pynori.Database) -> None:
