@@ -27,7 +27,7 @@ from pynori.client.node import Call
 from pynori.client.router import Router
 from pynori.client.streams import streamed_results
 from pynori.documents.numbers import ID_PREFIX
-from pynori.documents.wire import LIMIT_KEY
+from pynori.documents.wire import LIMIT_KEY, SCAN_KEY, SCAN_PAGE_KEYS
 
 T = TypeVar("T")
 _COUNT_MAX = 2**31 - 1  # in a request
@@ -97,7 +97,9 @@ def _request_for_collection(database: str, name: str, skip: int, end: int | None
     if folded(name) == ALL_DOCUMENTS:  # A query takes this name for every collection.
         page = None
     clause = f" limit {skip}, {page['pageSize']}" if page else ""
-    path = database_path(database, "/streams/queries", {"query": f"from {quoted(name)}{clause}"})
+    bounds = dict(zip(SCAN_PAGE_KEYS, (skip, page["pageSize"]), strict=True)) if page else {}
+    query = {"query": f"from {quoted(name)}{clause}", SCAN_KEY: name, **bounds}
+    path = database_path(database, "/streams/queries", query)
     return _Request(path, page is not None)
 
 

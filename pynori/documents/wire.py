@@ -35,6 +35,9 @@ STAGED_KEY = "staged"  # the URL parameter of a batch that names its staged body
 IDS_ONLY_KEY = "idsonly"  # the URL parameter of a batch whose client needs only the ids and the last result
 # The URL parameter of a stream that ends it after so many documents, not counting those of the collection `@hilo`.
 LIMIT_KEY = "limit"
+# The URL parameters of a streamed query that only scans a collection. They repeat its name and the query's bounds.
+SCAN_KEY = "scan"
+SCAN_PAGE_KEYS = ("scanstart", "scansize")
 UNIQUE_PREFIX = "Unique/"  # begins the names of the indexes that declare unique fields
 # The URL parameter of a batch that holds the `unique_mark` of each such index that its client knows of.
 UNIQUE_KEY = "unique"

@@ -47,6 +47,7 @@ class Feature:
     CHECKED_TRANSACTIONS: Final = 5
     KEPT_FILES: Final = 5  # The state notes where a deletion has kept the files of an unsharded database.
     SHARD_MOMENTS: Final = 5  # A shard holds a snapshot for several queries.
+    SHARD_SCANS: Final = 5  # A shard lists a collection from its oldest change on.
     STRONG_DATABASES: Final = 5
     SUBSCRIPTION_CONSUMERS: Final = 5
     UNTRACKED_LOAD_CORRECTIONS: Final = 5

@@ -19,12 +19,13 @@ from pynori_core.base import xxh3_64_of
 from pynori_core.documents import DocumentSnapshot, SnapshotScan, key_of
 
 from pynori import limits
+from pynori.cluster.commands.levels import Feature
 from pynori.documents.database import Database
 from pynori.documents.flagged_revisions import FlaggedSearch
 from pynori.documents.kinds import Flag
 from pynori.documents.revisions import json_of, moment_ticks
 from pynori.documents.shortening import shortened
-from pynori.documents.wire import LIMIT_KEY
+from pynori.documents.wire import LIMIT_KEY, SCAN_KEY, SCAN_PAGE_KEYS
 from pynori.errors import InvalidArgument, with_our_errors
 from pynori.http.core.response import JSON_LINES, Answer, Response, StreamResponse, encode_json, etag_field
 from pynori.http.core.stream import PAGE_SIZE_MAX, counts_for_limit, read_ahead
@@ -70,6 +71,12 @@ def _recent(database: Database, count: int, form: str, name: str) -> Iterator[Ro
         yield from _documents(snapshot, scan, form, by_id=False)
 
 
+def _oldest(database: Database, count: int, name: str) -> Iterator[Row]:
+    with closing(database.snapshot()) as snapshot:
+        for key, json in _documents(snapshot, snapshot.of_collection(name, count=count), "whole", by_id=False):
+            yield -key, json
+
+
 def _revisions(database: Database, count: int, metadata_only: bool, flag: int, since_ticks: int) -> Iterator[Row]:
     search = FlaggedSearch(database.flagged_etags, Flag(flag), since_ticks, 0, count)
     with closing(database.snapshot()) as snapshot:
@@ -88,6 +95,7 @@ def _conflicts(database: Database, count: int) -> Iterator[Row]:
 _SOURCES: Final[dict[str, Callable[..., Iterator[Row]]]] = {
     "prefix": _by_prefix,
     "recent": _recent,
+    "oldest": _oldest,
     "revisions": _revisions,
     "conflicts": _conflicts,
 }
@@ -177,11 +185,13 @@ async def _listing(
     size_max: int = PAGE_SIZE_MAX,
     as_lines: bool = False,
     limit: int | None = None,
+    page_keys: tuple[str, str] = ("start", "pagesize"),
 ) -> Answer:
     """Respond with the page of a merged list that the request asks for. `limit` is the value of LIMIT_KEY."""
     request = orchestrator.request
-    start = request.number("start", 0)
-    end = min(start + request.number("pagesize", size_max, 0, size_max), PAGE_SIZE_MAX)
+    start_key, size_key = page_keys
+    start = request.number(start_key, 0)
+    end = min(start + request.number(size_key, size_max, 0, size_max), PAGE_SIZE_MAX)
     results = await orchestrator.shards.call_each(orchestrator.map.all_shards(), CALL, source, end, *arguments)
     parts = [_ShardRows(result) for result in results]
     etag = f"{xxh3_64_of(encode_json([part.vector for part in parts])):016x}"
@@ -236,6 +246,19 @@ async def stream(orchestrator: Orchestrator) -> Answer:
 
 async def collection(orchestrator: Orchestrator) -> Answer:
     return await _listing(orchestrator, "recent", "whole", orchestrator.request.required("name"))
+
+
+async def is_scan(orchestrator: Orchestrator) -> bool:
+    """Return whether a streamed query is marked as the scan of a collection, and all nodes can serve that."""
+    if SCAN_KEY not in orchestrator.request.query:
+        return False
+    state = orchestrator.request.server.state
+    return state.were_all_upgraded(Feature.SHARD_SCANS) or await state.supports(Feature.SHARD_SCANS)
+
+
+async def scan(orchestrator: Orchestrator) -> Answer:
+    """List a collection, least recently changed first. A query would return it shard by shard."""
+    return await _listing(orchestrator, "oldest", orchestrator.request.required(SCAN_KEY), page_keys=SCAN_PAGE_KEYS)
 
 
 async def preview(orchestrator: Orchestrator) -> Answer:

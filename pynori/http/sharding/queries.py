@@ -17,7 +17,7 @@ from pynori.http.core.response import JSON, JSON_LINES, Answer, Response, etag_f
 from pynori.http.handlers import queries
 from pynori.http.handlers.queries import CSV, CSV_FIELDS, NO_CACHE
 from pynori.http.handlers.spooled_tables import SpooledTable
-from pynori.http.sharding import aggregates, by_query, exploring, held_moments
+from pynori.http.sharding import aggregates, by_query, exploring, held_moments, listings
 from pynori.http.sharding import query_responses as responses
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.http.sharding.query_parts import QueryParts
@@ -71,6 +71,8 @@ async def run_query(orchestrator: Orchestrator, **changes: Any) -> Answer:
 
 async def stream(orchestrator: Orchestrator) -> Answer:
     """Stream the results of a query, as `handlers.queries.stream` does."""
+    if await listings.is_scan(orchestrator):
+        return await listings.scan(orchestrator)
     request = orchestrator.request
     query_request = await _query_of(request, streams=True)
     form = queries.stream_format(request)

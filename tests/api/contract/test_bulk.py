@@ -68,6 +68,14 @@ def test_a_scan_takes_a_special_name_for_one_collection(db: pynori.Database) -> 
                 assert "".join(document.id for document in scan) == expected[skip:][:limit], (name, skip, limit)
 
 
+def test_a_collection_is_scanned_in_the_order_of_its_changes(db: pynori.Database) -> None:
+    ids = [f"rows/{number * 5 % 12}" for number in range(13)]
+    for id in ids:
+        db.put(id, {}, collection="Rows")
+    assert [row.id for row in db.scan(collection="Rows")] == ids[1:]
+    assert [row.id for row in db.scan(collection="Rows", skip=3, limit=5)] == ids[4:9]
+
+
 def test_rows_get_the_ids_that_their_keys_name(db: pynori.Database) -> None:
     items = db.collection("Items")
     items.put({"old": True}, id="e")
