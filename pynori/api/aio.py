@@ -9,7 +9,7 @@ from functools import partial
 from types import UnionType
 from typing import Any, Self, TypeVar, overload
 
-from pynori.api.aio_calls import AsyncWatch, Calls, awaited, has_precedence, immediate, like
+from pynori.api.aio_calls import AsyncWatch, Calls, awaited, immediate, like
 from pynori.api.aio_collection import AsyncBatch, AsyncCollection
 from pynori.api.aio_session import AsyncSession
 from pynori.api.collection import UniqueFields, collection_of
@@ -18,6 +18,7 @@ from pynori.api.document import Document
 from pynori.api.querying.conditions import Condition
 from pynori.api.subscriptions import AsyncSubscription, Strategy
 from pynori.api.transactions import attempts
+from pynori.api.write_order import has_precedence
 from pynori.errors import Overloaded
 from pynori.limits import SESSION_REQUESTS_MAX
 

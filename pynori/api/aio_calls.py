@@ -30,6 +30,7 @@ from pynori.api.long_writes import LongWrite, current_long_write
 from pynori.api.mapping.class_code import runs_own_code
 from pynori.api.session import Session
 from pynori.api.watch import Change, Watch
+from pynori.api.write_order import STILL_RUNS, has_precedence, has_waited, is_nested
 from pynori.errors import Overloaded
 from pynori.runtime.scheduling.fibers import Fiber
 from pynori.runtime.scheduling.threads import Pool
@@ -37,8 +38,6 @@ from pynori.runtime.scheduling.threads import Pool
 T = TypeVar("T")
 P = ParamSpec("P")
 F = TypeVar("F", bound=Callable[..., Any])
-has_precedence = contextvars.ContextVar("has_precedence", default=False)  # within such an attempt of a transaction
-_is_nested = contextvars.ContextVar("is_nested", default=False)  # within a function that another call has called
 _NO_HOOKS = Hooks()
 # A query is a read that can begin again, and that uses only `Backend.scan`, `Backend.ask` and its variants.
 Kind = Literal["query", "read", "shared read", "write", "long write", "other"]
@@ -106,6 +105,13 @@ class _FiberSlots(threading.local):
         return self._urgent if has_precedence.get() else self._ordinary
 
 
+def _cancelled_writes_of(database: Connected) -> Leftovers:
+    """Return the one set that the blocking form and all asyncio forms of a database share."""
+    if database.backend.cancelled_writes is None:
+        database.backend.cancelled_writes = Leftovers()
+    return database.backend.cancelled_writes
+
+
 class Calls:
     """Runs the blocking calls of one database for any event loop. Without a database, it uses only threads."""
 
@@ -121,7 +127,7 @@ class Calls:
         self._fiber_pool = Pool(2 * limits.ASYNC_THREADS_MAX, "pynori-call")  # a thread for each fiber of a loop
         self._fiber_slots = _FiberSlots()
         self._begun = Leftovers()
-        self._cancelled_writes = Leftovers()
+        self._cancelled_writes = Leftovers() if database is None else _cancelled_writes_of(database)
         self._session_lock: SessionLock | None = None
         self._hooks = _NO_HOOKS
 
@@ -197,19 +203,20 @@ class Calls:
 
         That is so under a precedence and within another write, which have both waited here before they began.
         """
-        if not self._cancelled_writes or has_precedence.get() or _is_nested.get():
+        if not self._cancelled_writes or has_waited():
             return
         try:
             async with asyncio.timeout(self._timeout_s):
                 await self._cancelled_writes.wait()
         except TimeoutError:
-            raise Overloaded("nothing was written, because an earlier write that was cancelled still runs") from None
+            raise Overloaded(STILL_RUNS) from None
 
     async def _run_as_fiber(self, call: Callable[[], T], kind: Kind, outcome: Outcome[T]) -> None:
         loop = outcome.get_loop()
         slots = self._fiber_slots.of(loop)
 
         def run() -> None:
+            is_nested.set(True)
             outcome.run(call)
             slots.release()
             outcome.end()
@@ -237,7 +244,7 @@ class Calls:
 
         def run() -> None:
             current_long_write.set(outcome.long_write)
-            _is_nested.set(kind in _WRITES or _is_nested.get())
+            is_nested.set(kind in _WRITES or is_nested.get())
             outcome.run(partial(cancellation.run, call) if kind in _STOPPABLE else call)
             with suppress(RuntimeError):  # The loop is closed.
                 loop.call_soon_threadsafe(outcome.end)

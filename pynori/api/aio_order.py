@@ -7,17 +7,20 @@ ended. Whatever waits for those leftovers therefore cannot be overtaken by it.
 from __future__ import annotations
 
 import asyncio
+import os
 import threading
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Sequence
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from contextlib import suppress
 from typing import Any, Final, Generic, TypeVar
 
 from pynori.api.long_writes import LongWrite
+from pynori.runtime.time.clock import SystemClock
 
 T = TypeVar("T")
 _LOOP_CHECK_S: Final = 0.1  # An event loop tells nobody that it has stopped.
+_now_ms = SystemClock().monotonic_ms
 
 
 def running_future() -> Future[None]:
@@ -32,6 +35,7 @@ class Leftovers:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
+        self._process_id = os.getpid()
         self._loops: dict[Future[None], asyncio.AbstractEventLoop | None] = {}  # by the end of each call
 
     def __bool__(self) -> bool:
@@ -60,6 +64,23 @@ class Leftovers:
                 awaitable.cancel()  # Otherwise the call would report its end to a loop that may be closed by then.
             if loop is not None and loop.is_closed():
                 self._remove(ended)
+
+    def wait_blocking(self, timeout_ms: int) -> bool:
+        """As `wait`. Return False after the timeout, or at once if a call needs the loop that the caller blocks."""
+        if os.getpid() != self._process_id:  # The calls run in the parent of a fork.
+            return True
+        deadline_ms = _now_ms() + timeout_ms
+        with self._lock:
+            loops = self._loops.copy()
+        with suppress(RuntimeError):  # This thread runs no loop.
+            if asyncio.get_running_loop() in loops.values():
+                return False
+        for ended, loop in loops.items():
+            while not ended.done() and (loop is None or loop.is_running()):
+                if _now_ms() >= deadline_ms:
+                    return False
+                wait([ended], timeout=_LOOP_CHECK_S)
+        return True
 
 
 class _Shutdown(threading.local):

@@ -343,6 +343,7 @@ class Collection(Generic[T]):
         """
         from pynori.api.upsert import Upsert, upsert_in_database
 
+        self._database.backend.wait_for_cancelled_writes()
         wanted = rule_of(self.documents, on)
         members = self._members(value, ttl)
         key = self.documents.given_key(value, None)
@@ -445,6 +446,7 @@ class Collection(Generic[T]):
                 return self._increment_numbers(id, amounts)
             return self._increment_here(id, amounts)
         self._database.refuse_in_transaction(self.documents.ids_for(id))
+        self._database.backend.wait_for_cancelled_writes()
         self._database.declare(self.name)
         numbers: Any = [(name, amount.real, default or 0) for name, amount, default in steps]
         ids = self.documents.ids_for(id)
@@ -498,6 +500,8 @@ class Collection(Generic[T]):
 
     def delete(self, id: Key, *, expected_change_vector: str | None = None, batch: Batch | None = None) -> bool:
         """Delete a document, and return whether it existed. The keywords are those of `put`."""
+        if batch is None:
+            self._database.backend.wait_for_cancelled_writes()
         if batch is None and expected_change_vector is None:
             edited = edits.delete(self._database, self.name, self.documents.ids_for(id))
             if edited is not None:

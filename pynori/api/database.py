@@ -349,6 +349,7 @@ class Database(Closing):
             ConcurrencyError: The document does not have `expected_change_vector`.
         """
         self.connected.refuse_in_transaction([plain_id(id)])
+        self.backend.wait_for_cancelled_writes()
         return self.backend.write(Transaction([Command(plain_id(id), None, expected_change_vector)]))[0]
 
     def update(

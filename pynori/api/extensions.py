@@ -106,6 +106,7 @@ class _OfDocument:
     def _writes(self) -> Operations:
         """The backend's operations, for a write. Raises inside the function of a transaction."""
         self._documents.database.refuse_in_transaction()
+        self._documents.database.backend.wait_for_cancelled_writes()
         return self._operations
 
     @property

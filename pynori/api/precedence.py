@@ -50,6 +50,7 @@ class Precedence:
 
     def take(self) -> None:
         """Ask for precedence, and wait for it. `id` stays empty if the database gives none."""
+        self._backend.wait_for_cancelled_writes()
         self.id = self._backend.take_precedence(self._request())
         self._requests_left = self._requests_left - 1 if self.id else 0
 

@@ -126,6 +126,12 @@ class _Batch:
                 reason = str(error)
                 if DELETED_MEANWHILE in reason:
                     raise
+            except PynoriError:
+                raise
+            except BaseException:
+                question = self.call({REQUEST_ID_KEY: request_id, SETTLE_KEY: "true"})
+                self._router.abandon(msgspec.structs.replace(question, is_commit=False))
+                raise
             if (response := self._settle(request_id, reason)) is not None:
                 return response
         raise NodesNotReachable(f"the write is not stored, because no attempt reached a node: {reason}")

@@ -28,6 +28,7 @@ import msgspec
 from pynori import limits
 from pynori.api.options import Options, ReadBalance
 from pynori.api.tracing import is_tracing, traced_request
+from pynori.client.abandoned import AbandonedWrite, tells_outcome
 from pynori.client.discovery import Discovery, Topology, not_reachable
 from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, Reply
@@ -87,6 +88,7 @@ class Router:
         self.etag_fields = {_TOPOLOGY_FIELD: "0", _CONFIGURATION_FIELD: "0"}  # It is replaced, and never changed.
         self._written: Counts = {}  # the merged change vectors of this client's writes
         self._existing: Counts = {}  # the change vector that a node had when it was last asked
+        self._abandoned: tuple[AbandonedWrite, ...] = ()  # It is replaced under the lock.
         self._turns = itertools.count()
         self._lock = threading.Lock()  # guards nodes, is_strong, _written, what nodes have, the configuration, _prober
         self._prober: threading.Thread | None = None
@@ -207,6 +209,33 @@ class Router:
 
         If the response says that the topology or the client configuration has changed, they are fetched again.
         """
+        if self._abandoned and (refusal := self._settle_abandoned(node)) is not None:
+            return refusal
+        return self._exchange(node, call, fields)
+
+    def abandon(self, question: Call) -> None:
+        """Note an interrupted write, by the request that asks for its outcome (`abandoned.py`)."""
+        with self._lock:
+            self._abandoned += (AbandonedWrite(question),)
+
+    def _settle_abandoned(self, node: Node) -> Reply | None:
+        """Ask a node about the abandoned writes, and return its response if it refuses. Raises: NoAnswer."""
+        for write in self._abandoned:
+            if node.url in write.asked_urls:
+                continue
+            try:
+                reply = self._exchange(node, write.question, {})
+            except NoAnswer as error:
+                raise NoAnswer(str(error), was_sent=False) from error
+            if reply.status in REFUSED:
+                return reply
+            with self._lock:
+                write.asked_urls.add(node.url)
+                if write.asked_urls.issuperset(known.url for known in self.nodes) or tells_outcome(reply):
+                    self._abandoned = tuple(other for other in self._abandoned if other is not write)
+        return None
+
+    def _exchange(self, node: Node, call: Call, fields: Mapping[str, str]) -> Reply:
         fields = {**self.etag_fields, **fields} if fields else self.etag_fields
         if call.tells_stamp:
             fields = {**fields, STAMP_FIELD: "true"}

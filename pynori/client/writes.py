@@ -180,7 +180,7 @@ def post(router: Router, database: str, route: str, body: bytes, wait_ms: int, r
     needs_strong = router.options.has_strong_writes  # These routes neither wait for replicas nor ask the cluster.
     for _ in range(limits.WRITE_TRIES_MAX + 1):
         try:
-            reply, node = _post_once(router, database_path(database, route), [], body, wait_ms, "", needs_strong)
+            reply, node = _post_once(router, database, route, [], body, wait_ms, "", needs_strong)
             return read(router, node, reply)
         except _Lost as error:
             lost = error
@@ -233,6 +233,27 @@ def _recover(
     None means that it is not stored and never will be. `by_documents` is None if reading the documents cannot reveal
     the outcome.
     """
+    try:
+        return _find_outcome(router, database, lost, read, by_documents)
+    except PynoriError:
+        raise
+    except BaseException:
+        _abandon(router, database, lost.request_id)
+        raise
+
+
+def _abandon(router: Router, database: str, request_id: str) -> None:
+    if request_id:
+        router.abandon(_outcome_call(database, request_id))
+
+
+def _outcome_call(database: str, request_id: str) -> Call:
+    return Call("POST", database_path(database, f"/bulk_docs/outcome?{QUERY_KEY}={request_id}"), b"")
+
+
+def _find_outcome(
+    router: Router, database: str, lost: _Lost, read: Read[T], by_documents: Callable[[], T | None] | None
+) -> T | None:
     deadline_ms = _now_ms() + min(router.options.timeout_ms, limits.OUTCOME_WAIT_MS)
     while True:
         # Ask the node that got the write first, but last if it may still be running the write. Failed nodes follow
@@ -262,7 +283,7 @@ def _recover(
 
 def _ask_outcome(router: Router, database: str, node: Node, request_id: str) -> str:
     """Ask a node whether the write with this request id is stored. Return UNKNOWN if it does not say."""
-    call = Call("POST", database_path(database, f"/bulk_docs/outcome?{QUERY_KEY}={request_id}"), b"")
+    call = _outcome_call(database, request_id)
     try:
         reply = node.send(call, min(router.options.timeout_ms, limits.NODE_CONNECT_MS), router.etag_fields)
         if reply.status != 200:
@@ -372,7 +393,7 @@ def _send(
     commands: list[Command],
 ) -> list[ReceivedResult]:
     """Send the commands as one batch, and raise _Lost if its outcome is unknown."""
-    path, query_parts = database_path(database, "/bulk_docs"), [f"{UNIQUE_KEY}={unique}"] if unique else []
+    query_parts = [f"{UNIQUE_KEY}={unique}"] if unique else []
     if bulk is None:
         shapes = [shape_of(command) if isinstance(command, Command) else command for command in commands]
         body = msgspec.json.encode({"Commands": check_commands(checks, guards) + shapes})
@@ -386,13 +407,16 @@ def _send(
     if wait_ms:
         query_parts.append(_replicas_query(router))
     query_parts.append(f"{PATIENCE_KEY}={patience_ms(router)}")
-    reply, node = _post_once(router, path, query_parts, body, wait_ms, document_id, needs_strong, bulk)
+    reply, node = _post_once(
+        router, database, "/bulk_docs", query_parts, body, wait_ms, document_id, needs_strong, bulk
+    )
     return _results(router, node, reply)
 
 
 def _post_once(
     router: Router,
-    path: str,
+    database: str,
+    route: str,
     query_parts: list[str],
     body: bytes,
     wait_ms: int,
@@ -404,6 +428,7 @@ def _post_once(
 
     If the load is so high that every request id expires on its way, the last try is sent without one.
     """
+    path = database_path(database, route)
     attempts: list[tuple[Node, Call, str]] = []
     expired_count = 0
 
@@ -441,6 +466,12 @@ def _post_once(
         except RequestIdExpired:
             (router.shard_of(document_id) or attempts[-1][0]).ticket = None
             expired_count += 1
+        except PynoriError:
+            raise
+        except BaseException:
+            if attempts:
+                _abandon(router, database, attempts[-1][2])
+            raise
 
 
 def patience_ms(router: Router) -> int:

@@ -217,6 +217,8 @@ class Selection(Generic[T]):
         if self._scope is not None:
             conditions += tuple(self._scope.begin(documents))
         condition = conditions[0] if len(conditions) == 1 else AllOf.of(*conditions)
+        if writes and not running_transactions.get():
+            documents.database.backend.wait_for_cancelled_writes()
         if writes:
             condition = unambiguous(documents, condition, options)
         includes = [include.path.rql for include in self._query.includes] if self._query.includes else ()

@@ -1,0 +1,95 @@
+"""A write that its caller has abandoned never overtakes a later one."""
+
+import asyncio
+import threading
+
+import pytest
+
+import pynori
+from pynori.api.aio import AsyncDatabase
+from pynori.api.aio_order import Leftovers
+from pynori.client.node import Node
+from pynori.errors import Overloaded
+from tests.api.test_event_loop import open_relayed
+
+
+@pytest.mark.parametrize("writes_next", [True, False])
+def test_an_interrupted_request_is_void_after_the_next_call(url, monkeypatch, writes_next):
+    send = Node.send
+    delayed = []
+
+    def interrupt_first_commit(node, call, *arguments):
+        if call.is_commit and not delayed:
+            delayed.extend([node, call, *arguments])
+            raise KeyboardInterrupt
+        return send(node, call, *arguments)
+
+    with pynori.open(url) as db:
+        notes = db.collection("Notes")
+        notes.put({"text": "first"}, id="notes/1")
+        monkeypatch.setattr(Node, "send", interrupt_first_commit)
+        with pytest.raises(KeyboardInterrupt):
+            notes.put({"text": "abandoned"}, id="notes/1")
+        if writes_next:
+            notes.put({"text": "later"}, id="notes/1")
+        else:
+            assert len(notes) == 1
+        send(*delayed)
+        assert notes["notes/1"]["text"] == ("later" if writes_next else "first")
+
+
+LATER_WRITES = {
+    "put": lambda notes: notes.put({"text": "later"}, id="notes/1"),
+    "fields": lambda notes: notes.update("notes/1", text="later"),
+    "function": lambda notes: notes.update("notes/1", lambda note: note.update(text="later")),
+    "selection": lambda notes: notes.where(notes.fields["text"] == "cancelled").update(text="later"),
+}
+
+
+@pytest.mark.parametrize("write", LATER_WRITES)
+def test_a_blocking_write_waits_for_a_cancelled_one(db, monkeypatch, write):
+    begun = threading.Event()
+    released = threading.Event()
+    wait_blocking = Leftovers.wait_blocking
+
+    def release_and_wait(leftovers, timeout_ms):
+        released.set()
+        return wait_blocking(leftovers, timeout_ms)
+
+    def change(note):
+        begun.set()
+        released.wait()
+        db.put("notes/2", {"text": "nested"})
+        note["text"] = "cancelled"
+
+    async def main():
+        async with AsyncDatabase(db) as database:
+            notes = database.collection("Notes")
+            await notes.put({"text": "first"}, id="notes/1")
+            task = asyncio.create_task(notes.update("notes/1", change))
+            await asyncio.to_thread(begun.wait)
+            task.cancel()
+            try:
+                LATER_WRITES[write](notes.sync)
+            finally:
+                released.set()
+            await database.delete("notes/3")  # It waits for the cancelled write in any case.
+            assert [db.get(id)["text"] for id in ("notes/1", "notes/2")] == ["later", "nested"]
+
+    monkeypatch.setattr(Leftovers, "wait_blocking", release_and_wait)
+    asyncio.run(main())
+
+
+def test_a_blocking_write_is_refused_on_the_loop_that_a_cancelled_one_needs(url):
+    async def main():
+        async with open_relayed(url) as (db, relay):
+            task = asyncio.create_task(db.put("notes/1", {"text": "delayed"}))
+            await relay.holding.wait()
+            task.cancel()
+            with pytest.raises(Overloaded):
+                db.sync.put("notes/1", {"text": "refused"})
+            relay.released.set()
+            await asyncio.to_thread(db.sync.put, "notes/1", {"text": "later"})
+            assert (await db.get("notes/1"))["text"] == "later"
+
+    asyncio.run(main())
