@@ -20,6 +20,7 @@ from pynori.api.batch import Batch
 from pynori.api.collection import Collection, Table
 from pynori.api.document import Document
 from pynori.api.extensions import Revision
+from pynori.api.mapping.class_code import runs_own_code
 from pynori.api.models import Key
 from pynori.api.querying.fields import Condition, Field, Fields
 from pynori.api.querying.selection import Match
@@ -169,7 +170,8 @@ class AsyncCollection(Generic[T]):
             return await self._calls.run(partial(self.sync.put_many, values, id=id), "long write", in_thread=True)
         from pynori.api.bulk import capture
 
-        feed: _Feed[Any] = _Feed(aiter(values), partial(capture, self.sync.documents, id))
+        documents = self.sync.documents
+        feed: _Feed[Any] = _Feed(aiter(values), partial(capture, documents, id), runs_own_code(documents.model.kind))
         try:
             return await self._calls.run(partial(self.sync.put_many, feed.items(), id=id), "long write", in_thread=True)
         finally:
@@ -254,9 +256,10 @@ class _Feed(Generic[T]):
     The thread asks the event loop for a chunk of items at a time. `close` cancels the pending request.
     """
 
-    def __init__(self, source: AsyncIterator[T], capture: Callable[[T], T]) -> None:
+    def __init__(self, source: AsyncIterator[T], capture: Callable[[T], T], capture_may_block: bool) -> None:
         self._source = source
         self._capture = capture
+        self._capture_may_block = capture_may_block
         self._loop = asyncio.get_running_loop()
         self._is_closed = False
         self._stop: Callable[[], object] = bool
@@ -270,7 +273,10 @@ class _Feed(Generic[T]):
             part: list[T] = []
             try:
                 async for each in self._source:
-                    part.append(self._capture(each))
+                    if self._capture_may_block:
+                        part.append(await asyncio.to_thread(self._capture, each))
+                    else:
+                        part.append(self._capture(each))
                     if len(part) == limits.SCAN_DOCUMENTS_STEP:
                         break
             except Exception as error:

@@ -167,13 +167,28 @@ class BulkPut:
         self._ahead: _Chunk | None = None  # the next chunk, if it has been read
 
     def run(self) -> list[str]:
+        last_row = None
         try:
             while (chunk := self._next_chunk()).values:
+                if type(last_row) is _Captured:
+                    self._take_id_back(last_row, chunk.values)
                 self._store(chunk)
+                last_row = chunk.values[-1]
         except Exception as error:
             error.add_note(f"This is {self._describe_row()}, counted from 1. {self._describe_stored(error)}")
             raise
         return self.ids
+
+    def _take_id_back(self, last_row: _Captured, rows: list[_Captured]) -> None:
+        """Extend the rule of `_receivers` to an object whose first use was the last row of the previous chunk."""
+        receiver = last_row.receiver
+        if receiver is None or last_row.key is not None:
+            return
+        for row in rows:
+            if row.receiver is receiver and row.key == self.ids[-1]:
+                row.receiver = None
+                row.key = None
+                self._documents.model.forget_id(receiver)
 
     def _describe_row(self) -> str:
         first = len(self.ids) + 1

@@ -118,7 +118,7 @@ class Results(Generic[T]):
         self._rows = _Rows(answer.results, read)
         self._kind = kind
         self._count: Callable[[], int] = partial(int, answer.total_results)
-        # Computes `total` in advance, for the asyncio API. `bool` serves as a function that does nothing.
+        # Computes `total` in advance, for the asyncio API.
         self.count_ahead: Callable[[], object] | None = None
         self.read_related: Callable[[type[Any], Stored], Any] = _read_as  # a session puts its own objects here
         self.index = _IndexName(answer.index_name or "")

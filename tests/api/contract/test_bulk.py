@@ -158,6 +158,38 @@ def test_an_async_iterator_may_reuse_its_value_and_has_its_bad_row_named() -> No
     asyncio.run(main())
 
 
+def test_an_object_may_be_reused_from_the_last_row_of_a_transaction_on(memory: pynori.Database) -> None:
+    def rows():
+        yield from (Path([0]), Path([1]))
+        path = Path([2])
+        for path.steps[0] in range(2, 8):
+            yield path
+
+    paths = memory.collection(Path)
+    paths.put_many(rows())
+    assert [path.steps[0] for path in paths] == list(range(8))
+
+
+@dataclass
+class Blocking:
+    number: int
+
+    def __post_init__(self) -> None:
+        with pytest.raises(RuntimeError, match="no running event loop"):
+            asyncio.get_running_loop()
+
+
+def test_the_code_of_a_class_stays_off_the_loop_of_an_async_iterator() -> None:
+    async def rows():
+        yield {"number": 1}
+
+    async def main() -> None:
+        async with pynori.aopen("mem://") as db:
+            assert len(await db.collection(Blocking).put_many(rows())) == 1
+
+    asyncio.run(main())
+
+
 def test_the_row_with_a_key_of_a_wrong_type_is_named(memory: pynori.Database) -> None:
     with pytest.raises(InvalidArgument, match="row 2,"):
         memory.collection("Rows").put_many([{"key": key} for key in (1, 2.5, 3)], id="key")
