@@ -33,16 +33,18 @@ from pynori.api.watch import Change, Watch
 from pynori.api.write_order import STILL_RUNS, has_precedence, has_waited, is_nested
 from pynori.errors import Overloaded
 from pynori.runtime.scheduling.fibers import Fiber
-from pynori.runtime.scheduling.threads import Pool
+from pynori.runtime.scheduling.threads import Pool, submit_alone
 
 T = TypeVar("T")
 P = ParamSpec("P")
 F = TypeVar("F", bound=Callable[..., Any])
 _NO_HOOKS = Hooks()
 # A query is a read that can begin again, and that uses only `Backend.scan`, `Backend.ask` and its variants.
-Kind = Literal["query", "read", "shared read", "write", "long write", "other"]
+# A fed write is a long one that waits for the event loop. It holds no thread of a pool, which its source may need.
+Kind = Literal["query", "read", "shared read", "write", "long write", "fed write", "other"]
 _STOPPABLE = ("query", "read")
-_WRITES = ("write", "long write")
+_LONG_WRITES = ("long write", "fed write")
+_WRITES = ("write", *_LONG_WRITES)
 
 
 def like(blocking: Callable[..., Any]) -> Callable[[F], F]:
@@ -240,7 +242,7 @@ class Calls:
     async def _run_in_thread(self, call: Callable[[], T], kind: Kind, outcome: Outcome[T]) -> None:
         loop = outcome.get_loop()
         cancellation = Cancellation()
-        outcome.long_write = LongWrite() if kind == "long write" else None
+        outcome.long_write = LongWrite() if kind in _LONG_WRITES else None
 
         def run() -> None:
             current_long_write.set(outcome.long_write)
@@ -250,7 +252,8 @@ class Calls:
                 loop.call_soon_threadsafe(outcome.end)
 
         pool = self._urgent_pool if has_precedence.get() else self._pool
-        outcome.in_thread = pool.submit(contextvars.copy_context().run, run)
+        in_context = partial(contextvars.copy_context().run, run)
+        outcome.in_thread = submit_alone(in_context) if kind == "fed write" else pool.submit(in_context)
         try:
             await outcome
         except asyncio.CancelledError:

@@ -173,7 +173,7 @@ class AsyncCollection(Generic[T]):
         documents = self.sync.documents
         feed: _Feed[Any] = _Feed(aiter(values), partial(capture, documents, id), runs_own_code(documents.model.kind))
         try:
-            return await self._calls.run(partial(self.sync.put_many, feed.items(), id=id), "long write", in_thread=True)
+            return await self._calls.run(partial(self.sync.put_many, feed.items(), id=id), "fed write", in_thread=True)
         finally:
             feed.close()
 

@@ -16,6 +16,7 @@ from contextlib import suppress
 from typing import Any, Final, Generic, TypeVar
 
 from pynori.api.long_writes import LongWrite
+from pynori.runtime.scheduling.fibers import advance_fibers
 from pynori.runtime.time.clock import SystemClock
 
 T = TypeVar("T")
@@ -66,20 +67,23 @@ class Leftovers:
                 self._remove(ended)
 
     def wait_blocking(self, timeout_ms: int) -> bool:
-        """As `wait`. Return False after the timeout, or at once if a call needs the loop that the caller blocks."""
+        """As `wait`, also for the calls of a loop that the caller blocks. Return False after the timeout."""
         if os.getpid() != self._process_id:  # The calls run in the parent of a fork.
             return True
         deadline_ms = _now_ms() + timeout_ms
         with self._lock:
             loops = self._loops.copy()
+        blocked_loop = None
         with suppress(RuntimeError):  # This thread runs no loop.
-            if asyncio.get_running_loop() in loops.values():
-                return False
+            blocked_loop = asyncio.get_running_loop()
         for ended, loop in loops.items():
             while not ended.done() and (loop is None or loop.is_running()):
                 if _now_ms() >= deadline_ms:
                     return False
-                wait([ended], timeout=_LOOP_CHECK_S)
+                if loop is not None and loop is blocked_loop:
+                    advance_fibers(loop)
+                else:
+                    wait([ended], timeout=_LOOP_CHECK_S)
         return True
 
 

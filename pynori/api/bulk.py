@@ -177,6 +177,9 @@ class BulkPut:
         except Exception as error:
             error.add_note(f"This is {self._describe_row()}, counted from 1. {self._describe_stored(error)}")
             raise
+        except KeyboardInterrupt as interrupt:
+            interrupt.add_note(f"The first {len(self.ids):,} rows are stored, and those of one more write may be.")
+            raise
         return self.ids
 
     def _take_id_back(self, last_row: _Captured, rows: list[_Captured]) -> None:

@@ -9,8 +9,6 @@ import pynori
 from pynori.api.aio import AsyncDatabase
 from pynori.api.aio_order import Leftovers
 from pynori.client.node import Node
-from pynori.errors import Overloaded
-from tests.api.test_event_loop import open_relayed
 
 
 @pytest.mark.parametrize("writes_next", [True, False])
@@ -80,16 +78,16 @@ def test_a_blocking_write_waits_for_a_cancelled_one(db, monkeypatch, write):
     asyncio.run(main())
 
 
-def test_a_blocking_write_is_refused_on_the_loop_that_a_cancelled_one_needs(url):
+def test_a_blocking_write_finishes_a_cancelled_one_of_its_own_loop(url):
     async def main():
-        async with open_relayed(url) as (db, relay):
-            task = asyncio.create_task(db.put("notes/1", {"text": "delayed"}))
-            await relay.holding.wait()
+        async with pynori.aopen(url) as db:
+            await db.put("notes/1", {"text": "first"})
+            # It does not fit into the socket's buffer, so it needs the loop to be sent.
+            task = asyncio.create_task(db.put("notes/1", {"text": "cancelled", "padding": "x" * 10_000_000}))
+            await asyncio.sleep(0)
             task.cancel()
-            with pytest.raises(Overloaded):
-                db.sync.put("notes/1", {"text": "refused"})
-            relay.released.set()
-            await asyncio.to_thread(db.sync.put, "notes/1", {"text": "later"})
+            db.sync.put("notes/1", {"text": "later"})
+            await db.delete("notes/2")  # It waits for the cancelled write in any case.
             assert (await db.get("notes/1"))["text"] == "later"
 
     asyncio.run(main())

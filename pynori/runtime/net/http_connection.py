@@ -260,6 +260,8 @@ class Connection(WaitingSocket):
         data = self.receive(STREAM_CHUNK_SIZE_BYTES)
         try:
             self._answer.parser.feed_data(data)
+        except httptools.HttpParserCallbackError as error:
+            raise error.__context__ or error from None  # The parser also wraps what a signal's handler has raised.
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
             raise ConnectionError(f"the response is not HTTP: {data[:40]!r}") from error
         return len(data)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import threading
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor
 from typing import TypeVar, cast
@@ -21,6 +22,7 @@ from pynori.runtime.scheduling.socket_waits import SocketWaits
 from pynori.runtime.scheduling.waits import running
 
 T = TypeVar("T")
+_STEP_S = 0.005
 
 
 class _Host(SocketWaits):
@@ -31,6 +33,11 @@ class _Host(SocketWaits):
         # Greenlets are reused, because Python maps and unmaps memory for the frames of each. There are never more of
         # them than fibers have run at once.
         self.idle_greenlets: list[greenlet] = []
+        self.returned: deque[Fiber] = deque()  # those whose call in a thread has ended
+
+    def resume_returned(self) -> None:
+        while self.returned:
+            self.returned.popleft().resume()
 
 
 class _Hosts(threading.local):
@@ -39,6 +46,13 @@ class _Hosts(threading.local):
 
 
 _hosts = _Hosts()
+
+
+def advance_fibers(loop: asyncio.AbstractEventLoop) -> None:
+    """Run the fibers of this thread's loop for a moment, while the caller blocks that loop."""
+    host = _hosts.by_loop_id[id(loop)]
+    host.resume_returned()
+    host.end_ready(_STEP_S)
 
 
 def _run_fibers(_: bool) -> None:
@@ -106,7 +120,8 @@ class Fiber:
 
     def _resume_from_thread(self, future: object) -> None:
         if not self._loop.is_closed():
-            self._loop.call_soon_threadsafe(self.resume)
+            self._host.returned.append(self)
+            self._loop.call_soon_threadsafe(self._host.resume_returned)
 
     def check_interruption(self) -> None:
         if self._is_interrupted:

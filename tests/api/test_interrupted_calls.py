@@ -1,0 +1,58 @@
+"""Calls that Ctrl-C interrupts, or that wait for their own source."""
+
+import asyncio
+
+import pytest
+
+import pynori
+from pynori import limits
+from pynori.api.aio import AsyncDatabase
+from pynori.runtime.net import http_connection
+
+
+def test_ctrl_c_within_the_parser_is_not_an_outage(url, monkeypatch):
+    interrupts = []
+    on_headers_complete = http_connection.Incoming.on_headers_complete
+
+    def interrupt_if_due(*arguments):
+        if interrupts:
+            raise interrupts.pop()
+        on_headers_complete(*arguments)
+
+    monkeypatch.setattr(http_connection.Incoming, "on_headers_complete", interrupt_if_due)
+    with pynori.open(url) as db:
+        notes = db.collection("Notes")
+        notes.put({"text": "first"}, id="notes/1")
+        interrupts.append(KeyboardInterrupt())
+        with pytest.raises(KeyboardInterrupt):
+            notes.get("notes/1")
+        assert notes["notes/1"]["text"] == "first"
+
+
+def test_ctrl_c_in_put_many_says_what_is_stored(db):
+    def rows():
+        yield from ({"number": number} for number in range(5_000))
+        raise KeyboardInterrupt
+
+    notes = db.collection("Notes")
+    with pytest.raises(KeyboardInterrupt) as raised:
+        notes.put_many(rows())
+    assert raised.value.__notes__[0].startswith(f"The first {len(notes):,} rows are stored")
+
+
+def test_the_sources_of_many_loads_can_use_the_database(db, monkeypatch):
+    monkeypatch.setattr(limits, "ASYNC_THREADS_MAX", 2)
+    notes = AsyncDatabase(db).collection("Notes")
+    all_have_begun = asyncio.Barrier(3)
+
+    async def rows():
+        await all_have_begun.wait()
+        await notes.put_many([{}])
+        yield {}
+
+    async def load():
+        async with asyncio.timeout(60):
+            await asyncio.gather(*(notes.put_many(rows()) for _ in range(all_have_begun.parties)))
+
+    asyncio.run(load())
+    assert len(notes.sync) == 6
