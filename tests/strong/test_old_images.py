@@ -11,6 +11,7 @@ from pynori.errors import PynoriError
 from tests.servers import RestartableServer, stop_all
 from tests.sharding.databases import Endpoint, Refused
 from tests.strong.conversions import convert
+from tests.strong.test_disasters import health_of, run_command
 from tests.waiting import wait_until
 
 
@@ -154,3 +155,37 @@ def test_an_image_from_before_the_second_node_is_not_its_own_majority(tmp_path):
         wait_until(lambda: Endpoint(first.url).send("GET", "/databases/Shop/docs", id="things/1").status == 200)
     finally:
         stop_all([first, second])
+
+
+def test_an_image_of_the_only_voter_waits_for_its_former_watchers(tmp_path):
+    first, *others = (RestartableServer(tmp_path / name).start() for name in "abc")
+
+    def load():
+        return Endpoint(first.url).send("GET", "/databases/Shop/docs", id="things/1")
+
+    try:
+        with pynori.open(f"{first.url}/Shop", consistency="strong") as client:
+            client.put("things/1", {"version": 1})
+        for node in others:
+            first.ask("PUT", f"/admin/cluster/node?url={node.url}&watcher=true")
+        image = take_image(first)
+        wait_until(lambda: first.ask("GET", "/cluster/topology")["Leader"])
+        for tag in "BC":
+            run_command("cluster", "promote", tag, "--url", first.url)
+            first.ask("PUT", f"/admin/databases/node?name=Shop&node={tag}", timeout=60)
+        wait_until(lambda: len(first.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3)
+        wait_until(lambda: len(first.ask("GET", "/admin/databases?name=Shop")["Topology"]["Members"]) == 3)
+        with pynori.open(f"{first.url}/Shop") as client:
+            client.put("things/1", {"version": 2})
+        for node in (first, *others):
+            node.kill()
+
+        restore(first, image)
+        assert "does not vote" in health_of(first)
+        assert load().status == 503
+        for node in others:
+            node.start()
+        wait_until(lambda: load().status == 200)
+        assert load().json["Results"][0]["version"] == 2
+    finally:
+        stop_all([first, *others])

@@ -94,6 +94,11 @@ class StrongHistory:
             return 0
         return int(known["etag"])
 
+    @property
+    def is_shared(self) -> bool:
+        """Whether the files or the machine say that this node has been in a cluster with a strong database."""
+        return bool(self.strong_topology_etag or self._read(_NODE_KEY))
+
     def note_topology(self) -> None:
         if etag := self.strong_topology_etag:
             self._raise_mark(_NODE_KEY, etag)

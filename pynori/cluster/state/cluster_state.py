@@ -278,6 +278,16 @@ class ClusterState(Replica):
         driver = self.driver
         return driver.failure is None and not (driver.is_forked or driver.guard.is_active or self.disk_hangs)
 
+    def _possible_voters(self) -> set[int]:
+        """Return the nodes that the recovery guard must hear from, as far as this node's files tell.
+
+        An only voter would confirm its own files. Its watchers may have come to vote, here or in a strong database.
+        """
+        voters = set(self._voters())
+        if voters == {self.driver.node_id} and self.recovery.strong_history.is_shared:
+            return {node["id"] for node in topology.nodes(self.topology).values()}
+        return voters
+
     def _voters(self) -> list[int]:
         return sorted(node["id"] for node in topology.nodes(self.topology).values() if node["role"] != topology.WATCHER)
 
@@ -325,7 +335,7 @@ class ClusterState(Replica):
         others = {tag: node for tag, node in nodes.items() if node["id"] != self.driver.node_id and node["url"]}
         self.driver.transport.set_peers({node["id"]: node["url"] for node in others.values()})
         if topology.KEY[1] in self.tables["cluster"]:
-            self.driver.guard.hear_voters(self.driver.node_id, set(self._voters()))
+            self.driver.guard.hear_voters(self.driver.node_id, self._possible_voters())
         self.gossip.set_nodes({node["id"]: tag for tag, node in others.items()})
         self.gossip.clock_watch.set_nodes(others.keys(), len(self.driver.membership.voters))
 
