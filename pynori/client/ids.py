@@ -20,6 +20,7 @@ from pynori.client.node import Call, NoAnswer, Node
 from pynori.client.router import Router
 from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.threadsafe.locking import Locked
+from pynori.runtime.threadsafe.try_lock import call_if_acquired
 
 HILO = "@hilo"  # the collection in which a server keeps its counters
 
@@ -53,20 +54,16 @@ class ServerIds(Locked):
 
     def take(self, prefix: str, count: int) -> list[str]:
         """Return `count` new ids with a prefix, without checking whether documents have them."""
-        return self._take_reserved(prefix, count) or run_blocking(self._take_or_reserve, prefix, count)
+        reserved = call_if_acquired(self._lock, lambda: self._take_reserved(prefix, count))
+        return reserved or run_blocking(self._take_or_reserve, prefix, count)
 
     def _take_reserved(self, prefix: str, count: int) -> list[str]:
-        """Return new ids, or none if that would mean waiting for the server."""
-        if not self._lock.acquire(blocking=False):
+        """Return new ids, or none if that would mean waiting for the server. The lock is held."""
+        if prefix not in self._prefixes:
             return []
-        try:
-            if prefix not in self._prefixes:
-                return []
-            ranges, _ = self._prefixes[prefix]
-            unused_count = sum(last - first + 1 for first, last, _ in ranges.ranges)
-            return ranges.take(count) if count <= unused_count else []
-        finally:
-            self._lock.release()
+        ranges, _ = self._prefixes[prefix]
+        unused_count = sum(last - first + 1 for first, last, _ in ranges.ranges)
+        return ranges.take(count) if count <= unused_count else []
 
     def _take_or_reserve(self, prefix: str, count: int) -> list[str]:
         with self._lock:

@@ -33,6 +33,7 @@ from pynori.indexes.progress import IndexingError, IndexProgress, with_errors
 from pynori.indexes.targets import Round, Targets, hand_over
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling import jobs
+from pynori.runtime.threadsafe.try_lock import call_if_acquired
 from pynori.runtime.time.clock import wire_time
 
 if TYPE_CHECKING:
@@ -117,14 +118,13 @@ class Indexer:
 
         This waits neither for a sync nor, beyond `wait_s`, for another batch. The event loop may call it.
         """
-        if self._brief is None or self._index.settings.interval_ms or not self._lock.acquire(True, wait_s):
+        if self._brief is None or self._index.settings.interval_ms:
             return None
-        try:
-            return self._moment_after_brief_batch() if self.takes_targets and not self._targets else None
-        finally:
-            self._lock.release()
+        return call_if_acquired(self._lock, self._moment_after_brief_batch, wait_s)
 
     def _moment_after_brief_batch(self) -> Moment | None:
+        if not self.takes_targets or self._targets:
+            return None
         index = self._index
         documents = self._database.snapshot()
         moment = None
@@ -202,11 +202,7 @@ class Indexer:
 
     def try_to_end_waits(self) -> None:
         """End the waits that need no further batch, unless one is running. The event loop may call this."""
-        if self._lock.acquire(blocking=False):
-            try:
-                self._end_waits()
-            finally:
-                self._lock.release()
+        call_if_acquired(self._lock, self._end_waits)
 
     def _end_waits(self) -> None:
         """End the waits for targets that have been reached, or that cannot be. The lock is held."""

@@ -9,6 +9,7 @@ import pytest
 
 import pynori
 from pynori.embed.parts import EmbeddedParts
+from pynori.runtime.threadsafe.try_lock import call_if_acquired
 from tests.waiting import wait_until
 
 
@@ -80,3 +81,30 @@ def test_a_query_on_the_thread_of_the_database_is_refused():
         db.indexes()
         with pytest.raises(pynori.errors.OperationFailed, match="finalizer"):
             db.backend.parts().on_loop(finalize)
+
+
+def test_an_interrupt_just_after_taking_a_lock_leaves_the_index_usable():
+    def interrupt_once_locked(frame, event, function):
+        if event == "c_return" and frame.f_code is call_if_acquired.__code__:
+            raise KeyboardInterrupt
+
+    with pynori.open("mem://") as db:
+        notes = db.collection("Notes")
+
+        def write_and_count():
+            notes.put({"rank": 1}, id="notes/1")
+            return notes.count("rank = 1")
+
+        def is_interrupted():
+            sys.setprofile(interrupt_once_locked)
+            try:
+                write_and_count()
+            except KeyboardInterrupt:
+                return True
+            finally:
+                sys.setprofile(None)
+            return False  # The worker has indexed the write first.
+
+        assert write_and_count() == 1
+        wait_until(is_interrupted)
+        assert write_and_count() == 1

@@ -72,9 +72,13 @@ def _recent(database: Database, count: int, form: str, name: str) -> Iterator[Ro
 
 
 def _oldest(database: Database, count: int, name: str) -> Iterator[Row]:
-    with closing(database.snapshot()) as snapshot:
-        for key, json in _documents(snapshot, snapshot.of_collection(name, count=count), "whole", by_id=False):
-            yield -key, json
+    """The documents of one batch share their time, and are then merged in the order in which ids are generated."""
+    with closing(database.snapshot()) as snapshot, snapshot.of_collection(name, count=count) as scan:
+        for head in iter(scan.next_head, None):
+            json = snapshot.json(head.id, False)
+            assert isinstance(json, bytes), "the scan has found it in this snapshot"
+            ticks = moment_ticks(head.last_modified, "the time of a change")
+            yield ticks.to_bytes(8) + len(head.id).to_bytes(4) + key_of(head.id), json
 
 
 def _revisions(database: Database, count: int, metadata_only: bool, flag: int, since_ticks: int) -> Iterator[Row]:
