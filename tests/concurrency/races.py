@@ -96,6 +96,8 @@ class Rewriter(ast.NodeTransformer):
         is_of_new_object = self._is_in_constructor and getattr(node.value, "id", None) == "self"
         if not isinstance(node.ctx, ast.Load) and not is_of_new_object:
             node.value = self._hook("race_attribute", node, node.value, ast.Constant(node.attr))
+        elif node.attr in ("acquire", "release"):  # whether it is called here or passed on
+            node.value = self._hook("race_context", node, node.value)
         return node
 
     def visit_Subscript(self, node):
@@ -110,8 +112,6 @@ class Rewriter(ast.NodeTransformer):
             node.func.value = self._container(node.func.value, is_change=True)
             if node.func.attr.startswith("pop"):
                 return self._hook("race_taken", node, node)
-        elif isinstance(node.func, ast.Attribute) and node.func.attr in ("acquire", "release"):
-            node.func.value = self._hook("race_context", node, node.func.value)
         return node
 
     def visit_For(self, node):

@@ -13,6 +13,7 @@ import select
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context
+from functools import partial
 
 _EVENTS_MAX = 64  # in one turn of the loop
 
@@ -26,7 +27,7 @@ class SocketWaits:
         self._waits: dict[int, tuple[Callable[[bool], None], float]] = {}  # callback and deadline, by descriptor
         self._alarm_s = math.inf  # when the timer fires, which is no later than any deadline
         self._context = Context()  # The loop would otherwise keep the context variables of some caller.
-        Context().run(loop.add_reader, self._epoll.fileno(), self.end_ready)
+        Context().run(loop.add_reader, self._epoll.fileno(), partial(self.end_ready, 0))
 
     def begin(self, descriptor: int, events: int, timeout_ms: float, callback: Callable[[bool], None]) -> None:
         """Call back once: with True when the socket has one of these poll events, or with False after the timeout."""
@@ -46,7 +47,7 @@ class SocketWaits:
             self._epoll.unregister(descriptor)
         callback(False)
 
-    def end_ready(self, wait_s: float = 0) -> None:
+    def end_ready(self, wait_s: float) -> None:
         for descriptor, _ in self._epoll.poll(wait_s, _EVENTS_MAX):
             if wait := self._waits.pop(descriptor, None):
                 wait[0](True)

@@ -10,7 +10,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-def call_if_acquired(lock: threading.Lock, call: Callable[[], T], wait_s: float = 0) -> T | None:
+def call_if_acquired(lock: threading.Lock | threading.RLock, call: Callable[[], T], wait_s: float = 0) -> T | None:
     """Return the result of a call under a lock, or None if the lock is not free within `wait_s`."""
     outcome: list[bool] = []
     try:
