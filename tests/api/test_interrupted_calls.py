@@ -7,6 +7,7 @@ import pytest
 import pynori
 from pynori import limits
 from pynori.api.aio import AsyncDatabase
+from pynori.errors import NodesNotReachable
 from pynori.runtime.net import http_connection
 
 
@@ -27,6 +28,13 @@ def test_ctrl_c_within_the_parser_is_not_an_outage(url, monkeypatch):
         with pytest.raises(KeyboardInterrupt):
             notes.get("notes/1")
         assert notes["notes/1"]["text"] == "first"
+
+        interrupts.append(ConnectionError())
+        try:
+            raise KeyError("which the caller is handling")
+        except KeyError:
+            with pytest.raises(NodesNotReachable):
+                notes.get("notes/1")
 
 
 def test_ctrl_c_in_put_many_says_what_is_stored(db):

@@ -163,6 +163,12 @@ def test_an_image_of_the_only_voter_waits_for_its_former_watchers(tmp_path):
     def load():
         return Endpoint(first.url).send("GET", "/databases/Shop/docs", id="things/1")
 
+    def serves_the_agreed_version():
+        response = load()
+        if response.status == 200:
+            assert response.json["Results"][0]["version"] == 2
+        return response.status == 200
+
     try:
         with pynori.open(f"{first.url}/Shop", consistency="strong") as client:
             client.put("things/1", {"version": 1})
@@ -185,7 +191,6 @@ def test_an_image_of_the_only_voter_waits_for_its_former_watchers(tmp_path):
         assert load().status == 503
         for node in others:
             node.start()
-        wait_until(lambda: load().status == 200)
-        assert load().json["Results"][0]["version"] == 2
+        wait_until(serves_the_agreed_version)
     finally:
         stop_all([first, *others])

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import re
 import socket
+import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
 
@@ -258,11 +259,13 @@ class Connection(WaitingSocket):
     def _receive(self) -> int:
         """Parse the next bytes; returns how many, 0 at the end of the connection."""
         data = self.receive(STREAM_CHUNK_SIZE_BYTES)
+        handled = sys.exception()
         try:
             self._answer.parser.feed_data(data)
-        except httptools.HttpParserCallbackError as error:
-            raise error.__context__ or error from None  # The parser also wraps what a signal's handler has raised.
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
+            # The parser wraps what a signal's handler raises. An exception that the caller handles takes that place.
+            if error.__context__ is not None and error.__context__ is not handled:
+                raise error.__context__ from None
             raise ConnectionError(f"the response is not HTTP: {data[:40]!r}") from error
         return len(data)
 

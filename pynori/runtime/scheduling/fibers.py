@@ -53,6 +53,7 @@ def advance_fibers(loop: asyncio.AbstractEventLoop) -> None:
     host = _hosts.by_loop_id[id(loop)]
     host.resume_returned()
     host.end_ready(_STEP_S)
+    host.fire_due_alarm()
 
 
 def _run_fibers(_: bool) -> None:

@@ -52,6 +52,11 @@ class SocketWaits:
             if wait := self._waits.pop(descriptor, None):
                 wait[0](True)
 
+    def fire_due_alarm(self) -> None:
+        """Do the timer's work, for a loop that is blocked."""
+        if self.loop.time() >= self._alarm_s:
+            self._end_overdue(self._alarm_s)
+
     def _set_alarm(self, alarm_s: float) -> None:
         self._alarm_s = alarm_s
         self.loop.call_at(alarm_s, self._end_overdue, alarm_s, context=self._context)
