@@ -1,4 +1,4 @@
-"""The etag of a database's topology, which clients send with each request and only ever replace by a higher one.
+"""The etag of a database's topology, which clients send with each request.
 
 It is a raft index until the cluster gets its first strong database. From then on it also says whether the database is
 strong, and so is a fencing token: a node that has forgotten a conversion or its fellow voters learns that

@@ -356,14 +356,14 @@ def _is_client_ahead(request: Request) -> bool:
     # RavenDB's clients take any topology after a failure, so they must not be given an older one.
     name = request.text("name") if request.route.path == "/topology" else request.database_name
     key = name.lower()
+    if not records.has(key):
+        return False
     if known_etag > request.listener.topology_etag(name):
-        if not records.has(key):
-            return False
         voters = records.voters(key)
         if voters is None or voters.quorum == 1:
             return True
     opened, _ = request.listener.server.databases.look_up(key)
-    if opened is None or opened.strong is not None or not records.has(key):
+    if opened is None or opened.strong is not None:
         return False
     return opened.group_id != records.group_id(key)  # An earlier database of the same name is still open.
 

@@ -72,7 +72,7 @@ def _recent(database: Database, count: int, form: str, name: str) -> Iterator[Ro
 
 
 def _oldest(database: Database, count: int, name: str) -> Iterator[Row]:
-    """The documents of one batch share their time, and are then merged in the order in which ids are generated."""
+    """Yield a collection from its oldest change on. Equal times are merged in the order of generated ids."""
     with closing(database.snapshot()) as snapshot, snapshot.of_collection(name, count=count) as scan:
         for head in iter(scan.next_head, None):
             json = snapshot.json(head.id, False)
