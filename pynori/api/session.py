@@ -648,8 +648,9 @@ class Session:
         """Try the write of a save once."""
         changed = changed + self._deferred.apply_to_latest()
         deletes = [command for command, _ in self._deleted.values()]
-        puts = [tracked.command() for tracked in changed]
-        results = commits.commit([*deletes, *puts], self._first_read)
+        puts = [tracked.prepare_put() for tracked in changed]
+        commands = deletes + [put.command for put in puts]
+        results = commits.commit(commands, self._first_read)
         self._undo_log.clear()
         self._first_read = {}
         self._known |= dict.fromkeys(self._deleted)
@@ -657,8 +658,8 @@ class Session:
         for key in self._deferred.targets:
             self._known.pop(key, None)
         self._deferred.targets.clear()
-        for tracked, command, written in zip(changed, puts, results[len(deletes) :], strict=True):
-            tracked.note_saved(written, command.body)
+        for tracked, put, written in zip(changed, puts, results[len(deletes) :], strict=True):
+            tracked.note_saved(written, put)
 
     def _commits(self) -> SessionCommits:
         precedence = self._precedence or Precedence(self._database.backend, bool(running_transactions.get()))

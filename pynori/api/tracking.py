@@ -1,6 +1,6 @@
 """What a session remembers about each of its objects, to tell later whether and how the object has changed.
 
-Changes are detected by comparing JSON: the object is dumped when it is read or saved, and again when the session looks
+Changes are detected by comparing JSON: the object is dumped when it is read or sent, and again when the session looks
 for changes. A save then merges only those changes into the stored JSON (`mapping/merging.py`), so that unknown
 properties survive.
 """
@@ -11,7 +11,7 @@ import copy
 from collections.abc import Mapping
 from decimal import Decimal
 from types import MemberDescriptorType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
@@ -30,6 +30,14 @@ if TYPE_CHECKING:
     from pynori.api.querying.assignments import Assignments
 
 Differences = dict[str, tuple[Any, Any]]  # by property, its value before and now; None where it is absent
+_ENCODINGS_MAX = 4  # An object may never give the same JSON twice, as when a serializer reads the clock.
+
+
+class Put(NamedTuple):
+    """The command that saves an object, and the state of the object from which it was built."""
+
+    command: Command
+    state: Members
 
 
 class Tracked:
@@ -58,13 +66,13 @@ class Tracked:
         self._stored_metadata: Members = {}  # It is set when the stored version is parsed.
         self._is_assigned = False  # an update by fields has changed the text, though perhaps not the object
         if stored is not None:
-            self._note_version(stored.json)
+            self._note_version(stored.json, self._state())
 
-    def _note_version(self, text: bytes) -> None:
-        """Record that the object, as it is now, corresponds to this stored JSON."""
-        self._saved = self._state()
-        self._is_assigned = False
+    def _note_version(self, text: bytes, state: Members) -> None:
+        """Record that a state of the object corresponds to this stored JSON."""
         self._unparsed = text
+        self._saved = state
+        self._is_assigned = False
         self._baseline_value = self.value
 
     @property
@@ -103,8 +111,25 @@ class Tracked:
     def event(self) -> DocumentEvent:
         return DocumentEvent(self.id, self.value, self.metadata)
 
-    def command(self) -> Command:
-        """Return the put that saves the object."""
+    def prepare_put(self) -> Put:
+        """Return the put that saves the object.
+
+        An asyncio save may run in a thread while a task edits the object. The object is then encoded again.
+        """
+        for _ in range(_ENCODINGS_MAX - 1):
+            state = self._state()
+            try:
+                command = self._command()
+            except DocumentDoesNotFit:
+                if self._state() == state:
+                    raise
+                continue
+            if self._state() == state:
+                return Put(command, state)
+        state = self._state()  # It is taken first, so that a further edit still counts as a change.
+        return Put(self._command(), state)
+
+    def _command(self) -> Command:
         model = self.collection.model
         if self._saved is None:
             body = self.collection.body_for(self.value, model.members(self.value) | {METADATA: self.metadata}, self.id)
@@ -170,10 +195,10 @@ class Tracked:
         if self._baseline is not None:
             self._note_baseline(self._baseline.stored, collection.model.dump(self.value))
 
-    def note_saved(self, written: Written, body: bytes | None) -> None:
-        assert body is not None
+    def note_saved(self, written: Written, put: Put) -> None:
+        assert put.command.body is not None
         self.expected = written.change_vector
-        self._note_version(body)
+        self._note_version(put.command.body, put.state)
         if isinstance(self.value, Document):
             self.value.note(written)
 
