@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 import msgspec
@@ -44,6 +44,7 @@ class Channel:
         self.connection = connection
         self.is_reserved = False  # True while a snapshot has this connection to itself.
         self.has_old_holder = False  # True if the holder's greeting was that of version 0.3.0 or older.
+        self.on_abandon: Callable[[socket.socket], None] | None = None  # It gets the socket of an unfinished call.
 
     @property
     def is_closed(self) -> bool:
@@ -94,6 +95,8 @@ class Channel:
                 self.send(piece)
             result, failure = self.receive()
         except BaseException:
+            if self.on_abandon is not None and not self.is_closed:
+                self.on_abandon(self.connection)
             self.close()
             raise
         if failure is not None:

@@ -19,7 +19,7 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
 from itertools import chain, count
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, Literal, TypeVar, cast
 
 import msgspec
 
@@ -37,6 +37,7 @@ from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.statistics import DatabaseStatistics
 from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest, rules_of
 from pynori.documents.wire import ChangePage
+from pynori.embed.abandoned import AbandonedWrites
 from pynori.embed.channel import SOCKET, VERSION, Channel
 from pynori.embed.held import CLOSED, Held
 from pynori.embed.holder import COUNTED, OF_OPERATIONS, Holder
@@ -71,6 +72,15 @@ SLOTS = "joined"
 NOT_OWN_EMBED = "embed= is used only by the process that opened the folder first, which has none. Pass it there too."
 _RESULT_UNREADABLE = "the write is stored, but the folder's new holder is too old to read its result. Upgrade it."
 _NEW_WRITES = frozenset(("commit", "edit", "upsert"))  # the calls in COUNTED that a holder of version 0.3.0 lacks
+# A read waits for short abandoned writes, and a write for all. A release waits for none, as they may be waiting for it.
+_Effect = Literal["read", "write", "long write", "release"]
+_EFFECTS: dict[str, _Effect] = {  # of the calls that are forwarded by name, except for reads
+    "append_series": "write", "change_subscription": "write", "configure": "write", "declare_rule": "write",
+    "delete_attachment": "write", "delete_counter": "write", "delete_index": "write", "delete_series": "write",
+    "expire": "write", "put_indexes": "write", "put_parcel": "write", "reset_index": "write",
+    "change_matching": "long write",
+    "end_abandoned": "release", "end_precedence": "release", "release_moment": "release",
+}  # fmt: skip
 _now_ms = SystemClock().monotonic_ms
 
 
@@ -186,6 +196,7 @@ class Joined(Backend):
         # The slots that this process has locked and that no write is using now.
         self._slots: IdlePool[tuple[int, local_sockets.FileLock]] = IdlePool()
         self._snapshots: SharedWeakSet[JoinedSnapshot] = SharedWeakSet()
+        self._abandoned = AbandonedWrites(options.timeout_ms)
 
     def close(self) -> None:
         if os.getpid() != self._process_id:
@@ -195,6 +206,8 @@ class Joined(Backend):
             for snapshot in self._snapshots.members():
                 snapshot.close()
         self._idle.clear()
+        self._abandoned.wait(includes_long=False)  # The program may open the folder again.
+        self._abandoned.clear()
         self._slots.clear()
         if self._held is not None:
             self._held.close()
@@ -229,16 +242,24 @@ class Joined(Backend):
                 self._held, self.is_local = backend_or_channel, True
             return backend_or_channel
 
-    def _run(self, here: Callable[[Held], T], there: Callable[[Channel], T], more_ms: int = 0) -> T:
+    def _run(
+        self, here: Callable[[Held], T], there: Callable[[Channel], T], more_ms: int = 0, effect: _Effect = "read"
+    ) -> T:
         """Make a call with `here` if this process is the holder, or with `there` over a channel. Retry if the holder
         ends.
 
         `more_ms` is how much longer than the timeout the call may take.
         """
+        self._check_open()
+        is_write = effect in ("write", "long write")
+        if effect != "release" and not self._abandoned.wait(includes_long=is_write):
+            silence = _no_response_message(self._directory, self._options)
+            raise RequestTimeout(f"nothing was sent, because an earlier write has not ended: {silence}")
         for _ in range(limits.JOIN_TRIES_MAX):
             way = self._backend_or_channel()
             if isinstance(way, Held):
                 return here(way)
+            way.on_abandon = partial(self._abandoned.add, is_long=effect == "long write") if is_write else None
             try:
                 way.connection.settimeout((self._options.timeout_ms + more_ms) / 1_000)
                 return there(way)
@@ -260,6 +281,7 @@ class Joined(Backend):
             lambda held: getattr(held, name)(*arguments),
             lambda channel: msgspec.convert(channel.call(name, *arguments), kind),
             more_ms,
+            _EFFECTS.get(name, "read"),
         )
 
     def _document(self, name: str, id: str) -> Stored | None:
@@ -358,7 +380,7 @@ class Joined(Backend):
                 is_in_doubt = channel.is_closed
 
         try:
-            return self._run(here, there, more_ms)
+            return self._run(here, there, more_ms, "write")
         except PynoriError as error:
             if not is_in_doubt or isinstance(error, OutcomeNotKnown):
                 raise
@@ -571,7 +593,10 @@ class _JoinedOperations:
             raise AttributeError(name)
         more_ms = limits.BACKUP_BY_HOLDER_MS_MAX if name in ("back_up_to", "change_matching", "validate_schema") else 0
         return lambda *arguments: self._joined._run(
-            lambda held: getattr(held.operations, name)(*arguments), lambda way: way.call(name, *arguments), more_ms
+            lambda held: getattr(held.operations, name)(*arguments),
+            lambda way: way.call(name, *arguments),
+            more_ms,
+            _EFFECTS.get(name, "read"),
         )
 
     def add_to_counter(self, id: str, name: str, delta: int) -> int:
@@ -582,4 +607,5 @@ class _JoinedOperations:
             lambda held: held.operations.put_attachment(id, name, content_type, source),
             lambda channel: channel.call("put_attachment", id, name, content_type, pieces=chain(source(), [b""])),
             limits.BACKUP_BY_HOLDER_MS_MAX,
+            "write",
         )

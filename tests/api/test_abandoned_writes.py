@@ -9,6 +9,9 @@ import pynori
 from pynori.api.aio import AsyncDatabase
 from pynori.api.aio_order import Leftovers
 from pynori.client.node import Node
+from pynori.embed import abandoned
+from pynori.embed.channel import Channel
+from pynori.errors import OutcomeNotKnown, RequestTimeout
 
 
 @pytest.mark.parametrize("writes_next", [True, False])
@@ -91,3 +94,55 @@ def test_a_blocking_write_finishes_a_cancelled_one_of_its_own_loop(url):
             assert (await db.get("notes/1"))["text"] == "later"
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("write", ["put", "fields"])
+@pytest.mark.parametrize("cause", [KeyboardInterrupt, TimeoutError])
+def test_a_joined_process_waits_for_its_interrupted_write(tmp_path, monkeypatch, write, cause):
+    begun = threading.Event()
+    released = threading.Event()
+    stored = threading.Event()
+    receive = Channel.receive
+    read_to_end = abandoned._read_to_end
+    caller = threading.current_thread()
+
+    def execute_late(batch):
+        begun.set()
+        released.wait()
+        results = execute(batch)
+        stored.set()
+        return results
+
+    def interrupt(channel):
+        if threading.current_thread() is not caller:
+            return receive(channel)
+        assert begun.wait(60)
+        raise cause
+
+    def time_out(connection):
+        raise TimeoutError
+
+    def release_and_read(connection):
+        released.set()
+        read_to_end(connection)
+        assert stored.is_set()
+
+    with pynori.open(tmp_path / "db") as holder, pynori.open(tmp_path / "db") as db:
+        notes = db.collection("Notes")
+        notes.put({"text": "first"}, id="notes/1")
+        notes.update("notes/1", text="second")
+        execute = holder.backend.execute
+        try:
+            with monkeypatch.context() as patch, pytest.raises((KeyboardInterrupt, OutcomeNotKnown)):
+                patch.setattr(holder.backend, "execute", execute_late)
+                patch.setattr(Channel, "receive", interrupt)
+                LATER_WRITES[write](notes)
+            monkeypatch.setattr(abandoned, "_read_to_end", time_out)
+            with pytest.raises(RequestTimeout, match="nothing was sent"):
+                notes.get("notes/1")
+            monkeypatch.setattr(abandoned, "_read_to_end", release_and_read)
+            notes.put({"text": "last"}, id="notes/1")
+        finally:
+            released.set()
+        assert stored.wait(60)
+        assert notes["notes/1"]["text"] == "last"
