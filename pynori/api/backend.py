@@ -57,7 +57,6 @@ if TYPE_CHECKING:
     from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
 
 T = TypeVar("T")
-HANDED_OVER = "the batch is already committed. Start a new batch."
 Amounts = Sequence[tuple[str, float, float]]  # a property, what is added to it, and its value while it has none
 # Work that the caller can do while a server commits its write. The backend may call it any number of times, in the
 # caller's thread. It must not raise an Exception.
@@ -82,7 +81,7 @@ class Transaction:
     at the write. `guards` has the further conditions of a `Database.transaction`, or of a check of unique values.
     """
 
-    __slots__ = ("_adding", "_is_closed", "_native", "checks", "commands", "guards", "size_bytes")
+    __slots__ = ("_adding", "_native", "checks", "closed_message", "commands", "guards", "size_bytes")
 
     def __init__(
         self,
@@ -96,15 +95,15 @@ class Transaction:
         self.guards = guards
         self.size_bytes = 0
         self._native = self._new_native() if is_native else None
-        self._is_closed = False
+        self.closed_message = ""  # why further commands are refused, or "" while they are not
         self._adding = threading.Lock()  # coroutines add from several threads
         for command in commands:
             self.add(command)
 
     def add(self, command: Command) -> None:
         """Add a command. Raises InvalidArgument, InvalidJson or LimitExceeded, and adds nothing then."""
-        if self._is_closed:
-            raise InvalidArgument(HANDED_OVER)
+        if self.closed_message:
+            raise InvalidArgument(self.closed_message)
         with self._adding:
             if self._native is not None:
                 _add_native(self._native, command)
@@ -139,11 +138,11 @@ class Transaction:
         transaction._native = batch
         return transaction
 
-    def close(self) -> None:
+    def close(self, message: str) -> None:
         """Refuse further commands. A second call raises InvalidArgument, unless the transaction is empty."""
-        if self._is_closed and self.commands:
-            raise InvalidArgument(HANDED_OVER)
-        self._is_closed = True
+        if self.closed_message and self.commands:
+            raise InvalidArgument(self.closed_message)
+        self.closed_message = message
 
 
 class BulkTransaction(Transaction):

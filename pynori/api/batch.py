@@ -16,7 +16,12 @@ from pynori.api.connected import Connected
 from pynori.api.document import encode_for, in_collection, members_of
 from pynori.api.names import folded
 from pynori.api.records import Written, metadata_of
-from pynori.errors import CollectionMismatch, InvalidArgument
+from pynori.api.unanswered import is_refusal
+from pynori.errors import CollectionMismatch, InvalidArgument, PynoriError
+
+_COMMITTED = "the batch is already committed. Start a new batch."
+_REFUSED = "the commit of the batch has failed. Start a new batch."
+_UNCONFIRMED = "the commit of the batch was not confirmed, and may be stored. Read its documents before you repeat it."
 
 
 class Batch:
@@ -58,8 +63,14 @@ class Batch:
 
     def commit(self) -> list[Written]:
         """Write all commands and return their results. The `with` block calls this. A batch commits only once."""
-        self._transaction.close()
-        self.results = list(self._write(self._transaction))
+        self._transaction.close(_UNCONFIRMED)
+        try:
+            self.results = list(self._write(self._transaction))
+        except PynoriError as error:
+            if is_refusal(error):
+                self._transaction.closed_message = _REFUSED
+            raise
+        self._transaction.closed_message = _COMMITTED
         return self.results
 
     def __enter__(self) -> Self:

@@ -43,6 +43,7 @@ from pynori.api.records import Response, Stored, metadata_of
 from pynori.api.results import Answer, Results, fresh_answer, read_answer, received
 from pynori.api.session_commits import SessionCommits
 from pynori.api.tracking import Differences, Tracked, replace_state
+from pynori.api.unconfirmed_saves import UnconfirmedSaves
 from pynori.api.undo_log import UndoLog
 from pynori.errors import ConcurrencyError, InvalidArgument, LimitExceeded, PynoriError
 from pynori.runtime.scheduling.threads import sleep
@@ -113,6 +114,7 @@ class Session:
         # For a transaction: the change vector at each document's first read, or "" if it did not exist.
         self._first_read: dict[str, str] = {}
         self._undo_log = UndoLog()
+        self._unconfirmed = UnconfirmedSaves()
         self._has_ended = False  # It belongs to an attempt of a transaction, and that is over.
 
     def __repr__(self) -> str:
@@ -225,6 +227,7 @@ class Session:
             replace_state(value, collection.model.read(stored))
         self._deleted.pop(folded(stored.id), None)
         self._track(Tracked(stored.id, value, collection, stored))
+        self._unconfirmed.versions.pop(folded(stored.id), None)
         return value
 
     def _collection(self, kind: Kind) -> Documents[Any]:
@@ -619,7 +622,8 @@ class Session:
             for tracked in self._changed():
                 _call(self.hooks.before_store, tracked.event())
         changed = self._changed()  # with what the hooks have put
-        if not (changed or self._deleted or self._deferred.targets or self._first_read or self._query_guards):
+        has_checks = self._first_read or self._query_guards or self._unconfirmed.versions
+        if not (changed or self._deleted or self._deferred.targets or has_checks):
             return
         if self._first_read:
             self._database.refuse_in_transaction()
@@ -650,7 +654,7 @@ class Session:
         deletes = [command for command, _ in self._deleted.values()]
         puts = [tracked.prepare_put() for tracked in changed]
         commands = deletes + [put.command for put in puts]
-        results = commits.commit(commands, self._first_read)
+        results = self._unconfirmed.commit(commits, commands, self._first_read)
         self._undo_log.clear()
         self._first_read = {}
         self._known |= dict.fromkeys(self._deleted)
@@ -660,6 +664,7 @@ class Session:
         self._deferred.targets.clear()
         for tracked, put, written in zip(changed, puts, results[len(deletes) :], strict=True):
             tracked.note_saved(written, put)
+        self._unconfirmed.versions.clear()
 
     def _commits(self) -> SessionCommits:
         precedence = self._precedence or Precedence(self._database.backend, bool(running_transactions.get()))
@@ -671,7 +676,9 @@ class Session:
             self._commits().commit([], self._first_read)
 
     def _changed(self) -> list[Tracked]:
-        return [tracked for tracked in self._tracked.values() if tracked.has_changed]
+        """Return the objects to write. Writing those of an unconfirmed save makes it fail if it arrives late."""
+        unconfirmed = self._unconfirmed.versions
+        return [tracked for key, tracked in self._tracked.items() if tracked.has_changed or key in unconfirmed]
 
 
 class _Scope:

@@ -12,7 +12,13 @@ import msgspec
 from pynori.api.backend import Command
 from pynori.api.document import METADATA, WRITE_ID, decode
 from pynori.api.records import ReceivedResult, Stored
+from pynori.errors import OutcomeNotKnown, PynoriError, TimeoutExpired, UnknownOutcome
 from pynori.runtime.system.rand import SystemRand, guid
+
+
+def is_refusal(error: PynoriError) -> bool:
+    """Return whether the error of a write means that it is not stored."""
+    return not isinstance(error, OutcomeNotKnown | TimeoutExpired | UnknownOutcome)
 
 
 def shows(command: Command, stored: Stored | None) -> bool:

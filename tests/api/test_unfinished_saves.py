@@ -7,6 +7,7 @@ import pytest
 
 from pynori.api.aio import AsyncDatabase
 from pynori.api.mapping.merging import Baseline
+from pynori.errors import ConcurrencyError, InvalidArgument, OutcomeNotKnown, Overloaded
 
 
 @dataclass
@@ -59,3 +60,72 @@ def test_an_edit_while_the_object_is_encoded_is_stored(memory, monkeypatch):
     session.save()
     assert parts[1] == Part(2)
     assert session.changes() == {}
+
+
+def fail_write(db, call, cause, is_stored):
+    write = db.backend.write
+
+    def fail(transaction):
+        if is_stored:
+            write(transaction)
+        raise cause("no response")
+
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(cause):
+        patch.setattr(db.backend, "write", fail)
+        call()
+
+
+@pytest.mark.parametrize("cause", [KeyboardInterrupt, OutcomeNotKnown])
+@pytest.mark.parametrize("is_stored", [False, True])
+def test_a_second_save_neither_repeats_an_increment_nor_drops_an_undo(db, cause, is_stored):
+    parts = db.collection(Part)
+    incrementing = db.session()
+    incrementing.increment(Part, parts.put(Part(0), id="counted"), stock=1)
+    editing = db.session()
+    edited = editing.get(Part, parts.put(Part(0), id="edited"))
+    edited.stock = 1
+    adding = db.session()
+    added_id = adding.put(Part(1))
+    sessions = [incrementing, editing, adding]
+    for session in sessions:
+        fail_write(db, session.save, cause, is_stored)
+    edited.stock = 0
+    adding.delete(added_id)
+
+    for session in sessions * 2:
+        if is_stored:
+            with pytest.raises(OutcomeNotKnown, match="earlier save"):
+                session.save()
+        else:
+            session.save()
+    assert parts["counted"] == Part(1)
+    assert parts["edited"] == Part(int(is_stored))
+    assert (added_id in parts) == is_stored
+
+    editing.refresh(edited).stock = 5
+    editing.save()
+    assert parts["edited"] == Part(5)
+
+
+def test_a_refused_increment_applies_to_a_later_version(memory):
+    parts = memory.collection(Part)
+    session = memory.session()
+    session.increment(Part, parts.put(Part(0), id=1), stock=1)
+    fail_write(memory, session.save, Overloaded, is_stored=False)
+    parts.put(Part(10), id=1)
+    session.save()
+    assert parts[1] == Part(11)
+
+
+@pytest.mark.parametrize(
+    ("cause", "message"),
+    [(KeyboardInterrupt, "may be stored"), (OutcomeNotKnown, "may be stored"), (ConcurrencyError, "has failed")],
+)
+def test_a_batch_does_not_claim_an_unfinished_commit(memory, cause, message):
+    batch = memory.batch()
+    batch.put("parts/1", {})
+    fail_write(memory, batch.commit, cause, is_stored=False)
+    with pytest.raises(InvalidArgument, match=message):
+        batch.commit()
+    with pytest.raises(InvalidArgument, match=message):
+        batch.delete("parts/1")
