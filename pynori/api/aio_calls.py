@@ -13,7 +13,7 @@ import contextvars
 import copy
 import select
 import threading
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial, wraps
@@ -26,6 +26,7 @@ from pynori.api.cancellation import Cancellation
 from pynori.api.connected import Connected
 from pynori.api.hooks import Hooks
 from pynori.api.inline import NeedsThread, run_inline
+from pynori.api.iteration import AsyncIteration
 from pynori.api.long_writes import LongWrite, current_long_write
 from pynori.api.mapping.class_code import runs_own_code
 from pynori.api.session import Session
@@ -272,10 +273,15 @@ class Calls:
         """Start a call for which writes may be waiting, without awaiting it."""
         self._urgent_pool.submit(call)
 
-    async def each(
+    def each(
         self, begin: Callable[[], Iterator[T]], in_thread: bool = False, first_kind: Kind = "read"
     ) -> AsyncIterator[T]:
-        """Yield the items of the blocking iterator that `begin` returns. They are fetched in chunks."""
+        """Iterate over the items of the blocking iterator that `begin` returns. They are fetched in chunks."""
+        return AsyncIteration(self._fetch_items(begin, in_thread, first_kind))
+
+    async def _fetch_items(
+        self, begin: Callable[[], Iterator[T]], in_thread: bool, first_kind: Kind
+    ) -> AsyncGenerator[T, None]:
         chunk_length = limits.SCAN_DOCUMENTS_STEP
 
         def read_first() -> tuple[Iterator[T], list[T]]:

@@ -6,13 +6,14 @@ method from the blocking one, and `like` copies only its docstring.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from typing import Any, Generic, NoReturn, TypeVar
 
 from pynori import limits
 from pynori.api.aio_calls import Calls, awaited, like
 from pynori.api.document import Document
 from pynori.api.extensions import Attachments, Counters, TimeSeries
+from pynori.api.iteration import AsyncIteration
 from pynori.api.querying.fields import Condition, Field
 from pynori.api.querying.selection import Match, Selection
 from pynori.api.results import Results
@@ -53,7 +54,10 @@ class AsyncSelection(_Async[Selection[T]]):
     def __bool__(self) -> NoReturn:
         raise TypeError("an async selection has no truth value. Use `await selection.count()`.")
 
-    async def __aiter__(self) -> AsyncIterator[T]:
+    def __aiter__(self) -> AsyncIterator[T]:
+        return AsyncIteration(self._fetch_objects())
+
+    async def _fetch_objects(self) -> AsyncGenerator[T, None]:
         for each in await self._calls.query(iter, self.sync):
             yield each
 
@@ -105,8 +109,11 @@ class AsyncAttachments(_Async[Attachments]):
     put = awaited(Attachments.put, "write", in_thread=True)
     delete = awaited(Attachments.delete, "write")
 
-    async def stream(self, name: str) -> AsyncIterator[bytes]:
+    def stream(self, name: str) -> AsyncIterator[bytes]:
         """Iterate over the content of an attachment in pieces, with `async for`."""
+        return AsyncIteration(self._fetch_pieces(name))
+
+    async def _fetch_pieces(self, name: str) -> AsyncGenerator[bytes, None]:
         with await self._calls(self.sync.open, name) as file:
             while piece := await self._calls(file.read, limits.ATTACHMENT_READ_SIZE_BYTES):
                 yield piece

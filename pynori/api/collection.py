@@ -10,7 +10,7 @@ other is still free. *Members* are the properties of a document, most of them as
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import timedelta
 from decimal import Decimal
@@ -30,6 +30,7 @@ from pynori.api.models import DICTS, Key, Model, model_of
 from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument
 from pynori.api.results import Results
+from pynori.api.snapshot import Scan
 from pynori.api.tracing import trace_if_wanted
 from pynori.api.unique import Duplicates, Unique, find_duplicates, rule_of, rules_on
 from pynori.api.watch import Watch
@@ -152,7 +153,7 @@ class Collection(Generic[T]):
         self._database.guard_scan(self.name)
         scan = self._database.backend.scan(None, self.name, "", 0, None, False)
         objects = scan.of(self.model.read).keeping(self._database)
-        return objects if on_error is None else _valid(objects, on_error)
+        return objects if on_error is None else Scan(_valid(objects, on_error), lambda value: value)
 
     def query(self, condition: str = "", /, **parameters: Any) -> Results[T]:
         """Run an RQL query on this collection.
@@ -652,7 +653,7 @@ class Collection(Generic[T]):
         return []
 
 
-def _valid(objects: Iterator[T], on_error: Callable[[DocumentDoesNotFit], object]) -> Iterator[T]:
+def _valid(objects: Iterator[T], on_error: Callable[[DocumentDoesNotFit], object]) -> Generator[T, None, None]:
     """Yield the objects of a scan, and pass the error of each document that does not fit its class to `on_error`."""
     while True:
         try:

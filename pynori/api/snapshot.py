@@ -12,6 +12,7 @@ from typing import Any, Generic, Protocol, Self, TypeVar
 
 from pynori.api.closing import Closing
 from pynori.api.document import Document
+from pynori.api.iteration import incomplete_error
 from pynori.api.records import Item, Stored
 from pynori.errors import InvalidArgument, engine_errors, from_engine, with_our_errors
 
@@ -42,18 +43,31 @@ class SnapshotSource(Protocol):
 class Scan(Closing, Iterator[Found], Generic[Found]):
     """A streaming iterator over a snapshot. It is not thread-safe."""
 
-    __slots__ = ("_database", "_made_of", "_scan")
+    __slots__ = ("_database", "_failure", "_made_of", "_scan")
 
     def __init__(self, scan: ScanSource, made_of: Callable[[Any], Found]) -> None:
         self._scan = scan
         self._made_of = made_of  # turns what the engine yields into what the caller gets
         self._database: object = None
+        self._failure: type[BaseException] | None = None
 
     def __next__(self) -> Found:
+        if self._failure is not None:
+            raise incomplete_error(self._failure)
+        item = None
         try:
-            return self._made_of(next(self._scan))
-        except engine_errors() as error:
-            raise from_engine(error) from error
+            try:
+                item = next(self._scan)
+                return self._made_of(item)
+            except engine_errors() as error:
+                raise from_engine(error) from error
+        except StopIteration:
+            raise
+        except BaseException as error:
+            concerns_one_document = item is not None and isinstance(error, Exception)
+            if not concerns_one_document:
+                self._failure = type(error)
+            raise
 
     def keeping(self, database: object) -> Self:
         """Make the scan hold a reference to its database, which then stays open even if the program drops it. Return

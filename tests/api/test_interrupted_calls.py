@@ -1,13 +1,14 @@
 """Calls that Ctrl-C interrupts, or that wait for their own source."""
 
 import asyncio
+from contextlib import aclosing
 
 import pytest
 
 import pynori
 from pynori import limits
 from pynori.api.aio import AsyncDatabase
-from pynori.errors import NodesNotReachable
+from pynori.errors import DatabaseClosed, NodesNotReachable, OperationFailed
 from pynori.runtime.net import http_connection
 
 
@@ -64,3 +65,47 @@ def test_the_sources_of_many_loads_can_use_the_database(db, monkeypatch):
 
     asyncio.run(load())
     assert len(notes.sync) == 6
+
+
+def test_a_cancelled_iteration_does_not_look_complete(db):
+    db.collection("Notes").put({}, id="notes/1")
+    database = AsyncDatabase(db)
+    notes = database.collection("Notes")
+
+    async def main():
+        await notes.attachments("notes/1").put("text", b"content")
+        for source in (database.scan(), notes, notes.where(), notes.attachments("notes/1").stream("text")):
+            async with aclosing(aiter(source)) as items:
+                asyncio.current_task().cancel()  # It takes effect where the step first waits.
+                with pytest.raises(asyncio.CancelledError):
+                    await anext(items)
+                asyncio.current_task().uncancel()
+                for _ in range(2):
+                    with pytest.raises(OperationFailed, match="incomplete"):
+                        await anext(items)
+
+    asyncio.run(main())
+
+
+def test_a_failed_scan_does_not_look_complete(db):
+    notes = db.collection("Notes")
+    notes.put_many([{}, {}, {}])
+    scans = [db.scan(), notes.scan(), notes.scan(on_error=print)]
+    for scan in scans:
+        next(scan)
+    db.close()
+    for scan in scans * 2:
+        with pytest.raises(DatabaseClosed):
+            list(scan)
+
+
+def test_an_interrupted_scan_does_not_skip_a_document(memory):
+    def interrupt(stored):
+        raise KeyboardInterrupt
+
+    memory.put("notes/1", {})
+    scan = memory.scan().of(interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        next(scan)
+    with pytest.raises(OperationFailed, match="KeyboardInterrupt"):
+        next(scan)
