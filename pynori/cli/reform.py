@@ -19,7 +19,7 @@ from pynori.cli.files import DIRECTORY, using
 from pynori.cli.keys import key_of, key_option
 from pynori.cli.terminal import end, say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
-from pynori.errors import InvalidArgument
+from pynori.errors import InvalidArgument, PynoriError
 from pynori.runtime.net.address import Address, is_secure
 from pynori.runtime.net.sockets import dial_blocking
 
@@ -54,6 +54,8 @@ def command(directory: Path, others: tuple[Path, ...], yes: bool, dry_run: bool,
     with _planned(directory, others) as (store, plan):
         responding = [tag for tag, url in plan.removed.items() if not force and _responds(url, plan.topology_id)]
         _report(plan, asyncio.run(_reform_shards(directory, others, plan, writes and not responding)))
+        if plan.sequences:
+            asyncio.run(_report_strong_logs(directory, plan))
         if responding:
             end(
                 exit_codes.FAILED,
@@ -205,3 +207,37 @@ def _report(plan: Reformation, lost: list[int], of_others: str = "nodes that are
         show(f"shards that are kept: {len(plan.started) - len(lost)} of {len(plan.started)}")
     if lost:
         show(f"shards that start empty: {' '.join(map(str, lost))}")
+
+
+async def _report_strong_logs(directory: Path, plan: Reformation) -> None:
+    """Show how far this node has the log of each strong database, so that an operator can compare the survivors."""
+    from pynori_core.base import EngineError
+
+    from pynori.cluster.model.strong import GROUPS_MAX
+    from pynori.keyvalue.disk import LsmDisk
+    from pynori.keyvalue.reforming import reach_of
+    from pynori.server.keyvalue.files import folder_of
+    from pynori.server.process.data_directory import STRONG_LOGS
+
+    folder = folder_of(directory / STRONG_LOGS, plan.node_id, GROUPS_MAX)
+    reaches = {}
+    if folder.is_dir():
+        try:
+            async with AsyncExitStack() as stack:
+                disk = LsmDisk.open(folder, key_of(folder))
+                stack.push_async_callback(disk.close)
+                reaches = {name: reach_of(disk, sequence.group_number) for name, sequence in plan.sequences.items()}
+        except (PynoriError, EngineError, OSError) as error:
+            show(f"the logs of the strong databases cannot be read: {error}")
+    for name, sequence in plan.sequences.items():
+        if name in plan.absent:
+            show(f"strong database {name}: no files")
+        elif (reach := reaches.get(name)) is None:
+            show(f"strong database {name}: no log")
+        else:
+            term, index = reach
+            show(f"strong database {name}: epoch {sequence.epoch}, term {term}, index {index}")
+    show(
+        "Later writes to strong databases are lost, even if they were acknowledged. Compare all survivors, and choose "
+        "one that had caught up and has the highest epoch, then term, then index."
+    )

@@ -1,5 +1,6 @@
 """A node that starts from an image which does not know the voters of a strong database."""
 
+import re
 import shutil
 
 import pytest
@@ -194,3 +195,82 @@ def test_an_image_of_the_only_voter_waits_for_its_former_watchers(tmp_path):
         wait_until(serves_the_agreed_version)
     finally:
         stop_all([first, *others])
+
+
+@pytest.fixture
+def member_and_watchers(tmp_path):
+    nodes = [RestartableServer(tmp_path / name).start() for name in "abc"]
+    for node in nodes[1:]:
+        nodes[0].ask("PUT", f"/admin/cluster/node?url={node.url}&watcher=true")
+    yield nodes
+    stop_all(nodes)
+
+
+def create_shop(node):
+    wait_until(lambda: node.ask("GET", "/cluster/topology")["Leader"])
+    placement = ("--node", "A", "--node", "B", "--node", "C")
+    run_command("database", "create", "Shop", "--consistency", "strong", *placement, "--url", node.url)
+    wait_until(lambda: stores_version(node, 1))
+
+
+def stores_version(node, version):
+    response = requests.put(f"{node.url}/databases/Shop/docs?id=things/1", json={"version": version}, timeout=60)
+    return response.status_code == 201
+
+
+@pytest.mark.parametrize("has_new_address", [False, True])
+def test_the_cluster_does_not_follow_an_image_that_has_elected_itself(member_and_watchers, has_new_address):
+    first, second, third = member_and_watchers
+    image = take_image(first)
+    create_shop(first)
+    for tag in "BC":
+        run_command("cluster", "promote", tag, "--url", first.url)
+    for node in (second, third):
+        wait_until(lambda node=node: len(node.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3)
+    for node in member_and_watchers:
+        node.kill()
+    if has_new_address:
+        first = RestartableServer(image)
+        member_and_watchers.append(first)
+    first.directory = image
+    first.start()
+    wait_until(lambda: first.ask("GET", "/cluster/topology")["Leader"] == "A")
+
+    second.start()
+    wait_until(lambda: "serves no database" in health_of(first))
+    third.start()
+    wait_until(lambda: stores_version(second, 2))
+    for node in (second, third):
+        wait_until(lambda node=node: node.ask("GET", "/cluster/topology")["Leader"] in ("B", "C"))
+        assert "old-copy" not in health_of(node)
+
+
+def test_watchers_do_not_vouch_for_a_copy_of_the_only_member(member_and_watchers):
+    first, *watchers = member_and_watchers
+    create_shop(first)
+    first.kill()
+    first.directory = shutil.copytree(first.directory, first.directory.with_suffix(".moved"))
+    first.start()
+    wait_until(lambda: stores_version(watchers[0], 2))
+    assert not stores_version(first, 3)
+    assert "If they are the files of its last run" in health_of(first)
+
+    run_command("cluster", "resume-voting", "--url", first.url)
+    wait_until(lambda: stores_version(first, 4))
+
+
+def test_a_reformation_shows_which_survivor_has_the_last_strong_commits(member_and_watchers):
+    first, second, third = member_and_watchers
+    create_shop(first)
+    wait_until(lambda: stores_version(second, 2))
+    second.kill()
+    wait_until(lambda: stores_version(third, 3))
+    first.kill()
+    third.kill()
+
+    def reach_of(node):
+        report = run_command("cluster", "reform", node.directory)
+        assert "even if they were acknowledged" in report
+        return tuple(map(int, re.search(r"Shop: epoch (\d+), term (\d+), index (\d+)", report).groups()))
+
+    assert reach_of(second) < reach_of(third)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pynori.cluster.commands import databases, levels, removals
+from pynori.cluster.commands import databases, levels, removals, strong_groups
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import topology
@@ -49,6 +49,7 @@ def change_membership(view: View, change: MembershipChange, index: int) -> None:
         return
     changed, leaving = topology.changed(view.get(*topology.KEY), change, index)
     view.put(*topology.KEY, changed)
+    strong_groups.note_milestone(view, index)
     is_guarded = topology.guard_of(change) is not None
     if is_guarded:
         levels.note_level(view, Feature.GUARDED_REMOVALS)

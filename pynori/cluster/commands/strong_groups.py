@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from pynori.cluster.commands import levels
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.model import database_topology, strong, topology
+from pynori.cluster.model import database_topology, strong, timeline, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 from pynori.errors import LimitExceeded, OperationFailed, RaftConcurrency
@@ -50,6 +50,18 @@ def _begin_in_group(view: View, record: Record, number: int, sources: Sequence[s
     view.put("cluster", strong.group_key(number), group)
     view.put_record({**record, strong.FIELD: {"Group": number, "Epoch": index, "Sources": list(sources)}}, index)
     levels.note_level(view, Feature.STRONG_DATABASES)
+    note_milestone(view, index)
+
+
+def note_milestone(view: View, index: int) -> None:
+    """Add the entry that is being applied to the cluster's timeline, since it changes who may commit."""
+    cluster = view.get(*topology.KEY)
+    if view.get("cluster", strong.GROUP_COUNT) is None or len(topology.nodes(cluster)) < 2:
+        return
+    milestones = view.get("cluster", timeline.KEY) or []
+    milestone = timeline.make_milestone(index, view.term, cluster)
+    if milestone not in milestones:
+        view.put("cluster", timeline.KEY, [*milestones, milestone][-timeline.MILESTONES_KEPT :])
 
 
 def _free_group_of(view: View, voters: list[int]) -> int | None:
@@ -78,6 +90,7 @@ def note_voters(view: View, fields: Fields, index: int) -> None:
         group = view.get("cluster", key)
         if group is not None and report["index"] > group.get("joined_at", 0):
             view.put("cluster", key, {**group, "joined": report["voters"], "joined_at": report["index"]})
+            note_milestone(view, index)
 
 
 def refuse_members_without_vote(view: View, record: Record, changed: Topology) -> None:

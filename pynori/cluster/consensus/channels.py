@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Set
 from functools import partial
 from typing import Any
 
@@ -26,7 +26,9 @@ from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.time.backoff import Backoff
 
 _REMOVED = 3  # the kind of the frame for a node that has left the cluster and may not know
-_UNWELCOME_PAUSE_MS = 250  # before the sender of that frame is called again
+_MISSED_MILESTONE = 5  # the kind of the frame for an old image of an only voter; see `recovery/only_voter.py`
+_CALLER_IS_OLD = "the caller has an older state of the cluster"
+_UNWELCOME_PAUSE_MS = 250  # before the sender of either frame is called again
 
 
 class _Peer:
@@ -50,7 +52,7 @@ class _Peer:
         self.is_moved = False  # it has named an address that the topology does not have yet
         self.channel: Channel | None = None
         self.is_opening = False
-        self.is_unwelcome = False  # it has ended the last channel by saying that this node was removed
+        self.is_unwelcome = False  # it has ended the last channel by saying that this node was removed, or is old
         self.backoff = Backoff(limits.PEER_RETRY_MS_MIN, limits.PEER_RETRY_MS_MAX)
         self.next_try = 0.0
         self.lost_at: float | None = None  # since when there is no channel; None: there is one, or never was
@@ -67,6 +69,9 @@ class Channels(ABC):
         self._hello: Callable[[], dict[str, Any]] = dict
         self.tls: ClientTls | None = None  # of a secured node
         self.on_removed: Callable[[int], None] = lambda node_id: None  # that node says that this one has left
+        self.on_missed_milestone: Callable[[int, int], None] = lambda node_id, milestone: None
+        # Returns a milestone for whose lack the caller is refused, or 0. It may raise Unavailable.
+        self.compare_timelines: Callable[[dict[str, Any]], int] = lambda hello: 0
         self.on_change: Callable[[int, bool], None] = lambda node_id, is_open: None  # of the channel to a node
         self.on_move: Callable[[], None] = lambda: None  # a node is met at another address than the topology has
         self._tasks = Tasks()
@@ -108,6 +113,13 @@ class Channels(ABC):
         for node_id, peer in self._peers.items():
             self._open(node_id, peer)
 
+    def renew_hellos(self, node_ids: Set[int] | None = None) -> None:
+        """Close the channels with these nodes, or with all, so that both ends check each other again."""
+        outgoing = {peer.channel: node_id for node_id, peer in self._peers.items() if peer.channel is not None}
+        for channel, node_id in (self._incoming | outgoing).items():
+            if node_ids is None or node_id in node_ids:
+                channel.close("the nodes compare their states again")
+
     def tell_removed(self, is_removed: Callable[[object], bool]) -> None:
         """Tell the callers that have left the cluster that they have."""
         for channel, node_id in list(self._incoming.items()):
@@ -126,9 +138,11 @@ class Channels(ABC):
         Raises Forbidden if the caller is of another cluster. Raises Unavailable if it means another node, if it is a
         copy, or if this object is closed.
         """
-        self.check(hello)
+        self._check_identity(hello)
+        if milestone := self.compare_timelines(hello):
+            return _Farewell(_CALLER_IS_OLD, _MISSED_MILESTONE, milestone.to_bytes(8, "little"))
         if is_removed:
-            return _Farewell()
+            return _Farewell("the node has left the cluster", _REMOVED)
         if self._closed:  # the channel would stay open, and the next driver would never hear this node
             raise Unavailable("this node is reopening its cluster state. Try again.")
         node_id, url = hello.get("id"), hello.get("url")
@@ -148,7 +162,12 @@ class Channels(ABC):
         return channel
 
     def check(self, hello: dict[str, Any]) -> None:
-        """Raise Forbidden if the caller is of another cluster, and Unavailable if it means another node of this one."""
+        """Raise Forbidden if the caller is of another cluster, and Unavailable if it means another node or is old."""
+        self._check_identity(hello)
+        if self.compare_timelines(hello):
+            raise Unavailable(_CALLER_IS_OLD)
+
+    def _check_identity(self, hello: dict[str, Any]) -> None:
         own_hello = self._hello()
         if hello.get("topology") != own_hello["topology"]:
             raise Forbidden(f"node {hello.get('node')} belongs to another cluster")
@@ -264,7 +283,7 @@ class Channels(ABC):
                 peer.url,
                 self._operation,
                 self._hello() | {"to": node_id},
-                partial(self._take_removal_notice, node_id, peer),
+                partial(self._take_farewell, node_id, peer),
                 lambda reason: self._open_later(node_id, peer),
                 only_nodes(self.tls),
             )
@@ -302,21 +321,27 @@ class Channels(ABC):
         # The extra PEER_RETRY_MS_MIN keeps a timer that fires a little early from coming before `next_try`.
         asyncio.get_running_loop().call_later(peer.backoff.last_ms / 1_000 + limits.PEER_RETRY_MS_MIN / 1_000, again)
 
-    def _take_removal_notice(self, node_id: int, peer: _Peer, kind: int, payload: bytes) -> None:
-        """Handle the only frame that a caller can receive, which says that this node was removed from the cluster."""
-        if kind != _REMOVED:
+    def _take_farewell(self, node_id: int, peer: _Peer, kind: int, payload: bytes) -> None:
+        """Handle the only frame that a caller can receive, which says why it is not welcome."""
+        loop = asyncio.get_running_loop()
+        if kind == _REMOVED:
+            loop.call_soon(self.on_removed, node_id)
+        elif kind == _MISSED_MILESTONE:
+            loop.call_soon(self.on_missed_milestone, node_id, int.from_bytes(payload, "little"))
+        else:
             raise ValueError("unexpected frame from the receiving node")
         peer.is_unwelcome = True
-        asyncio.get_running_loop().call_soon(self.on_removed, node_id)
 
 
 class _Farewell(Channel):
-    """The channel for a caller that has left the cluster. It tells the caller so, ignores its frames, and closes."""
+    """The channel for a caller that is not welcome. It says why in one frame, ignores the caller's, and closes."""
 
-    def __init__(self) -> None:
+    def __init__(self, reason: str, kind: int, payload: bytes = b"") -> None:
         super().__init__(lambda kind, payload: None, lambda reason: None)
+        self._farewell_reason = reason
+        self._farewell_frame = (kind, payload)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        self.send(_REMOVED)
-        self.close("the node has left the cluster")
+        self.send(*self._farewell_frame)
+        self.close(self._farewell_reason)

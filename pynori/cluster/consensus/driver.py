@@ -210,6 +210,11 @@ class Driver:
         return self._node.membership.members() == {self.node_id}
 
     @property
+    def is_only_voter(self) -> bool:
+        """Whether this node is a majority by itself. Unlike one that is alone, it may have watchers."""
+        return self._node.membership.all_voters() == {self.node_id}
+
+    @property
     def is_busy(self) -> bool:
         """Whether something that was proposed here is still on its way."""
         return self._proposals.has_any
@@ -656,14 +661,18 @@ class Driver:
         index, term = (overlap[-1].index, overlap[-1].term) if overlap else (append.index, append.log_term)
         return index <= self.applied_index and self._log.term(index) not in (None, term)
 
+    def begin_guard_for_old_files(self) -> None:
+        """Keep this node from voting until it has caught up, because its files have turned out to be old."""
+        if self.guard.active_cause is not Cause.OLD_FILES:
+            self.guard.begin_for_old_files()
+            self.on_guard_change()
+
     def _report_lost_entries(self, heartbeat: Message) -> None:
         """Start the recovery guard and force a new term, because the leader counts on entries that this node has lost.
 
         Only a new term makes the leader ask again what this node has.
         """
-        if self.guard.active_cause is not Cause.OLD_FILES:
-            self.guard.begin_for_old_files()
-            self.on_guard_change()
+        self.begin_guard_for_old_files()
         if not self.guard.is_silent:
             self.transport.send(
                 Message(MessageKind.APPEND_RESPONSE, heartbeat.source, self.node_id, heartbeat.term + 1)
@@ -678,7 +687,8 @@ class Driver:
         if guard.floor is not None:
             # As a candidate of an earlier term it would vote for itself where it may have voted for another.
             self._skip_to_term(guard.floor.term)
-        elif has_ended and not node.leader:
+        is_unconfirmed = guard.floor is None or self.is_only_voter
+        if has_ended and is_unconfirmed and not node.leader:
             self._skip_to_term(node.term + UNCONFIRMED_TERMS)
         if has_ended:
             self.on_guard_change()
@@ -693,7 +703,7 @@ class Driver:
         """End the recovery guard, whatever this node may have forgotten. Return whether the guard was active."""
         if not self.guard.is_active:
             return False
-        is_unconfirmed = self.guard.is_silent
+        is_unconfirmed = self.guard.is_silent or self.is_only_voter
         self.guard.end()
         if is_unconfirmed and not self._node.leader:
             self._skip_to_term(self._node.term + UNCONFIRMED_TERMS)

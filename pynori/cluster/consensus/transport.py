@@ -16,7 +16,7 @@ from pynori.runtime.net.channel import Channel, Receiver
 OPERATION = "raft"
 _MESSAGE = 1  # a message of Raft
 _REPORT = 2  # what a node tells the leader: see `reports.py`
-_GOSSIP = 4  # see `gossip.py`; 3 is taken by `channels.py`
+_GOSSIP = 4  # see `gossip.py`; 3 and 5 are taken by `channels.py`
 # Storage orders stay within a node, and snapshots have their own channel (see `state_transfer.py`).
 _NEVER_SENT = (MessageKind.STORAGE_APPEND, MessageKind.STORAGE_APPLY, MessageKind.SNAPSHOT)
 _COMPRESSED_FROM = 16 * 1024  # bytes of a message

@@ -20,13 +20,14 @@ from pynori import limits
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.consensus.vote_guard import Cause, Stage
 from pynori.cluster.model import topology
+from pynori.cluster.recovery.conversion_marks import ConversionMarks
 from pynori.cluster.recovery.file_age import Evidence, FileAge, assess_files, gather_evidence
 from pynori.cluster.recovery.folder_marks import Origin, write_mark
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.recovery.local_node import LocalNode
+from pynori.cluster.recovery.only_voter import OnlyVoterCheck
 from pynori.cluster.recovery.peer_notes import PeerNotebook
 from pynori.cluster.recovery.power_cuts import PowerCut
-from pynori.cluster.recovery.strong_history import OUTGROWN, StrongHistory
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
@@ -39,7 +40,6 @@ class _PeerHello(msgspec.Struct):
     log: tuple[int, int, int]  # its term, and the term and index of its last entry
     voters: set[int]  # the raft ids of the nodes that vote or are to be promoted, as far as it knows
     rebooted: bool = False  # its `has_just_rebooted`
-    strong_topology: int = 0  # its `strong_topology_etag`
 
 
 class _HighWaters:
@@ -62,7 +62,8 @@ class StateRecovery:
         self._high_waters: _HighWaters | None = None  # None in memory
         self._age = FileAge.CURRENT  # the verdict at the start
         self.origin = Origin.SAME  # what the folder's mark said at the start
-        self.strong_history = StrongHistory(node, folder)
+        self.conversions = ConversionMarks(node, folder)
+        self.only_voter = OnlyVoterCheck(node, folder)
         self.power_cut = PowerCut(trusts_power_cuts)
         self.peers = PeerNotebook(folder, node.driver.node_id, tasks, self._folder_lock)
 
@@ -84,7 +85,8 @@ class StateRecovery:
             position = driver.promise_count
         self._age = assess_files(evidence, position)
         self.origin = evidence.mark.origin
-        self.strong_history.start()
+        self.conversions.renew()
+        self.only_voter.load()
 
         if driver.is_alone or self._age in (FileAge.CURRENT, FileAge.UNWITNESSED):
             await self.mark_folder()
@@ -98,11 +100,15 @@ class StateRecovery:
             driver.guard.begin_for_old_files()
             log.warn("cluster", "this node was started from a copy of its files, and does not vote until it catches up")
 
+    def refusal(self, name: str) -> str:
+        """Return why this node must not act on its record of a database, or ""."""
+        return self.only_voter.refusal or self.conversions.refusal(name.lower())
+
     @property
     def is_older_than_cluster(self) -> bool:
         """Whether this node takes itself to be the only member, although others have joined its cluster."""
         is_called_by_leader = _now() - self._node.driver.outgrown_at < limits.CHANNEL_SILENCE_MS / 1_000
-        return is_called_by_leader or self.strong_history.is_outgrown
+        return is_called_by_leader or bool(self.only_voter.refusal)
 
     @property
     def may_be_old(self) -> bool:
@@ -126,6 +132,7 @@ class StateRecovery:
                 "cluster", "this node votes again, although the others could not confirm that its files are recent"
             )
         self._tasks.start("mark of the cluster's state", self.mark_folder())
+        self.only_voter.review()
 
     async def mark_folder(self) -> None:
         """Mark the folder as old while the guard is active, and as current otherwise."""
@@ -158,7 +165,6 @@ class StateRecovery:
             return  # Earlier versions do not send these fields.
         if topology.is_removed(self._node.topology, peer.id):
             return
-        self.strong_history.hear_topology(peer.strong_topology)
         guard = self._node.driver.guard
         term, last_term, last_index = peer.log
         guard.hear(peer.id, term, (last_term, last_index))
@@ -195,12 +201,8 @@ class StateRecovery:
     def problems(self) -> list[Problem]:
         """Return what is wrong because the files of this node, or of another one, are or may be an old copy."""
         driver = self._node.driver
-        if self.strong_history.is_outgrown:
-            advice = (
-                "Remove it from the cluster, and add it with an empty directory. "
-                "If all other nodes are gone for good, run: pynori cluster resume-voting"
-            )
-            return [Problem("old-copy", OUTGROWN, advice, severity=Severity.CRITICAL)]
+        if problems := self.only_voter.problems():
+            return problems
         if self.is_older_than_cluster:
             # A leader keeps calling, although this node takes itself to be the only member.
             text = "this node was started from an old copy of its files, made before the other nodes joined its cluster"

@@ -25,7 +25,7 @@ from pynori.cluster.commands.supervisor import SETTINGS
 from pynori.cluster.consensus.driver import Driver
 from pynori.cluster.consensus.store import SMALL_TABLES, Changed, Loaded, Store
 from pynori.cluster.membership.gossip import Gossip
-from pynori.cluster.model import keyvalue, strong, topology
+from pynori.cluster.model import keyvalue, timeline, topology
 from pynori.cluster.raft.types import Membership
 from pynori.cluster.recovery.state_recovery import StateRecovery
 from pynori.cluster.state.certificates import Certificates
@@ -216,9 +216,9 @@ class ClusterState(Replica):
         self.recovery.note_positions()
         for table, key in changed:
             if table == "records":
-                self.recovery.strong_history.note_record(key)
-            elif (table, key) in (topology.KEY, ("cluster", strong.GROUP_COUNT)):
-                self.recovery.strong_history.note_topology()
+                self.recovery.conversions.note_record(key)
+            elif (table, key) in (topology.KEY, ("cluster", timeline.KEY)):
+                self.recovery.only_voter.review()
         if topology.KEY in changed:
             self._name_peers()
             self.driver.transport.tell_removed(lambda node_id: topology.is_removed(self.topology, node_id))
@@ -241,6 +241,8 @@ class ClusterState(Replica):
         driver.on_leader = self._leader_changed
         driver.on_guard_change = self.recovery.record_guard_change
         driver.transport.on_removed = self._handle_removal_notice
+        driver.transport.compare_timelines = self.recovery.only_voter.compare_timelines
+        driver.transport.on_missed_milestone = self.recovery.only_voter.hear_milestone
         driver.transport.on_move = self._node_listeners.call
         self._notices = RemovalNotices(max(limits.LEADERLESS_WAIT_MS, 6 * self._election_ms) / 1_000)
         self.recovery.peers.use_node_id(driver.node_id)
@@ -250,6 +252,7 @@ class ClusterState(Replica):
         driver.transport.introduce(self._hello)
         self.gossip.begin(driver.node_id, driver.transport)
         self._name_peers()
+        self.recovery.only_voter.review()
         driver.start()
 
     def secure_with(self, tls: ClientTls) -> None:
@@ -269,7 +272,7 @@ class ClusterState(Replica):
             "log": self.driver.position,
             "voters": self._voters(),
             "rebooted": self.recovery.has_just_rebooted(),
-            "strong_topology": self.recovery.strong_history.strong_topology_etag,
+            **self.recovery.only_voter.hello_fields(),
         }
 
     @property
@@ -277,16 +280,6 @@ class ClusterState(Replica):
         """Whether this node knows of nothing that keeps it from storing entries and voting."""
         driver = self.driver
         return driver.failure is None and not (driver.is_forked or driver.guard.is_active or self.disk_hangs)
-
-    def _possible_voters(self) -> set[int]:
-        """Return the nodes that the recovery guard must hear from, as far as this node's files tell.
-
-        An only voter would confirm its own files. Its watchers may have come to vote, here or in a strong database.
-        """
-        voters = set(self._voters())
-        if voters == {self.driver.node_id} and self.recovery.strong_history.is_shared:
-            return {node["id"] for node in topology.nodes(self.topology).values()}
-        return voters
 
     def _voters(self) -> list[int]:
         return sorted(node["id"] for node in topology.nodes(self.topology).values() if node["role"] != topology.WATCHER)
@@ -335,7 +328,7 @@ class ClusterState(Replica):
         others = {tag: node for tag, node in nodes.items() if node["id"] != self.driver.node_id and node["url"]}
         self.driver.transport.set_peers({node["id"]: node["url"] for node in others.values()})
         if topology.KEY[1] in self.tables["cluster"]:
-            self.driver.guard.hear_voters(self.driver.node_id, self._possible_voters())
+            self.driver.guard.hear_voters(self.driver.node_id, set(self._voters()))
         self.gossip.set_nodes({node["id"]: tag for tag, node in others.items()})
         self.gossip.clock_watch.set_nodes(others.keys(), len(self.driver.membership.voters))
 
@@ -510,6 +503,8 @@ class ClusterState(Replica):
         self.driver = Driver(self.store, loaded, self._node["id"], self._rand, self._election_ms, self._operation_ms)
         if earlier.node_id == self.driver.node_id:
             self.driver.guard.take_over(earlier.guard)
+        else:
+            self.recovery.only_voter.forget_cluster()
         self._take_part()
         return earlier_keys
 

@@ -37,6 +37,7 @@ class Reformation:
     complete: list[str]  # the databases of which this node was a member
     behind: list[str]  # those of which it was a rehab or a promotable
     absent: list[str]  # those of which it had no instance
+    sequences: dict[str, strong.Sequence]  # of the strong databases, by name
     shard_count: int  # 0: the key-value service was not used
     started: list[int]  # the shards that were in use
     keeps_shards: bool  # False: this node did not run the key-value service
@@ -64,8 +65,11 @@ def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
         raise OperationFailed("the node is not a member of a cluster, so there is nothing to re-form")
     tag, node_id = loaded.node["tag"], loaded.node["id"]
     by_role: dict[str | None, list[str]] = {"Member": [], "Rehab": [], "Promotable": [], None: []}
+    sequences = {}
     for key in sorted(view.keys("records")):
         record = view.record(key)
+        if (sequence := strong.sequence_of(record)) is not None:
+            sequences[record["DatabaseName"]] = sequence
         by_role[Topology.of_record(record).role(tag)].append(record["DatabaseName"])
         _keep_database(view, key, tag, index)
     for key in view.keys("identities"):
@@ -100,6 +104,7 @@ def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
         complete=by_role["Member"],
         behind=by_role["Rehab"] + by_role["Promotable"],
         absent=by_role[None],
+        sequences=sequences,
         shard_count=0 if layout is None else layout["shards"],
         started=started,
         keeps_shards=keeps_shards,

@@ -60,7 +60,7 @@ def database(request: Request) -> Response:
     name = request.named_database()
     request.require(Permission.READ, database_name=name)
     state = request.server.state
-    if refusal := state.recovery.strong_history.refusal(name.lower()):
+    if refusal := state.recovery.refusal(name):
         raise Unavailable(refusal)
     if (shard_map := state.sharded.get(name)) is not None:
         return json_response(state.shapes.sharded_topology(shard_map, request.node_urls(), request.flag("shards")))
@@ -166,8 +166,8 @@ async def demote_node(request: Request) -> Response:
 async def resume_voting(request: Request) -> Response:
     """Let this node vote although its files may be an old copy. Changes that only it and lost nodes had are lost."""
     server = request.server
-    was_abstaining = server.state.driver.resume_voting()  # first, since the shards need a cluster that has a leader
-    was_abstaining |= server.state.recovery.strong_history.accept_image()
+    was_abstaining = server.state.recovery.only_voter.accept_files()
+    was_abstaining |= server.state.driver.resume_voting()  # before the shards, which need a cluster that has a leader
     warning = ""
     if server.kv is not None:
         was_abstaining |= bool(server.kv.shards_in_doubt())

@@ -192,7 +192,7 @@ class Databases(OpenDatabases):
         await require_schema_support(self._state, record.get("SchemaValidation"))
         if self.is_closing:
             raise Unavailable("the server is stopping")
-        if refusal := self._state.recovery.strong_history.refusal(name.lower()):
+        if refusal := self._state.recovery.refusal(name):
             raise Unavailable(refusal)
         self._refuse_restoring(name)
         return record

@@ -51,7 +51,7 @@ class Instances:
             set()
         )  # names of deleted instances whose files have writes that the others lack
         state.listen(self._state_changed)
-        state.recovery.strong_history.on_change = self._follow_all_records
+        state.recovery.only_voter.on_change = self._follow_all_records
 
     # ------------------------------------------------------------ what the cluster has decided
 
@@ -100,7 +100,7 @@ class Instances:
     def is_wanted(self, name: str) -> bool:
         """Whether this node is to have an instance of a database and to serve it."""
         state = self._state
-        if state.recovery.strong_history.is_outgrown:
+        if state.recovery.only_voter.refusal:
             return False
         return state.records.has(name) and state.records.is_here(name) and not state.records.is_disabled(name)
 
@@ -153,7 +153,7 @@ class Instances:
         self._unfinished_keys.add(key)
         with contextlib.suppress(Unavailable, RequestTimeout):
             async with self._databases.turn(key):
-                await self._state.recovery.strong_history.catch_up(key)
+                await self._state.recovery.conversions.catch_up(key)
                 if not self._databases.is_closing and self._is_due(key):
                     database = None if self.may_load(key) else await self._databases.close(key)
                     await self.finish_deletion(key, database)
@@ -187,7 +187,7 @@ class Instances:
 
     async def open(self, name: str) -> None:
         """Open the instance of a database that has a record; one that is new is made first."""
-        if self._state.recovery.strong_history.refusal(name.lower()):
+        if self._state.recovery.refusal(name):
             self._databases.unloaded.pop(name.lower(), None)
             self._unfinished_keys.add(name.lower())  # `follow` opens it when there is a leader.
             return

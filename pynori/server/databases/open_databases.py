@@ -118,7 +118,7 @@ class OpenDatabases:
             raise DatabaseLoadFailure(str(failure)) from failure
         if self.is_closing:
             raise Unavailable("the server is stopping")
-        if refusal := self._state.recovery.strong_history.refusal(name.lower()):
+        if refusal := self._state.recovery.refusal(name):
             raise DatabaseLoadFailure(f"database '{name}' cannot be served here: {refusal}")
         if not self._state.records.is_here(name):  # raises when there is none
             raise DatabaseNotRelevant(f"Database '{name}' is not on node {self._state.node_tag}")
