@@ -213,6 +213,14 @@ def create_shop(node):
     wait_until(lambda: stores_version(node, 1))
 
 
+def promote_watchers(member, *watchers):
+    wait_until(lambda: member.ask("GET", "/cluster/topology")["Leader"])
+    for tag in "BC":
+        run_command("cluster", "promote", tag, "--url", member.url)
+    for node in watchers:
+        wait_until(lambda node=node: len(node.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3)
+
+
 def stores_version(node, version):
     response = requests.put(f"{node.url}/databases/Shop/docs?id=things/1", json={"version": version}, timeout=60)
     return response.status_code == 201
@@ -223,10 +231,7 @@ def test_the_cluster_does_not_follow_an_image_that_has_elected_itself(member_and
     first, second, third = member_and_watchers
     image = take_image(first)
     create_shop(first)
-    for tag in "BC":
-        run_command("cluster", "promote", tag, "--url", first.url)
-    for node in (second, third):
-        wait_until(lambda node=node: len(node.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3)
+    promote_watchers(first, second, third)
     for node in member_and_watchers:
         node.kill()
     if has_new_address:
@@ -259,7 +264,7 @@ def test_watchers_do_not_vouch_for_a_copy_of_the_only_member(member_and_watchers
     wait_until(lambda: stores_version(first, 4))
 
 
-def test_a_reformation_shows_which_survivor_has_the_last_strong_commits(member_and_watchers):
+def test_a_reformation_shows_the_last_strong_commits_and_stops_the_former_only_member(member_and_watchers):
     first, second, third = member_and_watchers
     create_shop(first)
     wait_until(lambda: stores_version(second, 2))
@@ -274,3 +279,22 @@ def test_a_reformation_shows_which_survivor_has_the_last_strong_commits(member_a
         return tuple(map(int, re.search(r"Shop: epoch (\d+), term (\d+), index (\d+)", report).groups()))
 
     assert reach_of(second) < reach_of(third)
+
+    first.start()
+    wait_until(lambda: first.ask("GET", "/cluster/topology")["Leader"] == "A")
+    run_command("cluster", "reform", third.directory, "--yes", "--force")
+    third.start()
+    wait_until(lambda: "serves no database" in health_of(first))
+    wait_until(lambda: stores_version(third, 4))
+
+
+def test_an_image_without_a_timeline_skips_no_terms_that_would_depose_the_real_leader(member_and_watchers):
+    first, *watchers = member_and_watchers
+    image = take_image(first)
+    promote_watchers(first, *watchers)
+    real_term = first.ask("GET", "/cluster/topology")["CurrentTerm"]
+    for node in member_and_watchers:
+        node.kill()
+    restore(first, image)
+    wait_until(lambda: first.ask("GET", "/cluster/topology")["Leader"])
+    assert first.ask("GET", "/cluster/topology")["CurrentTerm"] <= real_term

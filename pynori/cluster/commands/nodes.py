@@ -48,6 +48,8 @@ def change_membership(view: View, change: MembershipChange, index: int) -> None:
     if not change.context:
         return
     changed, leaving = topology.changed(view.get(*topology.KEY), change, index)
+    if len(topology.nodes(changed)) == 1:
+        strong_groups.note_milestone(view, index)  # while the cluster still has the node that leaves
     view.put(*topology.KEY, changed)
     strong_groups.note_milestone(view, index)
     is_guarded = topology.guard_of(change) is not None

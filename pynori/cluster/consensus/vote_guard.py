@@ -72,13 +72,13 @@ class VoteGuard:
         self.stage = Stage.OFF
         self.cause = Cause.NONE  # It stays when the guard ends.
         self.floor: Floor | None = None
+        self.witnesses: Set[int] = frozenset()  # of an only voter: the nodes whose reports it needs
         self._log = log
         self._stall_s = stall_s
         self._trust_files_at = math.inf  # when the wait after a reboot ends
         self._next_read_at = -math.inf  # when the leader may be asked for a floor again
         self._reports: dict[int, Floor] = {}  # by raft id, the highest term and log that a peer has reported
         self._voters: dict[int, Set[int]] = {}  # by raft id, the voters that a node has named
-        self._witnesses: Set[int] = frozenset()  # see `await_witnesses`
         self._unconfirmed_since = math.inf  # since when heartbeats commit an entry that this node cannot confirm
 
     # ------------------------------------------------------------ beginning and end
@@ -169,10 +169,6 @@ class VoteGuard:
         """Note which nodes vote or are to be promoted, according to a peer or to this node."""
         self._voters[node_id] = voters
 
-    def await_witnesses(self, node_ids: Set[int]) -> None:
-        """Set the nodes whose reports are needed beside those of the voters."""
-        self._witnesses = node_ids
-
     def forget_removed(self, present: Set[int]) -> None:
         """Stop waiting for the voters that others have named, and that have left the cluster since."""
         self._voters = {node_id: voters & present for node_id, voters in self._voters.items()}
@@ -199,7 +195,7 @@ class VoteGuard:
 
         Old files may lack voters that joined later, so every voter counts that any node has named.
         """
-        other_voters = set(voters).union(self._witnesses, *self._voters.values()) - {own_id}
+        other_voters = set(voters).union(self.witnesses, *self._voters.values()) - {own_id}
         if not other_voters <= self._reports.keys():
             return
         floor = _NO_PROMISES

@@ -99,7 +99,7 @@ class OnlyVoterCheck:
             driver.begin_guard_for_old_files()
         elif self._is_behind and not self._is_outgrown and driver.leader_id in (0, driver.node_id):
             self._become_outgrown()
-        driver.guard.await_witnesses(self._witnesses())
+        driver.guard.witnesses = self._witnesses()
         if self._timeline.last and not self._missed and self._high_water is not None:
             self._high_water.note(self._timeline.last)
         if self._was_refusing != bool(self.refusal):
@@ -155,18 +155,28 @@ class OnlyVoterCheck:
             caller = msgspec.convert(hello, _Hello)
         except msgspec.ValidationError as error:
             raise BadRequest(f"the hello is malformed: {error}") from None
+        if self._is_outgrown:
+            raise Unavailable(_IS_OLD)
+        lacked = self._find_lacked_milestone(caller.timeline)
         if topology.is_removed(self._node.topology, caller.id):
-            return 0  # It is told of its removal instead.
+            return lacked  # Without one, it is told of its removal.
         if caller.outgrown:
             raise Unavailable("the caller was started from an old copy of its files")
-        for milestone in (self._timeline.last, self._missed):
-            if caller.timeline is not None and caller.timeline.lacks(milestone):
-                return milestone
-        self.hear_milestone(caller.id, caller.milestone)
         driver = self._node.driver
-        if self._is_outgrown or (self._missed and driver.is_only_voter and not driver.guard.is_active):
+        if not lacked or driver.is_only_voter:  # Two only voters that have diverged both stop.
+            self.hear_milestone(caller.id, caller.milestone)
+        if not lacked and self._missed and driver.is_only_voter and not driver.guard.is_active:
             raise Unavailable(self.refusal or "this node has yet to apply its log. Try again.")
-        return 0
+        return lacked
+
+    def _find_lacked_milestone(self, other: Timeline | None) -> int:
+        """Return a milestone of this node, or of a connected one, that another timeline lacks; or else 0."""
+        if other is None:
+            return 0
+        known = [self._timeline.last]
+        if self._node.driver.transport.calls_from(self._informant_id):
+            known.append(self._missed)
+        return next(filter(other.lacks, known), 0)
 
     def hear_milestone(self, node_id: int, milestone: int) -> None:
         """Take note of a milestone that another node has, or has heard of."""
@@ -174,7 +184,7 @@ class OnlyVoterCheck:
         voters = driver.membership.voters
         if len(voters) != 1 or node_id in voters or not self._timeline.lacks(milestone):
             return
-        if milestone > self._missed and not driver.is_only_voter:
+        if not driver.is_only_voter:
             driver.transport.renew_hellos(voters)  # This node may be following an image.
         self._missed = max(self._missed, milestone)
         self._informant_id = node_id
@@ -219,7 +229,10 @@ class OnlyVoterCheck:
     def _advice(self) -> str:
         repair = "Start the other nodes, so that this one catches up."
         if self._is_outgrown:
-            repair = "Remove it through another node, and add it with an empty directory."
+            repair = (
+                "Keep its files. If another node reports this too, both have led alone: compare their data, and resume "
+                "voting on one. Otherwise remove this node through another, and add it with an empty directory."
+            )
         return f"{repair} If the others elect no leader, re-form the cluster on one of them."
 
     # ------------------------------------------------------------ evidence for the next start

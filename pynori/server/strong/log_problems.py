@@ -38,5 +38,6 @@ def problems_of_logs(host: Host, table: GroupTable, state: ClusterState) -> list
     for number, node_id in table.survivors.items():
         text = f"it serves nothing until node {topology.tag_of(state.topology, node_id)} has finished its recovery"
         by_group[number] = Problem("strong-logs", text, "Make sure that the database is open there.")
-    names = {number: table.entries.get(number, {}).get("database") for number in by_group}
-    return [by_group[number].of(name) for number, name in names.items() if name]
+    keys = {number: table.entries.get(number, {}).get("database") for number in by_group}
+    records = state.tables["records"]
+    return [by_group[number].of(records[key]["DatabaseName"]) for number, key in keys.items() if key in records]
