@@ -184,7 +184,8 @@ class OnlyVoterCheck:
         voters = driver.membership.voters
         if len(voters) != 1 or node_id in voters or not self._timeline.lacks(milestone):
             return
-        if not driver.is_only_voter:
+        is_news = milestone > self._missed or not driver.transport.calls_from(self._informant_id)
+        if is_news and not driver.is_only_voter:
             driver.transport.renew_hellos(voters)  # This node may be following an image.
         self._missed = max(self._missed, milestone)
         self._informant_id = node_id
