@@ -36,6 +36,9 @@ def test_ctrl_c_within_the_parser_is_not_an_outage(url, monkeypatch):
         except KeyError:
             with pytest.raises(NodesNotReachable):
                 notes.get("notes/1")
+            interrupts.append(KeyboardInterrupt())
+            with pytest.raises(KeyboardInterrupt):
+                notes.get("notes/1")
 
 
 def test_ctrl_c_in_put_many_says_what_is_stored(db):

@@ -259,12 +259,15 @@ class Connection(WaitingSocket):
     def _receive(self) -> int:
         """Parse the next bytes; returns how many, 0 at the end of the connection."""
         data = self.receive(STREAM_CHUNK_SIZE_BYTES)
-        handled = sys.exception()
         try:
-            self._answer.parser.feed_data(data)
+            if sys.exception() is None:
+                self._answer.parser.feed_data(data)
+            else:  # The exception that the caller handles would replace the context below. A new greenlet has none.
+                from greenlet import greenlet
+
+                greenlet(self._answer.parser.feed_data).switch(data)
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
-            # The parser wraps what a signal's handler raises. An exception that the caller handles takes that place.
-            if error.__context__ is not None and error.__context__ is not handled:
+            if error.__context__ is not None:  # The parser wraps what a signal's handler raises.
                 raise error.__context__ from None
             raise ConnectionError(f"the response is not HTTP: {data[:40]!r}") from error
         return len(data)
