@@ -31,19 +31,19 @@ from pynori import limits
 from pynori.api.backend import BulkTransaction, Command, Load, Transaction, idle_work
 from pynori.api.document import METADATA, Members, bodies_of, members_of
 from pynori.api.documents import Documents
-from pynori.api.long_writes import next_transaction
+from pynori.api.long_writes import current_long_write, next_transaction
 from pynori.api.models import Key
 from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.results import read_answer, received
+from pynori.api.unanswered import is_refusal
 from pynori.api.values import to_json
 from pynori.errors import (
     ConcurrencyError,
     InvalidArgument,
     InvalidJson,
     LimitExceeded,
-    OutcomeNotKnown,
+    PynoriError,
     TimeoutExpired,
-    UnknownOutcome,
 )
 
 if TYPE_CHECKING:
@@ -161,12 +161,16 @@ class BulkPut:
         self._spellings: dict[str, str] = {}  # The string keys so far, by their lower case.
         self._row = 0  # The number of the row that an error would be about, counted from 1.
         self._is_about_all = False  # An error may also be about any earlier row that is not stored yet.
-        self._sent_count = 0  # The rows of the write that has raised an error, if they are or may be stored.
+        self._sent_count = 0  # The rows of the present write, unless it is known to have stored nothing.
         self._rows = iter(values)
         self._reads_ahead = reads_ahead
         self._ahead: _Chunk | None = None  # the next chunk, if it has been read
+        self._staging_error: Exception | None = None  # It is raised after the write that was under way.
 
     def run(self) -> list[str]:
+        long_write = current_long_write.get()
+        if long_write is not None and long_write.describe_progress is None:
+            long_write.describe_progress = self._describe_progress
         last_row = None
         try:
             while (chunk := self._next_chunk()).values:
@@ -177,10 +181,13 @@ class BulkPut:
         except Exception as error:
             error.add_note(f"This is {self._describe_row()}, counted from 1. {self._describe_stored(error)}")
             raise
-        except KeyboardInterrupt as interrupt:
-            interrupt.add_note(f"The first {len(self.ids):,} rows are stored, and those of one more write may be.")
+        except BaseException as interrupt:
+            interrupt.add_note(self._describe_progress())
             raise
         return self.ids
+
+    def _describe_progress(self) -> str:
+        return f"The first {len(self.ids):,} rows are stored, and those of one more write may be."
 
     def _take_id_back(self, last_row: _Captured, rows: list[_Captured]) -> None:
         """Extend the rule of `_receivers` to an object whose first use was the last row of the previous chunk."""
@@ -213,7 +220,7 @@ class BulkPut:
         if isinstance(error, TimeoutExpired):
             stored_count += self._sent_count
         text = f"The first {stored_count:,} rows are stored."
-        if self._sent_count and isinstance(error, OutcomeNotKnown | UnknownOutcome):
+        if self._sent_count and not isinstance(error, TimeoutExpired):
             text += f" The next {self._sent_count:,} may be stored too."
         return text
 
@@ -224,9 +231,12 @@ class BulkPut:
         write = database.write if isinstance(transaction, BulkTransaction) else database.write_short_keys
         try:
             with self._about_next(len(transaction.commands)), next_transaction():
+                self._sent_count = len(transaction.commands)
                 self.ids += map(attrgetter("id"), write(transaction))
-        except (TimeoutExpired, OutcomeNotKnown, UnknownOutcome):
-            self._sent_count = len(transaction.commands)
+                self._sent_count = 0
+        except PynoriError as error:
+            if is_refusal(error):
+                self._sent_count = 0
             raise
 
     def _read_chunk(self) -> _Chunk:
@@ -262,27 +272,42 @@ class BulkPut:
         """Remove and write the first of a chunk's transactions, and stage the next one meanwhile."""
         transaction, unnamed = planned.popleft()
         model = self._documents.model
-        for value, command in zip(unnamed, transaction.commands, strict=False):
-            model.note_id(value, {}, command.id)
-        token = idle_work.set(partial(self._stage_next, planned))
+        stored_before = len(self.ids)
+        outer_work = idle_work.get()
         try:
+            for value, command in zip(unnamed, transaction.commands, strict=False):
+                model.note_id(value, {}, command.id)
+            idle_work.set(partial(self._stage_next, planned))
             self._commit(transaction)
-        except _REFUSALS:
-            for value in unnamed:  # The general path would take the id for the program's, and replace its document.
-                model.forget_id(value)
-            raise
         finally:
-            idle_work.reset(token)
+            idle_work.set(outer_work)
+            self._forget_unstored_ids(unnamed, stored_before)
+        if self._staging_error is not None:
+            with self._about_next(1 if self._ahead is None else len(self._ahead.values)):
+                raise self._staging_error
+
+    def _forget_unstored_ids(self, unnamed: Sequence[Any], stored_before: int) -> None:
+        """Take the new ids out of objects that are certainly not stored. A later put would take them for given ones.
+
+        `unnamed` begins after row `stored_before`, and has None for a row with an id of its own.
+        """
+        for value in unnamed[len(self.ids) + self._sent_count - stored_before :]:
+            if value is not None:
+                self._documents.model.forget_id(value)
 
     def _stage_next(self, planned: deque[_Planned]) -> None:
         idle_work.set(None)  # This runs once, and sends requests itself.
-        with suppress(Exception):  # It occurs again when that transaction has its turn.
+        try:
             if not planned and self._reads_ahead and self._ahead is None:
                 self._ahead = chunk = self._read_chunk()
                 if chunk.values and chunk.error is None:
                     chunk.planned = planned = self._plan(chunk.values)
             if planned:
                 self._documents.database.stage(planned[0].transaction)
+        except PynoriError:  # It occurs again when that transaction has its turn.
+            return
+        except Exception as error:  # That of a signal handler would not.
+            self._staging_error = error
 
     def _encode(self, values: Sequence[Any]) -> _Encoded | None:
         """Return a chunk in the form for the fast path, or None. This has no effects."""
@@ -405,6 +430,7 @@ class BulkPut:
             if (key := keys[-1]) is not None and type(key) not in (str, int):
                 documents.id_of(key)  # This refuses a key of a wrong type while its row is known.
         values = _receivers(values)
+        unnamed = [value if key is None else None for value, key in zip(values, keys, strict=True)]
         for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
             done = len(self.ids) - stored_before
             try:
@@ -413,6 +439,8 @@ class BulkPut:
             except ConcurrencyError:  # a new id is taken, or a document has changed under its row
                 if not tries_left:
                     raise
+            finally:
+                self._forget_unstored_ids(unnamed, stored_before)
 
     def _check_spelling(self, key: Key | None) -> Key | None:
         """Return a key unchanged. Raise InvalidArgument if an earlier row had it in another case, and would be

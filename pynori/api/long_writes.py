@@ -19,6 +19,7 @@ class LongWrite:
     """One such call. Any thread may stop it."""
 
     def __init__(self) -> None:
+        self.describe_progress: Callable[[], str] | None = None  # for a note on the cancellation
         self._lock = threading.Lock()
         self._running_count = 0
         self._on_stopped: Callable[[], object] | None = None

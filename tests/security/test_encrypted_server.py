@@ -370,3 +370,29 @@ def test_a_database_that_has_lost_a_page_is_opened_again(certificates: Certifica
             await indexing  # it has ended without an exception
 
     asyncio.run(run())
+
+
+def test_staged_rows_reach_no_file_in_the_clear(certificates: Certificates, settings: dict[str, Any]) -> None:
+    def load(url: str) -> None:
+        staged_ids = []
+
+        def stage_and_note(transaction: Any) -> None:
+            stage(transaction)
+            staged_ids.append(transaction.staged.staged_id)
+
+        with pynori.open(url, certificate=certificates.server_path, authority=certificates.authority_path) as db:
+            stage = db.backend.stage
+            db.backend.stage = stage_and_note
+            rows = db.collection("Rows")
+            ids = rows.put_many([{"Text": MARKER * 10}] * 8_000)
+            assert staged_ids and all(staged_ids)
+            assert len(rows) == 8_000
+            assert rows[ids[-1]]["Text"] == MARKER * 10
+
+    async def run() -> None:
+        async with secured_server(certificates, **settings) as node:
+            await create(node)
+            await asyncio.to_thread(load, f"{node.url}/Vault")
+
+    asyncio.run(run())
+    assert not files_with(settings["data_dir"])
