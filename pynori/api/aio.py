@@ -9,12 +9,13 @@ from functools import partial
 from types import UnionType
 from typing import Any, Self, TypeVar, overload
 
-from pynori.api.aio_calls import AsyncWatch, Calls, awaited, immediate, like
+from pynori.api.aio_calls import AsyncWatch, Calls, admit, awaited, immediate, like
 from pynori.api.aio_collection import AsyncBatch, AsyncCollection
 from pynori.api.aio_session import AsyncSession
 from pynori.api.collection import UniqueFields, collection_of
 from pynori.api.database import Database
 from pynori.api.document import Document
+from pynori.api.precedence import Precedence
 from pynori.api.querying.conditions import Condition
 from pynori.api.subscriptions import AsyncSubscription, Strategy
 from pynori.api.transactions import attempts
@@ -49,13 +50,13 @@ class AsyncDatabase:
     conflicts = awaited(Database.conflicts)
     conflict = awaited(Database.conflict)
     resolve_conflict = awaited(Database.resolve_conflict, "write")
-    put_index = awaited(Database.put_index)
-    delete_index = awaited(Database.delete_index)
+    put_index = awaited(Database.put_index, "write", in_thread=True)
+    delete_index = awaited(Database.delete_index, "write", in_thread=True)
     indexes = awaited(Database.indexes)
     index_state = awaited(Database.index_state)
-    reset_index = awaited(Database.reset_index)
+    reset_index = awaited(Database.reset_index, "write", in_thread=True)
     subscriptions = awaited(Database.subscriptions)
-    delete_subscription = awaited(Database.delete_subscription)
+    delete_subscription = awaited(Database.delete_subscription, "write", in_thread=True)
     backup = awaited(Database.backup)
     studio = immediate(Database.studio)
 
@@ -69,7 +70,7 @@ class AsyncDatabase:
     async def close(self) -> None:
         try:
             with suppress(Overloaded):
-                await self._calls.wait_for_cancelled_writes()
+                await admit(self.sync.backend.write_order)
         finally:
             await self._calls(self.sync.close)
             self._calls.close()
@@ -167,8 +168,7 @@ class AsyncDatabase:
         for attempt in attempts(self.sync.connected, self.session_hooks):
             session = AsyncSession(attempt.session, self._calls)
             if attempt.precedence.is_due:
-                await self._calls.wait_for_cancelled_writes()
-                await self._calls(attempt.precedence.take)
+                await self._take_precedence(attempt.precedence)
             token = has_precedence.set(bool(attempt.precedence.id))
             try:
                 result = await attempt.run_async(partial(function, session))
@@ -185,6 +185,14 @@ class AsyncDatabase:
                 attempt.end()
             await asyncio.sleep(attempt.pause_ms / 1_000)
         raise AssertionError("the last try returns or raises")
+
+    async def _take_precedence(self, precedence: Precedence) -> None:
+        await admit(self.sync.backend.write_order)  # The writes of the attempt will not wait.
+        try:
+            await self._calls(precedence.take)
+        except asyncio.CancelledError:
+            self._calls.begin_urgently(precedence.renounce)
+            raise
 
     @like(Database.scan)
     def scan(

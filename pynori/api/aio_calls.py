@@ -21,7 +21,7 @@ from itertools import islice
 from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar
 
 from pynori import limits
-from pynori.api.aio_order import Leftovers, Outcome, SessionLock, running_future
+from pynori.api.aio_order import Outcome, RunningCall, SessionLock, running_future, wait_for_calls
 from pynori.api.cancellation import Cancellation
 from pynori.api.connected import Connected
 from pynori.api.hooks import Hooks
@@ -31,7 +31,7 @@ from pynori.api.long_writes import LongWrite, current_long_write
 from pynori.api.mapping.class_code import runs_own_code
 from pynori.api.session import Session
 from pynori.api.watch import Change, Watch
-from pynori.api.write_order import STILL_RUNS, has_precedence, has_waited, is_nested
+from pynori.api.write_order import STILL_RUNS, Leftovers, WriteOrder, admitted_by, has_precedence
 from pynori.errors import Overloaded
 from pynori.runtime.scheduling.fibers import Fiber
 from pynori.runtime.scheduling.threads import Pool, submit_alone
@@ -108,18 +108,19 @@ class _FiberSlots(threading.local):
         return self._urgent if has_precedence.get() else self._ordinary
 
 
-def _cancelled_writes_of(database: Connected) -> Leftovers:
-    """Return the one set that the blocking form and all asyncio forms of a database share."""
-    if database.backend.cancelled_writes is None:
-        database.backend.cancelled_writes = Leftovers()
-    return database.backend.cancelled_writes
+async def admit(order: WriteOrder) -> None:
+    """Wait for cancelled writes before a write takes a thread or a fiber, which they may need. Raises Overloaded."""
+    try:
+        async with asyncio.timeout(order.timeout_ms / 1_000):
+            await wait_for_calls(order)
+    except TimeoutError:
+        raise Overloaded(STILL_RUNS) from None
 
 
 class Calls:
     """Runs the blocking calls of one database for any event loop. Without a database, it uses only threads."""
 
     def __init__(self, database: Connected | None = None) -> None:
-        self._timeout_s = None if database is None else database.backend.timeout_ms / 1_000
         is_remote = database is not None and database.backend.is_remote
         self._embedded = None if is_remote else database  # None if no query may run inline
         self._run_inline: Callable[[Callable[[], Any]], Any] = run_inline
@@ -130,7 +131,7 @@ class Calls:
         self._fiber_pool = Pool(2 * limits.ASYNC_THREADS_MAX, "pynori-call")  # a thread for each fiber of a loop
         self._fiber_slots = _FiberSlots()
         self._begun = Leftovers()
-        self._cancelled_writes = Leftovers() if database is None else _cancelled_writes_of(database)
+        self._database = database
         self._session_lock: SessionLock | None = None
         self._hooks = _NO_HOOKS
 
@@ -175,25 +176,29 @@ class Calls:
             return await self._run_after([], call, kind, in_thread)
         await lock.acquire()
         try:
-            if lock.leftovers:
-                await lock.leftovers.wait()
+            if lock.leftovers.pending:
+                await wait_for_calls(lock.leftovers)
             return await self._run_after([lock.leftovers], call, kind, in_thread or self._hooks != _NO_HOOKS)
         finally:
             lock.release()
 
     async def _run_after(self, leftovers: list[Leftovers], call: Callable[[], T], kind: Kind, in_thread: bool) -> T:
         """Wait for what must precede a call, and run it. If it is cancelled, it joins `leftovers`."""
-        if self._begun:
-            await self._begun.wait()
+        if self._begun.pending:
+            await wait_for_calls(self._begun)
         if kind == "query" and not in_thread and self._embedded is not None and self._embedded.backend.reads_inline:
             await asyncio.sleep(0)  # A task that only queries would otherwise keep the loop to itself.
             with suppress(NeedsThread):
                 result: T = self._run_inline(call)
                 return result
-        if kind in _WRITES:
-            leftovers.append(self._cancelled_writes)
-            await self.wait_for_cancelled_writes()
         outcome: Outcome[T] = Outcome()
+        outcome.admitted_by = admitted_by.get()
+        if kind in _WRITES and self._database is not None:
+            order = self._database.backend.write_order
+            if order.pending:
+                await admit(order)
+            leftovers.append(order)
+            outcome.admitted_by = (*outcome.admitted_by, order)
         outcome.leftovers = leftovers
         if self._uses_fibers and kind != "other" and not in_thread:
             await self._run_as_fiber(call, kind, outcome)
@@ -201,25 +206,11 @@ class Calls:
             await self._run_in_thread(call, kind, outcome)
         return outcome.take()
 
-    async def wait_for_cancelled_writes(self) -> None:
-        """Wait for them, unless they may be waiting for the caller.
-
-        That is so under a precedence and within another write, which have both waited here before they began.
-        """
-        if not self._cancelled_writes or has_waited():
-            return
-        try:
-            async with asyncio.timeout(self._timeout_s):
-                await self._cancelled_writes.wait()
-        except TimeoutError:
-            raise Overloaded(STILL_RUNS) from None
-
     async def _run_as_fiber(self, call: Callable[[], T], kind: Kind, outcome: Outcome[T]) -> None:
         loop = outcome.get_loop()
         slots = self._fiber_slots.of(loop)
 
         def run() -> None:
-            is_nested.set(True)
             outcome.run(call)
             slots.release()
             outcome.end()
@@ -247,7 +238,6 @@ class Calls:
 
         def run() -> None:
             current_long_write.set(outcome.long_write)
-            is_nested.set(kind in _WRITES or is_nested.get())
             outcome.run(partial(cancellation.run, call) if kind in _STOPPABLE else call)
             with suppress(RuntimeError):  # The loop is closed.
                 loop.call_soon_threadsafe(outcome.end)
@@ -257,14 +247,16 @@ class Calls:
         outcome.in_thread = submit_alone(in_context) if kind == "fed write" else pool.submit(in_context)
         try:
             await outcome
-        except asyncio.CancelledError:
+        except asyncio.CancelledError as error:
             cancellation.cancel()
+            if outcome.long_write is not None and outcome.long_write.describe_progress is not None:
+                error.add_note(outcome.long_write.describe_progress())
             raise
 
     def begin(self, call: Callable[[], T]) -> Future[T]:
         """Start a call now, without awaiting it. All later calls wait until it has ended."""
         ended = running_future()
-        self._begun.add(ended, None)
+        RunningCall(ended, None).join(self._begun)
         future = self._pool.submit(call)
         future.add_done_callback(lambda _: ended.set_result(None))
         return future

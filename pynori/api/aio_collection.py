@@ -7,6 +7,7 @@ the docstring of the blocking method.
 from __future__ import annotations
 
 import asyncio
+import contextvars
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from decimal import Decimal
@@ -211,11 +212,11 @@ class AsyncCollection(Generic[T]):
 
     @like(Collection.keep_revisions)
     async def keep_revisions(self, count: int | None = None, *, age: timedelta | None = None) -> None:
-        await self._calls(self.sync.keep_revisions, count, age=age)
+        await self._calls.run(partial(self.sync.keep_revisions, count, age=age), "write", in_thread=True)
 
     @like(Collection.set_schema)
     async def set_schema(self, schema: Mapping[str, Any] | str | type | None = None) -> None:
-        await self._calls(self.sync.set_schema, schema)
+        await self._calls.run(partial(self.sync.set_schema, schema), "write", in_thread=True)
 
     @like(Collection.schema)
     async def schema(self) -> dict[str, Any] | None:
@@ -223,7 +224,7 @@ class AsyncCollection(Generic[T]):
 
     @like(Collection.remove_schema)
     async def remove_schema(self) -> None:
-        await self._calls(self.sync.remove_schema)
+        await self._calls.run(self.sync.remove_schema, "write", in_thread=True)
 
     @like(Collection.check_schema)
     async def check_schema(
@@ -261,6 +262,7 @@ class _Feed(Generic[T]):
         self._capture = capture
         self._capture_may_block = capture_may_block
         self._loop = asyncio.get_running_loop()
+        self._context = contextvars.copy_context()  # The writes of the source are not part of `put_many`.
         self._is_closed = False
         self._stop: Callable[[], object] = bool
 
@@ -284,7 +286,7 @@ class _Feed(Generic[T]):
             return part, None
 
         while True:
-            future = asyncio.run_coroutine_threadsafe(next_part(), self._loop)
+            future = self._context.run(asyncio.run_coroutine_threadsafe, next_part(), self._loop)
             self._stop = future.cancel
             if self._is_closed:
                 future.cancel()

@@ -7,7 +7,6 @@ ended. Whatever waits for those leftovers therefore cannot be overtaken by it.
 from __future__ import annotations
 
 import asyncio
-import os
 import threading
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Sequence
@@ -16,12 +15,11 @@ from contextlib import suppress
 from typing import Any, Final, Generic, TypeVar
 
 from pynori.api.long_writes import LongWrite
+from pynori.api.write_order import Leftover, Leftovers, WriteOrder, admitted_by
 from pynori.runtime.scheduling.fibers import advance_fibers
-from pynori.runtime.time.clock import SystemClock
 
 T = TypeVar("T")
 _LOOP_CHECK_S: Final = 0.1  # An event loop tells nobody that it has stopped.
-_now_ms = SystemClock().monotonic_ms
 
 
 def running_future() -> Future[None]:
@@ -31,60 +29,57 @@ def running_future() -> Future[None]:
     return future
 
 
-class Leftovers:
-    """Running calls that no task awaits, as after a cancellation. Any thread and any event loop may use it."""
+class RunningCall(Leftover):
+    """A call that no task awaits. It runs on `loop` or, for None, in a thread."""
 
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._process_id = os.getpid()
-        self._loops: dict[Future[None], asyncio.AbstractEventLoop | None] = {}  # by the end of each call
+    is_whole_call = True
 
-    def __bool__(self) -> bool:
-        return bool(self._loops)
+    def __init__(self, ended: Future[None], loop: asyncio.AbstractEventLoop | None) -> None:
+        self._ended = ended
+        self._loop = loop
 
-    def add(self, ended: Future[None], loop: asyncio.AbstractEventLoop | None) -> None:
-        """Note a call that runs on `loop` or, for None, in a thread."""
-        with self._lock:
-            self._loops[ended] = loop
-        ended.add_done_callback(self._remove)
+    def join(self, leftovers: Leftovers) -> None:
+        """Be one of these leftovers until the call ends."""
+        leftovers.add(self)
+        self._ended.add_done_callback(lambda _: leftovers.discard(self))
 
-    def _remove(self, ended: Future[None]) -> None:
-        with self._lock:
-            self._loops.pop(ended, None)
+    @property
+    def is_suspended(self) -> bool:
+        return self._loop is not None and not (self._loop.is_running() or self._loop.is_closed())
 
-    async def wait(self) -> None:
-        """Wait for the calls that were added so far, except those whose loop the program has stopped."""
-        with self._lock:
-            loops = self._loops.copy()
-        for ended, loop in loops.items():
-            awaitable = asyncio.wrap_future(ended)
-            try:
-                while not ended.done() and (loop is None or loop.is_running()):
-                    await asyncio.wait([awaitable], timeout=_LOOP_CHECK_S)
-            finally:
-                awaitable.cancel()  # Otherwise the call would report its end to a loop that may be closed by then.
-            if loop is not None and loop.is_closed():
-                self._remove(ended)
+    @property
+    def has_ended(self) -> bool:
+        return self._ended.done() or (self._loop is not None and self._loop.is_closed())
 
-    def wait_blocking(self, timeout_ms: int) -> bool:
-        """As `wait`, also for the calls of a loop that the caller blocks. Return False after the timeout."""
-        if os.getpid() != self._process_id:  # The calls run in the parent of a fork.
+    def wait_briefly(self) -> bool:
+        if self.has_ended:
             return True
-        deadline_ms = _now_ms() + timeout_ms
-        with self._lock:
-            loops = self._loops.copy()
         blocked_loop = None
         with suppress(RuntimeError):  # This thread runs no loop.
             blocked_loop = asyncio.get_running_loop()
-        for ended, loop in loops.items():
-            while not ended.done() and (loop is None or loop.is_running()):
-                if _now_ms() >= deadline_ms:
-                    return False
-                if loop is not None and loop is blocked_loop:
-                    advance_fibers(loop)
-                else:
-                    wait([ended], timeout=_LOOP_CHECK_S)
-        return True
+        if blocked_loop is not None and blocked_loop is self._loop:
+            advance_fibers(blocked_loop)
+        else:
+            wait([self._ended], timeout=_LOOP_CHECK_S)
+        return self.has_ended
+
+    async def wait(self) -> None:
+        """Wait until the call has ended or is suspended."""
+        awaitable = asyncio.wrap_future(self._ended)
+        try:
+            while not (self.has_ended or self.is_suspended):
+                await asyncio.wait([awaitable], timeout=_LOOP_CHECK_S)
+        finally:
+            awaitable.cancel()  # Otherwise the call would report its end to a loop that may be closed by then.
+
+
+async def wait_for_calls(leftovers: Leftovers) -> None:
+    """Wait for the asyncio calls that are ahead of the caller. `ordered` waits for any other leftovers."""
+    for call in leftovers.ahead():
+        if isinstance(call, RunningCall):
+            await call.wait()
+            if call.has_ended:
+                leftovers.discard(call)
 
 
 class _Shutdown(threading.local):
@@ -106,7 +101,7 @@ async def _wait_when_closed(leftovers: Leftovers) -> AsyncGenerator[None, None]:
     try:
         yield
     finally:
-        await leftovers.wait()
+        await wait_for_calls(leftovers)
 
 
 _shutdown = _Shutdown()
@@ -117,16 +112,20 @@ class Outcome(asyncio.Future[None], Generic[T]):
 
     leftovers: Sequence[Leftovers] = ()  # which the call joins if it is cancelled
     in_thread: Future[None] | None = None  # the call in its pool, unless a fiber runs it
+    admitted_by: Sequence[WriteOrder] = ()  # the value of that context variable within the call
     long_write: LongWrite | None = None
     _ended: Future[None] | None = None  # of a fiber, from the cancellation on
     _error: BaseException | None = None
     _value: T
 
     def run(self, call: Callable[[], T]) -> None:
+        orders = list(self.admitted_by)
         try:
+            admitted_by.set(orders)
             self._value = call()
         except BaseException as error:
             self._error = error
+        orders.clear()  # A task that the call has started inherits the list.
 
     def end(self) -> None:
         """Report, on the event loop, that the call has returned."""
@@ -149,20 +148,20 @@ class Outcome(asyncio.Future[None], Generic[T]):
         if self.in_thread is None:
             self._ended = running_future()
             for leftovers in self.leftovers:
-                leftovers.add(self._ended, self.get_loop())
+                RunningCall(self._ended, self.get_loop()).join(leftovers)
         elif not self.in_thread.cancel():
             ended = self.in_thread
             if self.long_write is not None:
                 ended = running_future()
                 self.long_write.stop(lambda: ended.set_result(None))
             for leftovers in self.leftovers:
-                leftovers.add(ended, None)
+                RunningCall(ended, None).join(leftovers)
         return True
 
     def delay_shutdown(self) -> None:
         """Keep `asyncio.run` from closing the loop under the fiber of a cancelled call."""
         if self._ended is not None and not self._ended.done():
-            _shutdown.leftovers_of(self.get_loop()).add(self._ended, self.get_loop())
+            RunningCall(self._ended, self.get_loop()).join(_shutdown.leftovers_of(self.get_loop()))
 
 
 class SessionLock:

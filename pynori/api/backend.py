@@ -18,7 +18,6 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
-from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 import msgspec
@@ -30,14 +29,13 @@ from pynori.api.records import Answer, ReceivedDocument, Response, Stored, Writt
 from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
 from pynori.api.unpickling import reconnect
 from pynori.api.values import to_json
-from pynori.api.write_order import STILL_RUNS, call_nested, has_waited
+from pynori.api.write_order import WriteOrder
 from pynori.documents.wire import ChangePage, ExpiryResult, QueryBody, SeriesArrays
 from pynori.errors import (
     ConcurrencyError,
     DocumentConflict,
     InvalidArgument,
     LimitExceeded,
-    Overloaded,
     engine_errors,
     from_engine,
     with_our_errors,
@@ -50,7 +48,6 @@ from pynori.runtime.time.backoff import Backoff
 if TYPE_CHECKING:
     from pynori_core.documents import Batch
 
-    from pynori.api.aio_order import Leftovers
     from pynori.documents.edits import Edit
     from pynori.documents.guards import Guards, PrecedenceRequest
     from pynori.documents.statistics import DatabaseStatistics
@@ -102,9 +99,9 @@ class Transaction:
 
     def add(self, command: Command) -> None:
         """Add a command. Raises InvalidArgument, InvalidJson or LimitExceeded, and adds nothing then."""
-        if self.closed_message:
-            raise InvalidArgument(self.closed_message)
         with self._adding:
+            if self.closed_message:
+                raise InvalidArgument(self.closed_message)
             if self._native is not None:
                 _add_native(self._native, command)
             elif not isinstance(command.id, str):
@@ -140,9 +137,10 @@ class Transaction:
 
     def close(self, message: str) -> None:
         """Refuse further commands. A second call raises InvalidArgument, unless the transaction is empty."""
-        if self.closed_message and self.commands:
-            raise InvalidArgument(self.closed_message)
-        self.closed_message = message
+        with self._adding:
+            if self.closed_message and self.commands:
+                raise InvalidArgument(self.closed_message)
+            self.closed_message = message
 
 
 class BulkTransaction(Transaction):
@@ -290,15 +288,18 @@ class _Turns(Locked):
 
 def _retry_in_turn(turn: threading.RLock, attempt: Callable[[], T], tries_max: int) -> T:
     for tries_left in reversed(range(tries_max)):
-        has_turn = turn.acquire(timeout=limits.UPDATE_TURN_WAIT_MS / 1_000)
         try:
+            turn.acquire(timeout=limits.UPDATE_TURN_WAIT_MS / 1_000)
             return attempt()
         except ConcurrencyError:
             if not tries_left:
                 raise
         finally:
-            if has_turn:
+            # An interrupt could lose the result of `acquire`, or arrive within `suppress`.
+            try:  # noqa: SIM105
                 turn.release()
+            except RuntimeError:  # This thread did not get the lock.
+                pass
     raise AssertionError("the last try returns or raises")
 
 
@@ -309,7 +310,6 @@ class Backend(ABC):
     location: str  # a folder, mem:// or an address
     is_local = False  # This process has the files open, so a read takes microseconds.
     reads_inline = False  # Its queries, loads and scans keep to the budget of an inline read (`inline.py`).
-    cancelled_writes: Leftovers | None = None  # The asyncio form sets it.
     is_remote = False  # It is on a server, where a check within a write is cheaper than a read before it.
     # The size of each transaction, when a call divides many writes into several.
     batch_size_bytes = limits.PUT_MANY_SIZE_BYTES
@@ -319,6 +319,7 @@ class Backend(ABC):
         self.timeout_ms = timeout_ms  # the `timeout` with which the database was opened
         self.guards_queries = False  # as the last stamp has shown (`query_guards.py`)
         self.takes_filters = True  # until the database has refused one (`querying/lookups.py`)
+        self.write_order = WriteOrder(timeout_ms)
         self._turns = _Turns()
 
     @abstractmethod
@@ -494,24 +495,18 @@ class Backend(ABC):
     def put(self, command: Command) -> Written:
         return self.write(Transaction([command]))[0]
 
-    def wait_for_cancelled_writes(self) -> None:
-        """Let the cancelled writes of the asyncio form end before a blocking write begins. Raises Overloaded."""
-        if self.cancelled_writes and not has_waited() and not self.cancelled_writes.wait_blocking(self.timeout_ms):
-            raise Overloaded(STILL_RUNS)
-
     def retried(self, id: str, attempt: Callable[[], T]) -> T:
         """Call `attempt`, which reads and writes the document `id`, and repeat it while it raises ConcurrencyError.
 
         After a conflict, the threads of this process take a lock for that document, so that they stop colliding.
         """
-        self.wait_for_cancelled_writes()
         key = folded(id)
         tries_max = limits.UPDATE_TRIES_MAX
         if self._turns.find(key) is None and tries_max > 1:
             with suppress(ConcurrencyError):
                 return attempt()
             tries_max -= 1
-        return run_blocking(_retry_in_turn, self._turns.find_or_add(key), partial(call_nested, attempt), tries_max)
+        return run_blocking(_retry_in_turn, self._turns.find_or_add(key), attempt, tries_max)
 
     def increment(
         self, id: str, collection: str, amounts: Amounts, put: Callable[[Command], Written] | None = None

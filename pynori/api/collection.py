@@ -15,7 +15,7 @@ from contextlib import suppress
 from datetime import timedelta
 from decimal import Decimal
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
 
 from pynori import limits
 from pynori.api import edits, frameworks, queries
@@ -30,10 +30,12 @@ from pynori.api.models import DICTS, Key, Model, model_of
 from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument
 from pynori.api.results import Results
+from pynori.api.shield import shielded
 from pynori.api.snapshot import Scan
 from pynori.api.tracing import trace_if_wanted
 from pynori.api.unique import Duplicates, Unique, find_duplicates, rule_of, rules_on
 from pynori.api.watch import Watch
+from pynori.api.write_order import ordered
 from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import (
     AlreadyExists,
@@ -240,6 +242,8 @@ class Collection(Generic[T]):
             DuplicateValue: Another document has the value of a unique field.
             ConcurrencyError: The document does not have the expected change vector.
         """
+        if (order := self._database.backend.write_order).pending:
+            order.admit()
         members = (ttl is None and self.model.usual_text(value)) or self._members(value, ttl)
         key = self.documents.given_key(value, id)
         if batch is None:
@@ -313,6 +317,7 @@ class Collection(Generic[T]):
                 if not (is_taken and (tries_left := tries_left - 1)):
                     raise
 
+    @ordered("_database")
     def insert(
         self, value: T | Mapping[str, Any], *, id: Key | None = None, ttl: timedelta | float | None = None
     ) -> str:
@@ -332,6 +337,7 @@ class Collection(Generic[T]):
                 return self._put_by_key(value, members, key, "")
         raise AlreadyExists(f"document '{whole_id}' already exists")
 
+    @ordered("_database")
     def upsert(
         self, value: T | Mapping[str, Any], *, on: str | Sequence[str], ttl: timedelta | float | None = None
     ) -> str:
@@ -344,7 +350,6 @@ class Collection(Generic[T]):
         """
         from pynori.api.upsert import Upsert, upsert_in_database
 
-        self._database.backend.wait_for_cancelled_writes()
         wanted = rule_of(self.documents, on)
         members = self._members(value, ttl)
         key = self.documents.given_key(value, None)
@@ -371,6 +376,7 @@ class Collection(Generic[T]):
         """
         return find_duplicates(self.documents)
 
+    @ordered("_database")
     def put_many(self, values: Iterable[T | Mapping[str, Any]] | Table, *, id: str | None = None) -> list[str]:
         """Store many objects, or the rows of a data frame, and return their ids.
 
@@ -389,8 +395,9 @@ class Collection(Generic[T]):
         is_own = type(values).__module__.startswith("pynori.")
         if is_own or not (hasattr(values, "__arrow_c_stream__") or type(values).__name__ == "LazyFrame"):
             is_container = type(values) in CONTAINERS
-            rows = values if is_container else map(partial(capture, self.documents, id), values)  # type: ignore[arg-type]
-            return BulkPut(self.documents, id, None, rows, is_container).run()  # type: ignore[arg-type]
+            objects = cast("Iterable[Any]", values)
+            rows = objects if is_container else map(partial(capture, self.documents, id), objects)
+            return BulkPut(self.documents, id, None, rows, is_container).run()
         from pynori.api.arrow import rows_of
         from pynori.api.round_trip import RoundTrip
 
@@ -399,6 +406,7 @@ class Collection(Generic[T]):
         vectors = {field.name for shape in self.model.shapes for field in shape.fields if shapes.is_vector(field.kind)}
         return BulkPut(self.documents, None, None, rows_of(values, vectors), hasattr(values, "__len__")).run()
 
+    @ordered("_database")
     def update(
         self, id: Key, change: Callable[[T], object] | Mapping[Any, Any] | None = None, /, *,
         expected_change_vector: str | None = None, **fields: Any,
@@ -422,6 +430,7 @@ class Collection(Generic[T]):
         """
         return self.documents.object_of(*self.documents.update(id, change, fields, expected_change_vector))
 
+    @ordered("_database")
     def increment(self, id: Key, /, **amounts: int | float | Decimal) -> T:
         """Add to numeric fields atomically, and return the updated object: `products.increment(key, stock=-1)`.
 
@@ -447,7 +456,6 @@ class Collection(Generic[T]):
                 return self._increment_numbers(id, amounts)
             return self._increment_here(id, amounts)
         self._database.refuse_in_transaction(self.documents.ids_for(id))
-        self._database.backend.wait_for_cancelled_writes()
         self._database.declare(self.name)
         numbers: Any = [(name, amount.real, default or 0) for name, amount, default in steps]
         ids = self.documents.ids_for(id)
@@ -499,10 +507,9 @@ class Collection(Generic[T]):
 
         return self._database.backend.retried(self.id_of(id), attempt)
 
+    @ordered("_database")
     def delete(self, id: Key, *, expected_change_vector: str | None = None, batch: Batch | None = None) -> bool:
         """Delete a document, and return whether it existed. The keywords are those of `put`."""
-        if batch is None:
-            self._database.backend.wait_for_cancelled_writes()
         if batch is None and expected_change_vector is None:
             edited = edits.delete(self._database, self.name, self.documents.ids_for(id))
             if edited is not None:
@@ -520,6 +527,7 @@ class Collection(Generic[T]):
         batch.add(command)
         return stored is not None
 
+    @ordered("_database")
     def migrate(self, function: Callable[[Document], object], *, name: str | None = None) -> int:
         """Apply a function to every document once, and return how many documents this call changed.
 
@@ -560,6 +568,7 @@ class Collection(Generic[T]):
 
         return TimeSeries(self.documents, id, name)
 
+    @shielded("_database")
     def keep_revisions(self, count: int | None = None, *, age: timedelta | None = None) -> None:
         """Record a revision at every write to this collection from now on. The setting is stored in the database.
 
@@ -581,6 +590,7 @@ class Collection(Generic[T]):
         whole = {"Default": known.get("Default"), "Collections": others | {self.name: rule}}
         operations.configure("Revisions", whole | {"OnlyCollection": self.name})
 
+    @shielded("_database")
     def set_schema(self, schema: Mapping[str, Any] | str | type | None = None) -> None:
         """Refuse, with `SchemaViolation`, every later write that does not fit a JSON Schema, from any program.
 
@@ -602,6 +612,7 @@ class Collection(Generic[T]):
         text = schemas.stored_text(self._database.backend.operations, self.name)
         return None if text is None else dict(decode(text.encode()))
 
+    @shielded("_database")
     def remove_schema(self) -> None:
         """Accept any document again."""
         from pynori.api import schemas

@@ -265,8 +265,6 @@ class Connected(Locked):
         If it fails because an expired document has the id of a new one, delete that document and try once more.
         """
         self.refuse_in_transaction(command.id for command in transaction.commands)
-        if transaction.guards is None or not transaction.guards.precedence:
-            self.backend.wait_for_cancelled_writes()
         if not self._has_declared:
             self.declare_for(transaction.commands)
         if self._checks:
@@ -309,8 +307,6 @@ class Connected(Locked):
     def put(self, command: Command) -> Written:
         if running_transactions.get():
             self.refuse_in_transaction([command.id])
-        if self.backend.cancelled_writes:
-            self.backend.wait_for_cancelled_writes()
         if not self._has_declared:
             self.declare_for([command])
         if self._checks and self.needs_check(command):

@@ -27,9 +27,11 @@ from pynori.api.models import DICTS
 from pynori.api.options import Options
 from pynori.api.records import Item, Stored, Written
 from pynori.api.results import Results
+from pynori.api.shield import shielded
 from pynori.api.snapshot import Scan, Snapshot, begin_changes
 from pynori.api.tracing import trace_if_wanted
 from pynori.api.watch import Watch
+from pynori.api.write_order import ordered
 from pynori.errors import CollectionMismatch, InvalidArgument, PynoriError, with_our_errors
 from pynori.limits import SESSION_REQUESTS_MAX
 
@@ -306,6 +308,7 @@ class Database(Closing):
 
         return states(self.connected)
 
+    @shielded("connected")
     def delete_subscription(self, name: str) -> None:
         """Delete a subscription and stop its workers. Deleting one that does not exist is harmless."""
         self.backend.operations.change_subscription("delete", {"Name": name})
@@ -334,6 +337,8 @@ class Database(Closing):
             InvalidArgument: The value cannot be serialized.
             OutcomeNotKnown: The connection was lost, and the write may or may not be stored.
         """
+        if (order := self.connected.backend.write_order).pending:
+            order.admit()
         command = put_command(id, value, collection, expected_change_vector, self.connected.backend.is_local)
         try:
             return self.connected.put(command)
@@ -342,6 +347,7 @@ class Database(Closing):
                 raise
         return self.connected.write(with_stored_collections(self.backend, [command]))[0]
 
+    @ordered("connected")
     def delete(self, id: str, *, expected_change_vector: str | None = None) -> Written:
         """Delete a document. The result's `deleted` attribute is `False` if it did not exist.
 
@@ -349,9 +355,9 @@ class Database(Closing):
             ConcurrencyError: The document does not have `expected_change_vector`.
         """
         self.connected.refuse_in_transaction([plain_id(id)])
-        self.backend.wait_for_cancelled_writes()
         return self.backend.write(Transaction([Command(plain_id(id), None, expected_change_vector)]))[0]
 
+    @ordered("connected")
     def update(
         self, /, id: str, change: Callable[[Document], Any] | Mapping[Any, Any] | None = None, *,
         expected_change_vector: str | None = None, **fields: Any,
@@ -371,6 +377,7 @@ class Database(Closing):
 
         return conflicts.read(self.connected, id)
 
+    @ordered("connected")
     def resolve_conflict(self, conflict: ConflictedDocument, value: Any) -> Written:
         """Replace the versions of a document with one value, unless they have changed since they were read.
 
@@ -389,6 +396,7 @@ class Database(Closing):
         """Start a batch: puts and deletes that are committed as one transaction at the end of a `with` block."""
         return Batch(self._write)
 
+    @ordered("connected")
     def _write(self, transaction: Transaction) -> Sequence[Written]:
         return write(self.connected, transaction)
 
@@ -403,6 +411,7 @@ class Database(Closing):
 
         return Session(self.connected, self.session_hooks.copy(), requests_max)
 
+    @ordered("connected")
     def transaction(self, function: Callable[[Session], T]) -> T:
         """Run a function in a session, commit its changes atomically, and return its result.
 
@@ -453,6 +462,7 @@ class Database(Closing):
 
     # ---- indexes
 
+    @shielded("connected")
     def put_index(
         self, /, name: str, *maps: str, reduce: str | None = None, fields: Mapping[str, Any] | None = None,
         **more: Any,
@@ -472,6 +482,7 @@ class Database(Closing):
         definition = {"Name": name, "Maps": list(maps), "Reduce": reduce, "Fields": dict(fields or {}), **more}
         self.backend.put_indexes([definition])
 
+    @shielded("connected")
     def delete_index(self, name: str) -> None:
         """Delete an index. An automatic index is rebuilt by the next query that needs it."""
         self.backend.delete_index(name)
@@ -494,6 +505,7 @@ class Database(Closing):
             statistics["Name"], statistics["State"], statistics["IsStale"], statistics["EntriesCount"], errors
         )
 
+    @shielded("connected")
     def reset_index(self, name: str) -> None:
         """Rebuild an index from the documents, which also clears its errors."""
         self.backend.operations.reset_index(name)

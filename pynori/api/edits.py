@@ -42,7 +42,6 @@ def send(database: Connected, collection: str, plan: Plan, **candidates: Any) ->
     """Run an edit. `candidates` are fields of `Edit`."""
     if database.checks_field(collection, set(plan.set)):
         return None
-    database.backend.wait_for_cancelled_writes()
     plan.write_id = database.backend.new_write_id()
     try:
         encoded = msgspec.json.encode(plan)

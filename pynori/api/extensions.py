@@ -9,6 +9,7 @@ from __future__ import annotations
 import io
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
+from functools import partial
 from typing import TYPE_CHECKING, Any, BinaryIO, Generic, NamedTuple, TypeVar
 
 from pynori import limits
@@ -17,6 +18,8 @@ from pynori.api.document import METADATA, decode, members_of
 from pynori.api.documents import Documents
 from pynori.api.models import Key
 from pynori.api.names import folded
+from pynori.api.shield import Shield
+from pynori.api.write_order import ordered
 from pynori.errors import AttachmentDoesNotExist, ConcurrencyError, InvalidArgument, OperationFailed
 
 if TYPE_CHECKING:
@@ -106,7 +109,6 @@ class _OfDocument:
     def _writes(self) -> Operations:
         """The backend's operations, for a write. Raises inside the function of a transaction."""
         self._documents.database.refuse_in_transaction()
-        self._documents.database.backend.wait_for_cancelled_writes()
         return self._operations
 
     @property
@@ -125,13 +127,17 @@ class Attachments(_OfDocument):
         listed = metadata.get("@attachments") or ()
         return [Attachment(entry["Name"], entry["ContentType"] or "", entry["Size"], entry["Hash"]) for entry in listed]
 
+    @ordered("_documents.database")
     def put(self, name: str, content: bytes | BinaryIO, content_type: str = "") -> None:
         """Create or replace an attachment. A binary file object is streamed from its current position."""
         if isinstance(content, bytes | bytearray | memoryview):
             content = io.BytesIO(content)
         if not hasattr(content, "read") or isinstance(content, io.TextIOBase):
             raise InvalidArgument(f"content must be bytes or a binary file, got a {type(content).__name__}")
-        self._writes.put_attachment(self._id, name, content_type, _source_of(content))
+        put = partial(self._writes.put_attachment, self._id, name, content_type)
+        source = _source_of(content)
+        shield = Shield(self._documents.database.backend.write_order)
+        shield.run(partial(put, lambda: shield.read_in_caller(source())))
 
     def open(self, name: str) -> BinaryIO:
         """Return a seekable binary file that streams an attachment.
@@ -144,6 +150,7 @@ class Attachments(_OfDocument):
             raise AttachmentDoesNotExist(f"document '{self._key}' has no attachment '{name}'")
         return io.BufferedReader(_Download(self._documents, self._id, attachment), limits.ATTACHMENT_READ_SIZE_BYTES)
 
+    @ordered("_documents.database")
     def delete(self, name: str) -> None:
         """Delete an attachment if it exists."""
         self._writes.delete_attachment(self._id, name)
@@ -222,12 +229,14 @@ class Counters(_OfDocument):
         """Return the value of each counter, by name."""
         return self._operations.counters(self._id)
 
+    @ordered("_documents.database")
     def increment(self, name: str, by: int = 1) -> int:
         """Add to a counter, creating it if necessary, and return its new value."""
         if not hasattr(by, "__index__") or not -(2**63) <= by < 2**63:
             raise InvalidArgument(f"by must be a 64-bit integer, got {by!r:.60}")
         return self._writes.add_to_counter(self._id, name, int(by))
 
+    @ordered("_documents.database")
     def delete(self, name: str) -> None:
         """Delete a counter if it exists."""
         self._writes.delete_counter(self._id, name)
@@ -243,6 +252,7 @@ class TimeSeries(_OfDocument):
         super().__init__(documents, key)
         self._name = name
 
+    @ordered("_documents.database")
     def append(self, times: Any, values: Any, tag: str | None = None) -> None:
         """Add entries, replacing those with the same timestamp. Each 65,536 entries are one transaction.
 
@@ -306,6 +316,7 @@ class TimeSeries(_OfDocument):
         since_1970 = numpy.frombuffer(b"".join(times for times, _ in pages), "<i8") + TIME_MIN_MS
         return Entries(since_1970.view("M8[ms]"), values, tags)
 
+    @ordered("_documents.database")
     def delete(self, start: Any = None, end: Any = None) -> None:
         """Delete the entries from `start` to `end`. `None` is an open end."""
         self._writes.delete_series(self._id, self._name, *_range_ms(start, end))

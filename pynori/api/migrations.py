@@ -54,7 +54,7 @@ def migrate(documents: Documents[Any], function: Function, name: str) -> int:
                     f"the migration '{name}' has finished with other code or other captured values, and is skipped. "
                     "To run it, pass a new name=."
                 )
-                warnings.warn(message, stacklevel=3)
+                warnings.warn(message, stacklevel=4)
             return changed_count
         if ids is None:
             ids = sorted(map(folded, everything.ids_in(ALWAYS)), reverse=True)

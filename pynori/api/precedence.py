@@ -26,6 +26,7 @@ class Precedence:
         self.id = ""
         self._backend = backend
         self._loss_count = 0
+        self._is_renounced = False
         # What runs within another transaction's function could hold up that function.
         self._requests_left = 0 if is_nested else REQUESTS_MAX
         self._longest_ms = 0.0
@@ -50,9 +51,10 @@ class Precedence:
 
     def take(self) -> None:
         """Ask for precedence, and wait for it. `id` stays empty if the database gives none."""
-        self._backend.wait_for_cancelled_writes()
         self.id = self._backend.take_precedence(self._request())
         self._requests_left = self._requests_left - 1 if self.id else 0
+        if self._is_renounced:  # by another thread, during the wait
+            self.renounce()
 
     def _request(self) -> PrecedenceRequest:
         duration_ms = DURATION_MS_MIN + round(DURATION_FACTOR * self._longest_ms)
@@ -73,6 +75,7 @@ class Precedence:
                 self._backend.end_precedence(id)
 
     def renounce(self) -> None:
-        """End the precedence and ask for no other, because the transaction's own function may have to wait for it."""
+        """End the precedence and ask for no other, as when the transaction's own function may have to wait for it."""
+        self._is_renounced = True
         self._requests_left = 0
         self.end()

@@ -45,7 +45,8 @@ from pynori.api.session_commits import SessionCommits
 from pynori.api.tracking import Differences, Tracked, replace_state
 from pynori.api.unconfirmed_saves import UnconfirmedSaves
 from pynori.api.undo_log import UndoLog
-from pynori.errors import ConcurrencyError, InvalidArgument, LimitExceeded, PynoriError
+from pynori.api.write_order import ordered
+from pynori.errors import ConcurrencyError, InvalidArgument, LimitExceeded, PynoriError, SaveNotConfirmed
 from pynori.runtime.scheduling.threads import sleep
 
 if TYPE_CHECKING:
@@ -610,6 +611,7 @@ class Session:
             | {tracked.id: tracked.differences() for tracked in self._tracked.values() if tracked.has_changed}
         )
 
+    @ordered("_database")
     def save(self) -> None:
         """Write all changes in one transaction. The session remains usable afterwards.
 
@@ -636,7 +638,7 @@ class Session:
             except ConcurrencyError as conflict:
                 key = folded(conflict.document_id)
                 is_deferred = key in self._deferred.targets and key not in self._first_read
-                if not is_deferred or attempt == limits.UPDATE_TRIES_MAX - 1:
+                if not is_deferred or isinstance(conflict, SaveNotConfirmed) or attempt == limits.UPDATE_TRIES_MAX - 1:
                     raise
             finally:
                 commits.precedence.end()

@@ -14,7 +14,7 @@ from pynori.api.names import folded
 from pynori.api.records import Written
 from pynori.api.session_commits import SessionCommits
 from pynori.api.unanswered import is_refusal
-from pynori.errors import ConcurrencyError, OutcomeNotKnown, PynoriError
+from pynori.errors import ConcurrencyError, PynoriError, SaveNotConfirmed
 
 _MAY_BE_STORED = (
     "nothing was written, because an earlier save of this session was not confirmed and may be stored. "
@@ -33,7 +33,7 @@ class UnconfirmedSaves:
         self.versions: dict[str, str] = {}
 
     def commit(self, commits: SessionCommits, commands: Sequence[Command], checks: dict[str, str]) -> Sequence[Written]:
-        """As `SessionCommits.commit`, but raise OutcomeNotKnown if an earlier save may be stored."""
+        """As `SessionCommits.commit`, but raise SaveNotConfirmed if an earlier save may be stored."""
         earlier = self.versions
         expected = {folded(command.id): command.expected for command in commands if command.expected is not None}
         unchecked = {key: version for key, version in earlier.items() if expected.get(key) != version}
@@ -43,7 +43,9 @@ class UnconfirmedSaves:
         except ConcurrencyError as conflict:
             self.versions = earlier
             if earlier and (not conflict.document_id or folded(conflict.document_id) in earlier):
-                raise OutcomeNotKnown(_MAY_BE_STORED) from conflict
+                raise SaveNotConfirmed(
+                    _MAY_BE_STORED, document_id=conflict.document_id, expected=conflict.expected, actual=conflict.actual
+                ) from conflict
             raise
         except PynoriError as error:
             if is_refusal(error):

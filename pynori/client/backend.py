@@ -26,6 +26,7 @@ from pynori.api.names import folded
 from pynori.api.options import Keywords, Options
 from pynori.api.records import ReceivedDocument, ReceivedResult, Response, Stored, Written
 from pynori.api.results import read_answer, received
+from pynori.api.shield import Shield
 from pynori.api.snapshot import Scan, check_scan
 from pynori.client import writes
 from pynori.client.cache import Cache
@@ -402,7 +403,8 @@ class ServerBackend(Backend):
             return results
         from pynori.client import old_servers
 
-        return old_servers.write_cluster_wide(self.router, self.name, commands, checks, marks, guards)
+        write = partial(old_servers.write_cluster_wide, self.router, self.name, commands, checks, marks, guards)
+        return Shield(self.write_order).run(write)
 
     def take_precedence(self, request: PrecedenceRequest) -> str:
         path = database_path(self.name, "/bulk_docs/precedence")

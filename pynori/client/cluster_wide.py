@@ -121,19 +121,20 @@ class _Batch:
             request_id = SystemRand().random_bytes(16).hex()
             query = {REQUEST_ID_KEY: request_id, UNIQUE_KEY: unique, PATIENCE_KEY: str(patience_ms(self._router))}
             try:
-                return self._router.send(self.call(query), is_once=True)
-            except (NoAnswer, OutcomeNotKnown, UnknownOutcome) as error:
-                reason = str(error)
-                if DELETED_MEANWHILE in reason:
-                    raise
+                try:
+                    return self._router.send(self.call(query), is_once=True)
+                except (NoAnswer, OutcomeNotKnown, UnknownOutcome) as error:
+                    reason = str(error)
+                    if DELETED_MEANWHILE in reason:
+                        raise
+                if (response := self._settle(request_id, reason)) is not None:
+                    return response
             except PynoriError:
                 raise
             except BaseException:
                 question = self.call({REQUEST_ID_KEY: request_id, SETTLE_KEY: "true"})
                 self._router.abandon(msgspec.structs.replace(question, is_commit=False))
                 raise
-            if (response := self._settle(request_id, reason)) is not None:
-                return response
         raise NodesNotReachable(f"the write is not stored, because no attempt reached a node: {reason}")
 
     def _settle(self, request_id: str, reason: str) -> tuple[Reply, Node] | None:

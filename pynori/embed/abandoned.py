@@ -10,39 +10,27 @@ import contextlib
 import socket
 
 from pynori import limits
+from pynori.api.write_order import Leftover
 from pynori.embed.channel import Channel
 from pynori.runtime.net import local_sockets
 
+_WAIT_S = 0.1  # The caller checks its own timeout in between.
 
-class AbandonedWrites:
-    """The connections of writes that the holder may still run. Any thread may use it."""
 
-    def __init__(self, timeout_ms: int) -> None:
-        self._timeout_ms = timeout_ms
-        # Each use of this dict is one atomic operation, because an interrupt could leave a lock held.
-        self._is_long: dict[Channel, bool] = {}
+class AbandonedWrite(Leftover):
+    """Takes over the connection of a write that the holder may still run. It is closed with this object."""
 
-    def add(self, connection: socket.socket, is_long: bool) -> None:
-        """Take over the connection of a write. A long one, such as a patch by query, may run for hours."""
-        channel = Channel(local_sockets.take_over(connection))
-        channel.connection.settimeout(self._timeout_ms / 1_000)
-        channel.shut(socket.SHUT_WR)
-        self._is_long[channel] = is_long
+    def __init__(self, connection: socket.socket) -> None:
+        self._channel = Channel(local_sockets.take_over(connection))
+        self._channel.connection.settimeout(_WAIT_S)
+        self._channel.shut(socket.SHUT_WR)
 
-    def wait(self, includes_long: bool) -> bool:
-        """Wait until the writes have ended. Return False after the timeout."""
-        for channel, is_long in self._is_long.copy().items():
-            if is_long and not includes_long:
-                continue
-            try:
-                _read_to_end(channel.connection)
-            except TimeoutError:
-                return False
-            self._is_long.pop(channel, None)  # It closes itself when no other thread reads it.
+    def wait_briefly(self) -> bool:
+        try:
+            _read_to_end(self._channel.connection)
+        except TimeoutError:
+            return False
         return True
-
-    def clear(self) -> None:
-        self._is_long.clear()
 
 
 def _read_to_end(connection: socket.socket) -> None:

@@ -32,12 +32,13 @@ from pynori.api.records import ReceivedDocument, ReceivedResult, Response, Store
 from pynori.api.snapshot import Scan, SnapshotSource
 from pynori.api.unanswered import with_whole_id
 from pynori.api.unique import declare
+from pynori.api.write_order import WriteOrder
 from pynori.documents.edits import Edit
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.statistics import DatabaseStatistics
 from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest, rules_of
 from pynori.documents.wire import ChangePage
-from pynori.embed.abandoned import AbandonedWrites
+from pynori.embed.abandoned import AbandonedWrite
 from pynori.embed.channel import SOCKET, VERSION, Channel
 from pynori.embed.held import CLOSED, Held
 from pynori.embed.holder import COUNTED, OF_OPERATIONS, Holder
@@ -72,13 +73,13 @@ SLOTS = "joined"
 NOT_OWN_EMBED = "embed= is used only by the process that opened the folder first, which has none. Pass it there too."
 _RESULT_UNREADABLE = "the write is stored, but the folder's new holder is too old to read its result. Upgrade it."
 _NEW_WRITES = frozenset(("commit", "edit", "upsert"))  # the calls in COUNTED that a holder of version 0.3.0 lacks
-# A read waits for short abandoned writes, and a write for all. A release waits for none, as they may be waiting for it.
-_Effect = Literal["read", "write", "long write", "release"]
+# A release does not wait for abandoned writes, as they may be waiting for it.
+_Effect = Literal["read", "write", "release"]
 _EFFECTS: dict[str, _Effect] = {  # of the calls that are forwarded by name, except for reads
     "append_series": "write", "change_subscription": "write", "configure": "write", "declare_rule": "write",
     "delete_attachment": "write", "delete_counter": "write", "delete_index": "write", "delete_series": "write",
     "expire": "write", "put_indexes": "write", "put_parcel": "write", "reset_index": "write",
-    "change_matching": "long write",
+    "change_matching": "write",
     "end_abandoned": "release", "end_precedence": "release", "release_moment": "release",
 }  # fmt: skip
 _now_ms = SystemClock().monotonic_ms
@@ -173,6 +174,10 @@ def _no_response_message(directory: Path, options: Options) -> str:
     return f"{directory} is held by {holder}, which did not respond within {options.timeout:g} s"
 
 
+def _abandon(order: WriteOrder, connection: socket.socket) -> None:
+    order.add(AbandonedWrite(connection))
+
+
 class Joined(Backend):
     """Forwards calls to the folder's holder, until this process becomes the holder itself.
 
@@ -196,7 +201,6 @@ class Joined(Backend):
         # The slots that this process has locked and that no write is using now.
         self._slots: IdlePool[tuple[int, local_sockets.FileLock]] = IdlePool()
         self._snapshots: SharedWeakSet[JoinedSnapshot] = SharedWeakSet()
-        self._abandoned = AbandonedWrites(options.timeout_ms)
 
     def close(self) -> None:
         if os.getpid() != self._process_id:
@@ -206,8 +210,7 @@ class Joined(Backend):
             for snapshot in self._snapshots.members():
                 snapshot.close()
         self._idle.clear()
-        self._abandoned.wait(includes_long=False)  # The program may open the folder again.
-        self._abandoned.clear()
+        self._wait_for_abandoned()  # The program may open the folder again.
         self._slots.clear()
         if self._held is not None:
             self._held.close()
@@ -242,6 +245,11 @@ class Joined(Backend):
                 self._held, self.is_local = backend_or_channel, True
             return backend_or_channel
 
+    def _wait_for_abandoned(self) -> bool:
+        """Let the holder finish the abandoned writes, so that a read shows their outcome. False: it has timed out."""
+        order = self.write_order
+        return order.wait_for([write for write in order.ahead() if isinstance(write, AbandonedWrite)])
+
     def _run(
         self, here: Callable[[Held], T], there: Callable[[Channel], T], more_ms: int = 0, effect: _Effect = "read"
     ) -> T:
@@ -251,15 +259,14 @@ class Joined(Backend):
         `more_ms` is how much longer than the timeout the call may take.
         """
         self._check_open()
-        is_write = effect in ("write", "long write")
-        if effect != "release" and not self._abandoned.wait(includes_long=is_write):
+        if self.write_order.pending and effect != "release" and not self._wait_for_abandoned():
             silence = _no_response_message(self._directory, self._options)
             raise RequestTimeout(f"nothing was sent, because an earlier write has not ended: {silence}")
         for _ in range(limits.JOIN_TRIES_MAX):
             way = self._backend_or_channel()
             if isinstance(way, Held):
                 return here(way)
-            way.on_abandon = partial(self._abandoned.add, is_long=effect == "long write") if is_write else None
+            way.on_abandon = partial(_abandon, self.write_order) if effect == "write" else None
             try:
                 way.connection.settimeout((self._options.timeout_ms + more_ms) / 1_000)
                 return there(way)

@@ -289,6 +289,12 @@ class GuardsNotSupported(ConcurrencyError):
         super().__init__(message)
 
 
+class SaveNotConfirmed(ConcurrencyError, OutcomeNotKnown):
+    """A save has written nothing, because it conflicts with what may be an earlier, unconfirmed save of its session."""
+
+    code = "save_not_confirmed"
+
+
 class PreconditionFailed(Conflict):
     """A condition of the request, such as `If-None-Match: *`, does not hold for what is stored."""
 

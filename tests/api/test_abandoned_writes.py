@@ -7,7 +7,7 @@ import pytest
 
 import pynori
 from pynori.api.aio import AsyncDatabase
-from pynori.api.aio_order import Leftovers
+from pynori.api.aio_order import RunningCall
 from pynori.client.node import Node
 from pynori.embed import abandoned
 from pynori.embed.channel import Channel
@@ -51,11 +51,11 @@ LATER_WRITES = {
 def test_a_blocking_write_waits_for_a_cancelled_one(db, monkeypatch, write):
     begun = threading.Event()
     released = threading.Event()
-    wait_blocking = Leftovers.wait_blocking
+    wait_briefly = RunningCall.wait_briefly
 
-    def release_and_wait(leftovers, timeout_ms):
+    def release_and_wait(call):
         released.set()
-        return wait_blocking(leftovers, timeout_ms)
+        return wait_briefly(call)
 
     def change(note):
         begun.set()
@@ -77,7 +77,7 @@ def test_a_blocking_write_waits_for_a_cancelled_one(db, monkeypatch, write):
             await database.delete("notes/3")  # It waits for the cancelled write in any case.
             assert [db.get(id)["text"] for id in ("notes/1", "notes/2")] == ["later", "nested"]
 
-    monkeypatch.setattr(Leftovers, "wait_blocking", release_and_wait)
+    monkeypatch.setattr(RunningCall, "wait_briefly", release_and_wait)
     asyncio.run(main())
 
 
@@ -119,9 +119,6 @@ def test_a_joined_process_waits_for_its_interrupted_write(tmp_path, monkeypatch,
         assert begun.wait(60)
         raise cause
 
-    def time_out(connection):
-        raise TimeoutError
-
     def release_and_read(connection):
         released.set()
         read_to_end(connection)
@@ -137,8 +134,8 @@ def test_a_joined_process_waits_for_its_interrupted_write(tmp_path, monkeypatch,
                 patch.setattr(holder.backend, "execute", execute_late)
                 patch.setattr(Channel, "receive", interrupt)
                 LATER_WRITES[write](notes)
-            monkeypatch.setattr(abandoned, "_read_to_end", time_out)
-            with pytest.raises(RequestTimeout, match="nothing was sent"):
+            with monkeypatch.context() as patch, pytest.raises(RequestTimeout, match="nothing was sent"):
+                patch.setattr(db.backend.write_order, "timeout_ms", 0)
                 notes.get("notes/1")
             monkeypatch.setattr(abandoned, "_read_to_end", release_and_read)
             notes.put({"text": "last"}, id="notes/1")

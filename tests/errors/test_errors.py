@@ -19,7 +19,7 @@ def test_every_error_has_its_own_code() -> None:
     What no client has a class for has a name under "Pynori.": clients raise their general exception for it.
     """
     found: dict[str, str] = {}
-    for kind in subclasses(errors.PynoriError):
+    for kind in set(subclasses(errors.PynoriError)):  # A class with two bases is listed twice.
         assert kind.code not in found, f"{kind.__name__} and {found.get(kind.code)} are both {kind.code}"
         found[kind.code] = kind.__name__
         assert kind.wire_name.startswith(("Raven.Client.Exceptions.", "Raven.Server.", "System.", "Pynori."))

@@ -52,6 +52,8 @@ from pynori.api.querying.rows import Row, read_records
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped
 from pynori.api.records import Stored, metadata_of
 from pynori.api.results import Answer, Results, prefix_of
+from pynori.api.shield import Shield
+from pynori.api.write_order import ordered
 from pynori.documents.edits import Plan
 from pynori.errors import ConcurrencyError, InvalidArgument, InvalidQuery, PynoriError, TimeoutExpired
 
@@ -217,8 +219,6 @@ class Selection(Generic[T]):
         if self._scope is not None:
             conditions += tuple(self._scope.begin(documents))
         condition = conditions[0] if len(conditions) == 1 else AllOf.of(*conditions)
-        if writes and not running_transactions.get():
-            documents.database.backend.wait_for_cancelled_writes()
         if writes:
             condition = unambiguous(documents, condition, options)
         includes = [include.path.rql for include in self._query.includes] if self._query.includes else ()
@@ -486,6 +486,7 @@ class Selection(Generic[T]):
 
     # ---- writes
 
+    @ordered("_documents.database")
     def delete(self) -> int:
         """Delete the matching documents, and return their number.
 
@@ -512,7 +513,8 @@ class Selection(Generic[T]):
         )
         if is_everything and not database.options.has_strong_writes:
             request = queries.request(f"from {quoted(self._documents.name)}", {}, database.options)
-            return database.backend.operations.change_matching(request.body, False)
+            delete_all = partial(database.backend.operations.change_matching, request.body, False)
+            return Shield(database.backend.write_order).run(delete_all)
         if edit is not None:
             return self._count_of(edit.run_in_parts(matching, self._refuse_sibling))
         return self._count_of(self._write(matching, self._refuse_sibling, self._query.limit))
@@ -540,6 +542,7 @@ class Selection(Generic[T]):
                 "belongs to a sibling class. Delete through that class, their common base class or their union."
             )
 
+    @ordered("_documents.database")
     def update(self, values: Mapping[Any, Any] | None = None, /, **fields: Any) -> int:
         """Set fields in the matching documents, and return their number. The guarantees are those of `delete`.
 
@@ -580,6 +583,7 @@ class Selection(Generic[T]):
             self._documents.database.backend.await_replicas()
         return count
 
+    @ordered("_documents.database")
     def claim(self, values: Mapping[Any, Any] | None = None, /, **fields: Any) -> T | None:
         """Update the first matching document atomically, as `update` does, and return the updated object.
 
