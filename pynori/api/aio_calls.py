@@ -186,18 +186,22 @@ class Calls:
         """Wait for what must precede a call, and run it. If it is cancelled, it joins `leftovers`."""
         if self._begun.pending:
             await wait_for_calls(self._begun)
+        order = None
+        if self._database is not None and (kind in _WRITES or self._session_lock is not None):
+            order = self._database.backend.write_order
         if kind == "query" and not in_thread and self._embedded is not None and self._embedded.backend.reads_inline:
             await asyncio.sleep(0)  # A task that only queries would otherwise keep the loop to itself.
-            with suppress(NeedsThread):
-                result: T = self._run_inline(call)
-                return result
+            if order is None or not order.pending:
+                with suppress(NeedsThread):
+                    result: T = self._run_inline(call)
+                    return result
         outcome: Outcome[T] = Outcome()
         outcome.admitted_by = admitted_by.get()
-        if kind in _WRITES and self._database is not None:
-            order = self._database.backend.write_order
+        if order is not None:
             if order.pending:
                 await admit(order)
-            leftovers.append(order)
+            if kind in _WRITES:
+                leftovers.append(order)
             outcome.admitted_by = (*outcome.admitted_by, order)
         outcome.leftovers = leftovers
         if self._uses_fibers and kind != "other" and not in_thread:

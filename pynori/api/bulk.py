@@ -198,7 +198,8 @@ class BulkPut:
             if row.receiver is receiver and row.key == self.ids[-1]:
                 row.receiver = None
                 row.key = None
-                self._documents.model.forget_id(receiver)
+                with next_transaction():
+                    self._documents.model.forget_id(receiver)
 
     def _describe_row(self) -> str:
         first = len(self.ids) + 1
@@ -224,16 +225,35 @@ class BulkPut:
             text += f" The next {self._sent_count:,} may be stored too."
         return text
 
-    def _commit(self, transaction: Transaction) -> None:
+    def _commit(self, transaction: Transaction, receivers: Sequence[Any]) -> None:
+        """Write a transaction, and give its ids to the objects in `receivers`, which may be None or missing.
+
+        The objects change only within `next_transaction`, so a cancelled call leaves them alone once a later write has
+        begun. One that is certainly not stored loses a new id again, which a later put would take for a given one.
+        """
+        model = self._documents.model
+        rows = [row for row in zip(receivers, transaction.commands, strict=False) if row[0] is not None]
+        stored_before = len(self.ids)
+        with self._about_next(len(transaction.commands)), next_transaction():
+            try:
+                for receiver, command in rows:
+                    model.note_id(receiver, {}, command.id)
+                self._send(transaction)
+            finally:
+                if len(self.ids) == stored_before and not self._sent_count:
+                    for receiver, command in rows:
+                        if command.is_generated:
+                            model.forget_id(receiver)
+
+    def _send(self, transaction: Transaction) -> None:
         """Write a transaction and note the ids of its rows. If an error leaves them stored, note their number."""
         database = self._documents.database
         # The fast path has not read the other ids, so it cannot do without its checks.
         write = database.write if isinstance(transaction, BulkTransaction) else database.write_short_keys
         try:
-            with self._about_next(len(transaction.commands)), next_transaction():
-                self._sent_count = len(transaction.commands)
-                self.ids += map(attrgetter("id"), write(transaction))
-                self._sent_count = 0
+            self._sent_count = len(transaction.commands)
+            self.ids += map(attrgetter("id"), write(transaction))
+            self._sent_count = 0
         except PynoriError as error:
             if is_refusal(error):
                 self._sent_count = 0
@@ -271,29 +291,15 @@ class BulkPut:
     def _commit_first(self, planned: deque[_Planned]) -> None:
         """Remove and write the first of a chunk's transactions, and stage the next one meanwhile."""
         transaction, unnamed = planned.popleft()
-        model = self._documents.model
-        stored_before = len(self.ids)
         outer_work = idle_work.get()
         try:
-            for value, command in zip(unnamed, transaction.commands, strict=False):
-                model.note_id(value, {}, command.id)
             idle_work.set(partial(self._stage_next, planned))
-            self._commit(transaction)
+            self._commit(transaction, unnamed)
         finally:
             idle_work.set(outer_work)
-            self._forget_unstored_ids(unnamed, stored_before)
         if self._staging_error is not None:
             with self._about_next(1 if self._ahead is None else len(self._ahead.values)):
                 raise self._staging_error
-
-    def _forget_unstored_ids(self, unnamed: Sequence[Any], stored_before: int) -> None:
-        """Take the new ids out of objects that are certainly not stored. A later put would take them for given ones.
-
-        `unnamed` begins after row `stored_before`, and has None for a row with an id of its own.
-        """
-        for value in unnamed[len(self.ids) + self._sent_count - stored_before :]:
-            if value is not None:
-                self._documents.model.forget_id(value)
 
     def _stage_next(self, planned: deque[_Planned]) -> None:
         idle_work.set(None)  # This runs once, and sends requests itself.
@@ -430,7 +436,6 @@ class BulkPut:
             if (key := keys[-1]) is not None and type(key) not in (str, int):
                 documents.id_of(key)  # This refuses a key of a wrong type while its row is known.
         values = _receivers(values)
-        unnamed = [value if key is None else None for value, key in zip(values, keys, strict=True)]
         for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
             done = len(self.ids) - stored_before
             try:
@@ -439,8 +444,6 @@ class BulkPut:
             except ConcurrencyError:  # a new id is taken, or a document has changed under its row
                 if not tries_left:
                     raise
-            finally:
-                self._forget_unstored_ids(unnamed, stored_before)
 
     def _check_spelling(self, key: Key | None) -> Key | None:
         """Return a key unchanged. Raise InvalidArgument if an earlier row had it in another case, and would be
@@ -512,11 +515,11 @@ class BulkPut:
                         members.pop(self._column, None)
                 is_new = key is None
                 command = Command(
-                    id, documents.body_for(value, members, id), "" if is_new else None, is_generated=is_new
+                    id, documents.body_for(None, members, id), "" if is_new else None, is_generated=is_new
                 )
             if transaction.commands and transaction.size_bytes + len(command.body or b"") > backend.batch_size_bytes:
-                self._commit(transaction)
+                self._commit(transaction, values[len(self.ids) - stored_before :])
                 self._row = len(self.ids) + 1
                 transaction = backend.transaction(checks)
             transaction.add(command)
-        self._commit(transaction)
+        self._commit(transaction, values[len(self.ids) - stored_before :])

@@ -219,7 +219,7 @@ class Session:
         """
         tracked = self._required(value)
         collection = tracked.collection
-        self._count_request()
+        self._begin_request()
         stored = self._database.backend.read_latest(tracked.id)
         self._note({folded(tracked.id): stored})
         if stored is None or not collection.holds(stored):
@@ -381,7 +381,7 @@ class Session:
         """
         from pynori.api.querying.one_moment import OneMoment
 
-        self._count_request()
+        self._begin_request()
         assert self._query_guards is not None
         options = self._query_guards.options
         moment = OneMoment(self._database.backend, True, self._query_guards)
@@ -433,7 +433,7 @@ class Session:
         return answered
 
     def _ask(self, waiting: list[tuple[Question, list[Response]]]) -> None:
-        self._count_request()
+        self._begin_request()
         questions = [question for question, _ in waiting]
         guards = self._active_guards()
         if guards is not None and any(isinstance(question, Query) for question in questions):
@@ -454,7 +454,11 @@ class Session:
             self._waiting = [(question, answer) for question, answer in waiting if not answer]
             raise
 
-    def _count_request(self) -> None:
+    def _begin_request(self) -> None:
+        """Count a request. A read waits for abandoned writes too, since a save writes only what differs from it."""
+        order = self._database.backend.write_order
+        if order.pending:
+            order.admit()
         if self._requests_max is not None and self.requests >= self._requests_max:
             raise LimitExceeded(
                 f"the session has made {self.requests} requests (SESSION_REQUESTS_MAX). Combine reads with "
@@ -629,7 +633,7 @@ class Session:
             return
         if self._first_read:
             self._database.refuse_in_transaction()
-        self._count_request()
+        self._begin_request()
         commits = self._commits()
         for attempt in range(limits.UPDATE_TRIES_MAX):
             try:
@@ -694,7 +698,7 @@ class _Scope:
         from pynori.rql import parse
         from pynori.rql.format import format_expression
 
-        self._session._count_request()
+        self._session._begin_request()
         text = queries.over(documents.name, "")
         event = QueryEvent(text, {})
         for hook in self._session.hooks.before_query:

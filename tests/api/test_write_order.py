@@ -16,6 +16,7 @@ import pynori
 from pynori import limits
 from pynori.api.aio import AsyncDatabase
 from pynori.api.backend import _retry_in_turn
+from pynori.api.bulk import BulkPut
 from pynori.api.querying.editing import ConditionalEdit
 from pynori.api.write_order import Leftover
 from pynori.errors import DuplicateValue, InvalidArgument, OperationFailed, Overloaded, SaveNotConfirmed
@@ -262,6 +263,58 @@ def test_a_failed_put_many_leaves_new_ids_only_in_stored_objects(memory, monkeyp
         memory.collection(Part, unique=["key"]).put_many(parts)
     assert list(memory.collection(Part)) == parts[:2]
     assert [part.id for part in parts[2:]] == [own_id, None]
+
+
+@pytest.mark.parametrize("own_id", [None, "parts/own"])
+def test_a_cancelled_put_many_leaves_the_id_that_a_later_put_has_given(memory, monkeypatch, own_id):
+    is_planning, may_go_on, has_ended = (threading.Event() for _ in range(3))
+    new_ids = memory.backend.new_ids
+    run = BulkPut.run
+
+    def delay_first_ids(prefix, count):
+        if not is_planning.is_set():
+            is_planning.set()
+            may_go_on.wait(60)
+        return new_ids(prefix, count)
+
+    def run_and_report(bulk_put):
+        try:
+            return run(bulk_put)
+        finally:
+            has_ended.set()
+
+    monkeypatch.setattr(memory.backend, "new_ids", delay_first_ids)
+    monkeypatch.setattr(BulkPut, "run", run_and_report)
+    rows = [Part(0), Part(1), Part(2, own_id)]
+
+    async def main():
+        parts = AsyncDatabase(memory).collection(Part)
+        task = asyncio.ensure_future(parts.put_many(rows))
+        assert await asyncio.to_thread(is_planning.wait, 60)
+        task.cancel()
+        id = await parts.put(rows[0])
+        may_go_on.set()
+        assert await asyncio.to_thread(has_ended.wait, 60)
+        assert [row.id for row in rows] == [id, None, own_id]
+
+    asyncio.run(main())
+
+
+def test_a_session_can_undo_an_abandoned_write(db, api, sweep):
+    notes = api.collection("Notes")
+
+    async def main():
+        for round in sweep:
+            prepare(db, "update")
+            await round.run(partial(notes.update, ID, n=1))
+            session = api.session()
+            note = await result_of(session.get("Notes", ID))
+            note["n"] = 0
+            await result_of(session.save())
+            await round.finish()
+            assert db.get(ID)["n"] == 0
+
+    asyncio.run(main())
 
 
 def test_staging_does_not_swallow_the_error_of_a_signal_handler(url, monkeypatch):
