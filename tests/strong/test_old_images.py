@@ -11,7 +11,9 @@ import pynori
 from pynori.errors import PynoriError
 from tests.servers import RestartableServer, stop_all
 from tests.sharding.databases import Endpoint, Refused
+from tests.strong.clusters import STRONG
 from tests.strong.conversions import convert
+from tests.strong.operations import documents_of, save_when_served
 from tests.strong.test_disasters import health_of, run_command
 from tests.waiting import wait_until
 
@@ -298,3 +300,28 @@ def test_an_image_without_a_timeline_skips_no_terms_that_would_depose_the_real_l
     restore(first, image)
     wait_until(lambda: first.ask("GET", "/cluster/topology")["Leader"])
     assert first.ask("GET", "/cluster/topology")["CurrentTerm"] <= real_term
+
+
+def test_a_directory_that_a_move_has_left_behind_does_not_vote(own_cluster):
+    first, moved, lagging = own_cluster.nodes
+    database = own_cluster.create(0, 3, Settings=STRONG)
+    save_when_served(database.through(moved), "things/1")
+    moved.kill()
+    left_behind = moved.directory
+    moved.directory = shutil.copytree(left_behind, left_behind.with_suffix(".moved"))
+    moved.start()
+    save_when_served(database.through(moved), "things/2")
+    wait_until(lambda: "does not vote" not in health_of(moved))
+    lagging.kill()
+    save_when_served(database, "things/3")
+    first.kill()
+    moved.kill()
+
+    moved.directory = left_behind
+    lagging.start()
+    moved.start()
+    wait_until(lambda: "another copy of its data directory" in health_of(moved))
+    assert Endpoint(lagging.url).send("GET", f"/databases/{database.name}/docs", id="things/3").status == 503
+    first.start()
+    assert documents_of(database.through(moved)).keys() == {"things/1", "things/2", "things/3"}
+    wait_until(lambda: "does not vote" not in health_of(moved))

@@ -71,7 +71,7 @@ class Channels(ABC):
         self.on_removed: Callable[[int], None] = lambda node_id: None  # that node says that this one has left
         self.on_missed_milestone: Callable[[int, int], None] = lambda node_id, milestone: None
         # Returns a milestone for whose lack the caller is refused, or 0. It may raise Unavailable.
-        self.compare_timelines: Callable[[dict[str, Any]], int] = lambda hello: 0
+        self.check_ages: Callable[[dict[str, Any]], int] = lambda hello: 0
         self.on_change: Callable[[int, bool], None] = lambda node_id, is_open: None  # of the channel to a node
         self.on_move: Callable[[], None] = lambda: None  # a node is met at another address than the topology has
         self._tasks = Tasks()
@@ -139,7 +139,7 @@ class Channels(ABC):
         copy, or if this object is closed.
         """
         self._check_identity(hello)
-        if milestone := self.compare_timelines(hello):
+        if milestone := self.check_ages(hello):
             return _Farewell(_CALLER_IS_OLD, _MISSED_MILESTONE, milestone.to_bytes(8, "little"))
         if is_removed:
             return _Farewell("the node has left the cluster", _REMOVED)
@@ -164,7 +164,7 @@ class Channels(ABC):
     def check(self, hello: dict[str, Any]) -> None:
         """Raise Forbidden if the caller is of another cluster, and Unavailable if it means another node or is old."""
         self._check_identity(hello)
-        if self.compare_timelines(hello):
+        if self.check_ages(hello):
             raise Unavailable(_CALLER_IS_OLD)
 
     def _check_identity(self, hello: dict[str, Any]) -> None:

@@ -95,7 +95,10 @@ class OnlyVoterCheck:
         if len(driver.membership.voters) != 1 or not self._timeline.lacks(self._missed):
             self._missed = 0
             self._informant_id = 0
-        if self._is_behind and driver.guard.is_active:
+        has_led_on_old_files = driver.guard.is_active and driver.is_leader and bool(self._witnesses())
+        if has_led_on_old_files and not self._is_outgrown:
+            self._become_outgrown()
+        elif self._is_behind and driver.guard.is_active:
             driver.begin_guard_for_old_files()
         elif self._is_behind and not self._is_outgrown and driver.leader_id in (0, driver.node_id):
             self._become_outgrown()
@@ -215,7 +218,10 @@ class OnlyVoterCheck:
 
     def problems(self) -> list[Problem]:
         if self.refusal:
-            advice = f"{self._advice()} If they are all gone for good, run: pynori cluster resume-voting"
+            advice = (
+                f"If you have its latest directory, start it on that. {self._advice()} "
+                "If they are all gone for good, run: pynori cluster resume-voting"
+            )
             return [Problem("old-copy", self.refusal, advice, severity=Severity.CRITICAL)]
         guard = self._node.driver.guard
         if guard.active_cause is Cause.OLD_FILES and self._witnesses():
@@ -228,7 +234,7 @@ class OnlyVoterCheck:
         return []
 
     def _advice(self) -> str:
-        repair = "Start the other nodes, so that this one catches up."
+        repair = "It catches up when the other nodes run and have a leader."
         if self._is_outgrown:
             repair = (
                 "Keep its files. If another node reports this too, both have led alone: compare their data, and resume "

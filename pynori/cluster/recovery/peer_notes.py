@@ -1,11 +1,12 @@
 """Stores what a node has learnt from its peers and needs after a restart, when those peers may be down.
 
-There are two such facts:
+There are three such facts:
 
 - The feature level of each peer. A node assumes a power cut only if the missing peer is recent enough to reveal a
   rollback when it returns, and a missing peer cannot be asked.
 - The *rivals*: peers that wrongly say that this node was removed (`state/removal_notices.py`). A node that forgot them
   would believe them after its next restart.
+- The incarnation of each node (`incarnations.py`).
 
 The notes are a file in the folder of the cluster's state. They belong to one raft id, so they end when the node leaves
 its cluster. A missing or damaged file counts as empty.
@@ -32,6 +33,7 @@ class PeerNotes(msgspec.Struct, frozen=True):
     node_id: int  # the node that has made the notes
     rivals: frozenset[int] = frozenset()
     levels: dict[int, int] = {}  # the feature level that each peer reported last
+    incarnations: dict[int, int] = {}  # the highest that is known of each node, also of this one
 
 
 class PeerNotebook:
@@ -61,6 +63,10 @@ class PeerNotebook:
     def set_rivals(self, rivals: frozenset[int]) -> None:
         """Replace the set of rivals."""
         self._replace(msgspec.structs.replace(self.notes, rivals=rivals))
+
+    def set_incarnations(self, incarnations: dict[int, int]) -> None:
+        """Replace the incarnations of all nodes."""
+        self._replace(msgspec.structs.replace(self.notes, incarnations=incarnations))
 
     def _replace(self, notes: PeerNotes) -> None:
         if notes != self.notes:

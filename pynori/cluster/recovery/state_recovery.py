@@ -24,6 +24,7 @@ from pynori.cluster.recovery.conversion_marks import ConversionMarks
 from pynori.cluster.recovery.file_age import Evidence, FileAge, assess_files, gather_evidence
 from pynori.cluster.recovery.folder_marks import Origin, write_mark
 from pynori.cluster.recovery.high_water import HighWater
+from pynori.cluster.recovery.incarnations import Incarnations
 from pynori.cluster.recovery.local_node import LocalNode
 from pynori.cluster.recovery.only_voter import OnlyVoterCheck
 from pynori.cluster.recovery.peer_notes import PeerNotebook
@@ -31,6 +32,7 @@ from pynori.cluster.recovery.power_cuts import PowerCut
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.system.rand import Rand
 
 
 class _PeerHello(msgspec.Struct):
@@ -53,7 +55,7 @@ class _HighWaters:
 class StateRecovery:
     """The recovery of the cluster's state on one node. Call `start` before the node speaks to any other."""
 
-    def __init__(self, node: LocalNode, folder: Path | None, tasks: Tasks, trusts_power_cuts: bool) -> None:
+    def __init__(self, node: LocalNode, folder: Path | None, tasks: Tasks, rand: Rand, trusts_power_cuts: bool) -> None:
         """`folder` is None for a state in memory, which cannot be old."""
         self._node = node
         self._folder = folder
@@ -66,6 +68,7 @@ class StateRecovery:
         self.only_voter = OnlyVoterCheck(node, folder)
         self.power_cut = PowerCut(trusts_power_cuts)
         self.peers = PeerNotebook(folder, node.driver.node_id, tasks, self._folder_lock)
+        self.incarnations = Incarnations(node, self.peers, rand)
 
     # ------------------------------------------------------------ the verdict
 
@@ -99,6 +102,8 @@ class StateRecovery:
         else:
             driver.guard.begin_for_old_files()
             log.warn("cluster", "this node was started from a copy of its files, and does not vote until it catches up")
+        if driver.guard.cause is Cause.OLD_FILES:
+            self.incarnations.renew()
 
     def refusal(self, name: str) -> str:
         """Return why this node must not act on its record of a database, or ""."""
@@ -157,6 +162,11 @@ class StateRecovery:
 
     # ------------------------------------------------------------ the peers
 
+    def check_hello(self, hello: dict[str, Any]) -> int:
+        """Learn from any caller whether this node's files are old. The result is that of `compare_timelines`."""
+        self.incarnations.check_own(hello)
+        return self.only_voter.compare_timelines(hello)
+
     def hear_hello(self, hello: dict[str, Any]) -> None:
         """Tell the guard how far a peer's log reaches, and note whether the peer has rebooted too."""
         try:
@@ -165,6 +175,7 @@ class StateRecovery:
             return  # Earlier versions do not send these fields.
         if topology.is_removed(self._node.topology, peer.id):
             return
+        self.incarnations.note_callers(hello)
         guard = self._node.driver.guard
         term, last_term, last_index = peer.log
         guard.hear(peer.id, term, (last_term, last_index))
@@ -225,6 +236,8 @@ class StateRecovery:
     def _describe_cause(self) -> str:
         if self._node.driver.guard.cause is Cause.REBOOT:
             return "may have booted from a snapshot"
+        if self.incarnations.superseded_count:
+            return "has run on another copy of its data directory since this one"
         if self.origin is Origin.COPIED:
             return "runs on files that were moved or copied and may be old"
         return "was rolled back to a copy of its files"

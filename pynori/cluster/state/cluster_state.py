@@ -128,7 +128,7 @@ class ClusterState(Replica):
         self._operation_ms = operation_ms
         self._tasks = Tasks()
         self._levels: dict[int, object] = {}  # the feature level that each other node last reported, by Raft id
-        self.recovery = StateRecovery(self, directory, self._tasks, trusts_power_cuts)
+        self.recovery = StateRecovery(self, directory, self._tasks, rand, trusts_power_cuts)
         self.disk_hangs = False  # whether the disk that holds this state hangs
         self.has_lost_files = False  # whether this state's files were lost while they were open
         self.was_removed = False  # it was removed from its cluster since its start, and has joined no other
@@ -241,7 +241,7 @@ class ClusterState(Replica):
         driver.on_leader = self._leader_changed
         driver.on_guard_change = self.recovery.record_guard_change
         driver.transport.on_removed = self._handle_removal_notice
-        driver.transport.compare_timelines = self.recovery.only_voter.compare_timelines
+        driver.transport.check_ages = self.recovery.check_hello
         driver.transport.on_missed_milestone = self.recovery.only_voter.hear_milestone
         driver.transport.on_move = self._node_listeners.call
         self._notices = RemovalNotices(max(limits.LEADERLESS_WAIT_MS, 6 * self._election_ms) / 1_000)
@@ -273,6 +273,7 @@ class ClusterState(Replica):
             "voters": self._voters(),
             "rebooted": self.recovery.has_just_rebooted(),
             **self.recovery.only_voter.hello_fields(),
+            **self.recovery.incarnations.hello_fields(),
         }
 
     @property

@@ -95,6 +95,7 @@ class KvService(Service):
         self._has_former_files = False  # of shards that it had under another raft id
         # An old copy of the cluster's state may lack shards in which this node has voted.
         self._is_behind = state.driver.guard.is_active
+        self._superseded_count = 0  # that of `Incarnations` when the shards were last guarded for it
         self.snapshots = Snapshots(self._around, self.hosting, None if ring is None else ring.master)
         self.schedules = Schedules(self._around, self.snapshots)
         self.table.listeners.add(self._table_changed)
@@ -169,6 +170,9 @@ class KvService(Service):
             raise Forbidden(f"node {hello.get('node')} was removed from the cluster")
         if self._hosting is None or self._hosting.is_outdated:
             raise Unavailable("the shards of this node are not open yet")
+        if self._superseded_count != self._state.recovery.incarnations.superseded_count:
+            self._superseded_count = self._state.recovery.incarnations.superseded_count
+            self._hosting.host.guard_until_caught_up()
         return self._hosting.links.accept(hello)
 
     @property

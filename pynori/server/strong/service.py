@@ -78,8 +78,9 @@ class StrongService(Service):
         self._state.driver.transport.check(hello)
         if topology.is_removed(self._state.topology, hello.get("id")):
             raise Forbidden(f"node {hello.get('node')} was removed from the cluster")
-        if self.hosting is None or self.hosting.node_id != self._state.driver.node_id:
+        if self.hosting is None or self.hosting.node_id != self._state.driver.node_id or self._forgotten_groups():
             raise Unavailable("the logs of this node's strong databases are not open yet")
+        self.hosting.recovery.follow_cluster_state()  # This very hello may have shown that the files are old.
         return self.hosting.links.accept(hello)
 
     def announced(self) -> None:

@@ -1,0 +1,81 @@
+"""Lets a node's peers tell it that it has run on other files since these.
+
+A directory that was left behind by a move, or whose clone has stood in for it, is untouched, so its marks say that it
+is current. A node therefore takes a higher *incarnation* whenever its files are copied or old. Its peers store the
+highest one that they have seen, and name it in each hello. Files with a lower one are *superseded*.
+
+A copy votes only after a majority of the others has confirmed it. Any later majority includes one of those nodes, whose
+hello arrives before any of its messages.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from pynori.cluster.model import topology
+from pynori.cluster.recovery.local_node import LocalNode
+from pynori.cluster.recovery.peer_notes import PeerNotebook
+from pynori.errors import BadRequest
+from pynori.runtime.system.rand import Rand
+
+_STEP_MAX: Final = 2**20  # Steps are random, so that two copies of one directory differ.
+
+
+class _Hello(msgspec.Struct):
+    """The fields of a hello that this module reads."""
+
+    id: int = 0
+    incarnations: list[tuple[int, int]] = []  # each after its raft id; the caller's own too
+
+
+class Incarnations:
+    """Those of this node and of its peers. A node whose files were never copied has 0."""
+
+    def __init__(self, node: LocalNode, notebook: PeerNotebook, rand: Rand) -> None:
+        self.superseded_count = 0  # how often this process has learnt that its files are superseded
+        self._node = node
+        self._notebook = notebook
+        self._rand = rand
+
+    def hello_fields(self) -> dict[str, Any]:
+        return {"incarnations": sorted(self._notebook.notes.incarnations.items())}
+
+    def renew(self, above: int = 0) -> None:
+        """Supersede all other files of this node."""
+        own_id = self._node.driver.node_id
+        self._note(own_id, max(above, self._known(own_id)) + 1 + self._rand.below(_STEP_MAX))
+
+    def check_own(self, hello: dict[str, Any]) -> None:
+        """Begin the recovery guard if a caller has met a later incarnation of this node. Raises BadRequest."""
+        driver = self._node.driver
+        caller = _parse(hello)
+        seen = dict(caller.incarnations).get(driver.node_id, 0)
+        if seen <= self._known(driver.node_id) or topology.is_removed(self._node.topology, caller.id):
+            return
+        self.superseded_count += 1
+        driver.begin_guard_for_old_files()  # The folder gets its mark before the notes lose the evidence.
+        self.renew(above=seen)
+        driver.transport.renew_hellos()
+
+    def note_callers(self, hello: dict[str, Any]) -> None:
+        """Store the incarnations that an accepted caller knows of itself and of the other peers."""
+        for node_id, incarnation in _parse(hello).incarnations:
+            if node_id != self._node.driver.node_id and incarnation > self._known(node_id):
+                self._note(node_id, incarnation)
+
+    def _known(self, node_id: int) -> int:
+        return self._notebook.notes.incarnations.get(node_id, 0)
+
+    def _note(self, node_id: int, incarnation: int) -> None:
+        known = self._notebook.notes.incarnations | {node_id: incarnation}
+        cluster = self._node.topology
+        self._notebook.set_incarnations({peer: known[peer] for peer in known if not topology.is_removed(cluster, peer)})
+
+
+def _parse(hello: dict[str, Any]) -> _Hello:
+    try:
+        return msgspec.convert(hello, _Hello)
+    except msgspec.ValidationError as error:
+        raise BadRequest(f"the hello is malformed: {error}") from None
