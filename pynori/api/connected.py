@@ -178,6 +178,8 @@ class Connected(Locked):
 
     def close(self) -> None:
         try:
+            if self.is_open:
+                self.backend.write_order.wait_before_close()
             self._settle_totals()
         finally:
             if self._finalizer.detach() is not None:

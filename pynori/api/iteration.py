@@ -5,8 +5,8 @@ Only the class of the exception is remembered, because its traceback would keep 
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator
-from typing import TypeVar
+from collections.abc import AsyncGenerator
+from typing import Any, TypeVar
 
 from pynori.errors import DatabaseClosed, OperationFailed, PynoriError
 
@@ -19,7 +19,7 @@ def incomplete_error(cause: type[BaseException]) -> PynoriError:
     return DatabaseClosed(message) if cause is DatabaseClosed else OperationFailed(message)
 
 
-class AsyncIteration(AsyncIterator[T]):
+class AsyncIteration(AsyncGenerator[T, None]):
     """The items of a generator. After an error or a cancellation, each further step raises an error."""
 
     def __init__(self, items: AsyncGenerator[T, None]) -> None:
@@ -36,6 +36,12 @@ class AsyncIteration(AsyncIterator[T]):
         except BaseException as error:
             self._failure = type(error)
             raise
+
+    async def asend(self, value: None) -> T:
+        return await anext(self)
+
+    async def athrow(self, *exception: Any) -> T:
+        return await self._items.athrow(*exception)
 
     async def aclose(self) -> None:
         """Stop the iteration early."""

@@ -80,6 +80,10 @@ class WriteOrder(Leftovers):
         if not self.wait_for(self.ahead()):
             raise Overloaded(STILL_RUNS)
 
+    def wait_before_close(self) -> None:
+        """Let interrupted writes end, since the program may open the database again. Asyncio awaits its own calls."""
+        self.wait_for([leftover for leftover in self.ahead() if not leftover.is_whole_call])
+
     def wait_for(self, leftovers: Sequence[Leftover]) -> bool:
         """Block until some leftovers have ended. Return False after the timeout."""
         deadline_ms = _now_ms() + self.timeout_ms

@@ -210,7 +210,6 @@ class Joined(Backend):
             for snapshot in self._snapshots.members():
                 snapshot.close()
         self._idle.clear()
-        self._wait_for_abandoned()  # The program may open the folder again.
         self._slots.clear()
         if self._held is not None:
             self._held.close()

@@ -197,6 +197,18 @@ class Endless(Leftover):
         return False
 
 
+def test_closing_waits_for_an_interrupted_write(url):
+    steps_left = [True, False, False]
+
+    class Slow(Leftover):
+        def wait_briefly(self):
+            return steps_left.pop()
+
+    with pynori.open(url) as db:
+        db.backend.write_order.add(Slow())
+    assert not steps_left
+
+
 def test_every_write_waits_for_leftovers(memory):
     memory.backend.write_order.timeout_ms = 0
     memory.backend.write_order.add(Endless())
