@@ -7,6 +7,7 @@ from pynori.cluster.commands.table import COMMANDS
 from pynori.cluster.commands.view import View
 from pynori.cluster.consensus.store import LARGE_TABLES, SMALL_TABLES
 from pynori.cluster.model import strong
+from pynori.cluster.recovery.peer_notes import read_notes
 
 GOLDEN = Path(__file__).parents[1] / "compat" / "levels" / "5-strong.json"
 FIRST_INDEX = 10
@@ -37,3 +38,8 @@ def test_every_command_of_strong_databases_is_golden():
     golden = {(entry["name"], entry["version"]) for entry in json.loads(GOLDEN.read_text())["entries"]}
     commands = {(name, version) for name, version in COMMANDS if name.startswith("strong.")}
     assert commands | {("compare_exchange.decide", 1), ("database.create", 3)} <= golden
+
+
+def test_the_golden_notes_have_their_incarnations(tmp_path):
+    (tmp_path / "peers.json").write_text(json.dumps(json.loads(GOLDEN.read_text())["peers.json"]))
+    assert read_notes(tmp_path, 1).incarnations == {1: 70, 2: 900}

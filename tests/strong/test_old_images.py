@@ -256,11 +256,20 @@ def test_watchers_do_not_vouch_for_a_copy_of_the_only_member(member_and_watchers
     first, *watchers = member_and_watchers
     create_shop(first)
     first.kill()
-    first.directory = shutil.copytree(first.directory, first.directory.with_suffix(".moved"))
+    original = first.directory
+    first.directory = shutil.copytree(original, original.with_suffix(".moved"))
     first.start()
     wait_until(lambda: stores_version(watchers[0], 2))
     assert not stores_version(first, 3)
     assert "If they are the files of its last run" in health_of(first)
+
+    first.kill()
+    first.directory = original
+    first.start()
+    wait_until(lambda: stores_version(first, 3))  # The copy has promised nothing, so it has not superseded these files.
+    first.kill()
+    first.directory = shutil.copytree(original, original.with_suffix(".moved-again"))
+    first.start()
 
     run_command("cluster", "resume-voting", "--url", first.url)
     wait_until(lambda: stores_version(first, 4))

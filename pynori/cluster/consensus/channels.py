@@ -67,6 +67,7 @@ class Channels(ABC):
         self._refused: dict[int, tuple[str, float, float]] = {}  # by raft id: a copy's address, its first and last call
         self.accepted_count = 0  # of the channels that other nodes have opened
         self._hello: Callable[[], dict[str, Any]] = dict
+        self._renewal_count = 0  # A channel that was being opened during a renewal is outdated.
         self.tls: ClientTls | None = None  # of a secured node
         self.on_removed: Callable[[int], None] = lambda node_id: None  # that node says that this one has left
         self.on_missed_milestone: Callable[[int, int], None] = lambda node_id, milestone: None
@@ -108,13 +109,16 @@ class Channels(ABC):
     def open_anew(self) -> None:
         """Open a new channel to each node, and close the old one only then.
 
-        This is needed after a change of certificate, since channels that have shown the earlier one will be cut.
+        This is needed after a change of certificate, since channels that have shown the earlier one will be cut. It
+        also tells the nodes of a changed hello.
         """
+        self._renewal_count += 1
         for node_id, peer in self._peers.items():
             self._open(node_id, peer)
 
     def renew_hellos(self, node_ids: Set[int] | None = None) -> None:
         """Close the channels with these nodes, or with all, so that both ends check each other again."""
+        self._renewal_count += 1
         outgoing = {peer.channel: node_id for node_id, peer in self._peers.items() if peer.channel is not None}
         for channel, node_id in (self._incoming | outgoing).items():
             if node_ids is None or node_id in node_ids:
@@ -278,6 +282,7 @@ class Channels(ABC):
     async def _connect(self, node_id: int, peer: _Peer) -> None:
         """Open a channel to a node, in place of any earlier one. After a failure, schedule the next attempt."""
         earlier = peer.channel
+        renewal_count = self._renewal_count
         try:
             peer.channel = await connect(
                 peer.url,
@@ -293,6 +298,8 @@ class Channels(ABC):
             peer.lost_at = None
             if self._peers.get(node_id) is not peer:
                 peer.channel.close("the node has left the cluster")
+            elif renewal_count != self._renewal_count:
+                peer.channel.close("its hello is outdated")
             else:
                 self.on_change(node_id, True)
         except ChannelClosed as error:

@@ -17,7 +17,7 @@ The guard filters the messages of the core, which knows nothing of it. Times are
 from __future__ import annotations
 
 import math
-from collections.abc import Set
+from collections.abc import Callable, Set
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
@@ -73,6 +73,7 @@ class VoteGuard:
         self.cause = Cause.NONE  # It stays when the guard ends.
         self.floor: Floor | None = None
         self.witnesses: Set[int] = frozenset()  # of an only voter: the nodes whose reports it needs
+        self.on_silence_end: Callable[[], None] = lambda: None  # The node is about to make promises again.
         self._log = log
         self._stall_s = stall_s
         self._trust_files_at = math.inf  # when the wait after a reboot ends
@@ -110,6 +111,8 @@ class VoteGuard:
 
     def end(self) -> None:
         """Lift the guard, and trust the files as they are."""
+        if self.is_silent:
+            self.on_silence_end()
         self.stage = Stage.OFF
         self.floor = None
 
@@ -204,6 +207,7 @@ class VoteGuard:
         self._start_catching_up(floor)
 
     def _start_catching_up(self, floor: Floor) -> None:
+        self.on_silence_end()
         self.stage = Stage.CATCHING_UP
         self.floor = floor
 

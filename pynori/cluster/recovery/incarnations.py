@@ -1,8 +1,8 @@
 """Lets a node's peers tell it that it has run on other files since these.
 
 A directory that was left behind by a move, or whose clone has stood in for it, is untouched, so its marks say that it
-is current. A node therefore takes a higher *incarnation* whenever its files are copied or old. Its peers store the
-highest one that they have seen, and name it in each hello. Files with a lower one are *superseded*.
+is current. A node therefore takes a higher *incarnation* when it begins to take part on files that were copied or old.
+Its peers store the highest that they have seen, and name it in each hello. Files with a lower one are *superseded*.
 
 A copy votes only after a majority of the others has confirmed it. Any later majority includes one of those nodes, whose
 hello arrives before any of its messages.
@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
+from pynori.cluster.consensus.vote_guard import Cause
 from pynori.cluster.model import topology
 from pynori.cluster.recovery.local_node import LocalNode
 from pynori.cluster.recovery.peer_notes import PeerNotebook
@@ -38,26 +39,35 @@ class Incarnations:
         self._node = node
         self._notebook = notebook
         self._rand = rand
+        self._latest: dict[int, int] = {}  # by the raft id of this node, its highest incarnation that a peer has named
 
     def hello_fields(self) -> dict[str, Any]:
         return {"incarnations": sorted(self._notebook.notes.incarnations.items())}
 
-    def renew(self, above: int = 0) -> None:
-        """Supersede all other files of this node."""
-        own_id = self._node.driver.node_id
-        self._note(own_id, max(above, self._known(own_id)) + 1 + self._rand.below(_STEP_MAX))
+    def renew(self) -> None:
+        """Supersede all other files of this node, if it runs on a copy. One that stays silent supersedes nothing."""
+        driver = self._node.driver
+        if driver.guard.cause is Cause.OLD_FILES:
+            self._note(driver.node_id, self._highest_own + 1 + self._rand.below(_STEP_MAX))
+            driver.transport.open_anew()
 
     def check_own(self, hello: dict[str, Any]) -> None:
         """Begin the recovery guard if a caller has met a later incarnation of this node. Raises BadRequest."""
         driver = self._node.driver
         caller = _parse(hello)
         seen = dict(caller.incarnations).get(driver.node_id, 0)
-        if seen <= self._known(driver.node_id) or topology.is_removed(self._node.topology, caller.id):
+        if seen <= self._highest_own or topology.is_removed(self._node.topology, caller.id):
             return
+        self._latest = {driver.node_id: seen}
         self.superseded_count += 1
-        driver.begin_guard_for_old_files()  # The folder gets its mark before the notes lose the evidence.
-        self.renew(above=seen)
-        driver.transport.renew_hellos()
+        driver.begin_guard_for_old_files()
+        if not driver.guard.is_silent:
+            self.renew()
+
+    @property
+    def _highest_own(self) -> int:
+        own_id = self._node.driver.node_id
+        return max(self._known(own_id), self._latest.get(own_id, 0))
 
     def note_callers(self, hello: dict[str, Any]) -> None:
         """Store the incarnations that an accepted caller knows of itself and of the other peers."""

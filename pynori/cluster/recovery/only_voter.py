@@ -213,6 +213,7 @@ class OnlyVoterCheck:
         self._outgrown_id = 0
         self._missed = 0
         transport.renew_hellos()
+        self._node.driver.resume_voting()
         self.review()
         return True
 

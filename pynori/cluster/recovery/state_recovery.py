@@ -102,8 +102,6 @@ class StateRecovery:
         else:
             driver.guard.begin_for_old_files()
             log.warn("cluster", "this node was started from a copy of its files, and does not vote until it catches up")
-        if driver.guard.cause is Cause.OLD_FILES:
-            self.incarnations.renew()
 
     def refusal(self, name: str) -> str:
         """Return why this node must not act on its record of a database, or ""."""

@@ -240,6 +240,7 @@ class ClusterState(Replica):
         driver.on_promise = self.recovery.note_positions
         driver.on_leader = self._leader_changed
         driver.on_guard_change = self.recovery.record_guard_change
+        driver.guard.on_silence_end = self.recovery.incarnations.renew
         driver.transport.on_removed = self._handle_removal_notice
         driver.transport.check_ages = self.recovery.check_hello
         driver.transport.on_missed_milestone = self.recovery.only_voter.hear_milestone
