@@ -31,7 +31,7 @@ from pynori.api.long_writes import LongWrite, current_long_write
 from pynori.api.mapping.class_code import runs_own_code
 from pynori.api.session import Session
 from pynori.api.watch import Change, Watch
-from pynori.api.write_order import STILL_RUNS, Leftovers, WriteOrder, admitted_by, has_precedence
+from pynori.api.write_order import STILL_RUNS, Leftovers, Preparation, WriteOrder, admitted_by, has_precedence
 from pynori.errors import Overloaded
 from pynori.runtime.scheduling.fibers import Fiber
 from pynori.runtime.scheduling.threads import Pool, submit_alone
@@ -239,6 +239,7 @@ class Calls:
         loop = outcome.get_loop()
         cancellation = Cancellation()
         outcome.long_write = LongWrite() if kind in _LONG_WRITES else None
+        outcome.preparation = Preparation() if kind in _WRITES else None
 
         def run() -> None:
             current_long_write.set(outcome.long_write)

@@ -167,6 +167,8 @@ class AsyncCollection(Generic[T]):
         self, values: Iterable[T | Mapping[str, Any]] | AsyncIterable[T | Mapping[str, Any]] | Table, *,
         id: str | None = None,
     ) -> list[str]:  # fmt: skip
+        if type(values) is list:
+            values = values.copy()  # Another task may go on filling or clearing it.
         if not isinstance(values, AsyncIterable):
             return await self._calls.run(partial(self.sync.put_many, values, id=id), "long write", in_thread=True)
         from pynori.api.bulk import capture

@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Any, Final, Generic, TypeVar
 
 from pynori.api.long_writes import LongWrite
-from pynori.api.write_order import Leftover, Leftovers, WriteOrder, admitted_by
+from pynori.api.write_order import Leftover, Leftovers, Preparation, WriteOrder, admitted_by, current_preparation
 from pynori.runtime.scheduling.fibers import advance_fibers
 
 T = TypeVar("T")
@@ -114,6 +114,7 @@ class Outcome(asyncio.Future[None], Generic[T]):
     in_thread: Future[None] | None = None  # the call in its pool, unless a fiber runs it
     admitted_by: Sequence[WriteOrder] = ()  # the value of that context variable within the call
     long_write: LongWrite | None = None
+    preparation: Preparation | None = None  # of a write in a thread. A fiber encodes its object before it first waits.
     _ended: Future[None] | None = None  # of a fiber, from the cancellation on
     _error: BaseException | None = None
     _value: T
@@ -122,10 +123,13 @@ class Outcome(asyncio.Future[None], Generic[T]):
         orders = list(self.admitted_by)
         try:
             admitted_by.set(orders)
+            current_preparation.set(self.preparation)
             self._value = call()
         except BaseException as error:
             self._error = error
         orders.clear()  # A task that the call has started inherits the list.
+        if self.preparation is not None:
+            self.preparation.has_ended = True
 
     def end(self) -> None:
         """Report, on the event loop, that the call has returned."""
@@ -145,6 +149,8 @@ class Outcome(asyncio.Future[None], Generic[T]):
     def cancel(self, msg: Any = None) -> bool:
         if not super().cancel(msg):
             return False
+        if self.preparation is not None:
+            self.preparation.is_cancelled = True
         if self.in_thread is None:
             self._ended = running_future()
             for leftovers in self.leftovers:

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from copy import deepcopy
 from dataclasses import dataclass
-from functools import lru_cache, partial
+from functools import cached_property, lru_cache, partial
 from itertools import accumulate, islice, repeat
 from operator import add, attrgetter, contains
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -162,6 +162,7 @@ class BulkPut:
         self._row = 0  # The number of the row that an error would be about, counted from 1.
         self._is_about_all = False  # An error may also be about any earlier row that is not stored yet.
         self._sent_count = 0  # The rows of the present write, unless it is known to have stored nothing.
+        self._known_values = values if type(values) in CONTAINERS else ()
         self._rows = iter(values)
         self._reads_ahead = reads_ahead
         self._ahead: _Chunk | None = None  # the next chunk, if it has been read
@@ -374,7 +375,7 @@ class BulkPut:
         backend = self._documents.database.backend
         checks: dict[str, str] = {}
         if keys is None:
-            ids = backend.new_ids(self._documents.prefix, len(bodies))
+            ids = self._new_ids(len(bodies))
             if lacks_ids:
                 id_name, _ = self._documents.model.id_fields()
                 bodies = list(map(_with_member, bodies, repeat(id_name), ids))
@@ -391,6 +392,29 @@ class BulkPut:
             planned.append(_Planned(transaction, unnamed[start:end]))
             start = end
         return planned
+
+    def _new_ids(self, count: int) -> list[str]:
+        """Generate ids that no row has as its own, since that row would replace the new document."""
+        documents = self._documents
+        ids: list[str] = []
+        while len(ids) < count:
+            candidates = documents.database.backend.new_ids(documents.prefix, count - len(ids))
+            if self._own_keys or self._spellings:
+                candidates = [id for id in candidates if not self._is_given(folded(id))]
+            ids += candidates
+        return ids
+
+    def _is_given(self, key: str) -> bool:
+        return key in self._own_keys or key in self._spellings
+
+    @cached_property
+    def _own_keys(self) -> set[str]:
+        """The string keys of all rows of a container, in lower case. An invalid row ends the call when it is due."""
+        keys: set[str] = set()
+        with suppress(InvalidArgument):
+            own_keys = map(self._documents.model.key_of, self._known_values, repeat(self._documents.name))
+            keys.update(folded(key) for key in filter(None, own_keys) if isinstance(key, str))
+        return keys
 
     def _usual_places(self, keys: list[Any]) -> tuple[list[str], dict[str, str]]:
         """Return the ids for some keys, and the checks that their other ids are free.
@@ -496,7 +520,7 @@ class BulkPut:
             checks = self._free_other_ids(given_keys, with_other_ids)
             keys_to_read = given_keys if self._table else with_other_ids
             stored_by_key = dict(zip(keys_to_read, documents.find_many(keys_to_read, is_for_write=True), strict=True))
-            new_ids = iter(documents.database.backend.new_ids(documents.prefix, keys.count(None)))
+            new_ids = iter(self._new_ids(keys.count(None)))
         backend = documents.database.backend
         transaction = backend.transaction(checks)
         written = set()  # The ids that a row has replaced already, whose change vectors are therefore out of date.

@@ -26,6 +26,7 @@ from pynori.api.names import folded, is_possible_id
 from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, Stored, Written, metadata_of, read_answer
 from pynori.api.unpickling import reconnect
+from pynori.api.write_order import stop_if_cancelled
 from pynori.errors import (
     ConcurrencyError,
     DuplicateValue,
@@ -266,6 +267,7 @@ class Connected(Locked):
 
         If it fails because an expired document has the id of a new one, delete that document and try once more.
         """
+        stop_if_cancelled(begins_write=True)
         self.refuse_in_transaction(command.id for command in transaction.commands)
         if not self._has_declared:
             self.declare_for(transaction.commands)
@@ -307,6 +309,7 @@ class Connected(Locked):
         return self.write(Transaction(transaction.commands))
 
     def put(self, command: Command) -> Written:
+        stop_if_cancelled(begins_write=True)
         if running_transactions.get():
             self.refuse_in_transaction([command.id])
         if not self._has_declared:

@@ -32,6 +32,7 @@ from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument
 from pynori.api.results import Results, fresh_answer, read_answer, received
 from pynori.api.values import to_json
+from pynori.api.write_order import stop_if_cancelled
 from pynori.documents.edits import Plan
 from pynori.documents.numbers import id_prefix
 from pynori.errors import DocumentDoesNotExist, InvalidArgument, InvalidJson
@@ -275,6 +276,7 @@ class Documents(Generic[T]):
             if (attribute := self.model.id_attribute) is None or getattr(value, attribute, None) == id:
                 return members[:-1] + self._ending
             members = members_of(members)
+        stop_if_cancelled(begins_write=False)
         self.model.note_id(value, members, id)
         return body_of(members, self.name)
 
@@ -293,6 +295,8 @@ class Documents(Generic[T]):
         if isinstance(change, Mapping):
             fields = {**change, **fields}
             change = None
+        if change is not None:
+            stop_if_cancelled(begins_write=True)  # A function that has begun runs to its end, with its effects.
         elif change is not None and not callable(change):
             raise InvalidArgument(f"update() expects a function or a dict of fields, got {change!r:.60}")
         assignments, fields = self.divided(fields)

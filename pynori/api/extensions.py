@@ -19,7 +19,7 @@ from pynori.api.documents import Documents
 from pynori.api.models import Key
 from pynori.api.names import folded
 from pynori.api.shield import Shield
-from pynori.api.write_order import ordered
+from pynori.api.write_order import ordered, stop_if_cancelled
 from pynori.errors import AttachmentDoesNotExist, ConcurrencyError, InvalidArgument, OperationFailed
 
 if TYPE_CHECKING:
@@ -109,6 +109,7 @@ class _OfDocument:
     def _writes(self) -> Operations:
         """The backend's operations, for a write. Raises inside the function of a transaction."""
         self._documents.database.refuse_in_transaction()
+        stop_if_cancelled(begins_write=True)
         return self._operations
 
     @property
@@ -265,7 +266,7 @@ class TimeSeries(_OfDocument):
 
         times_ms = _times_ms(times)
         try:
-            rows = numpy.asarray(values, "<f8")
+            rows = numpy.array(values, "<f8")
         except (TypeError, ValueError) as error:
             raise InvalidArgument(f"values must be numbers: {error}") from error
         if times_ms.ndim == 0:  # A single timestamp takes all the values.

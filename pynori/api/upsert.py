@@ -26,6 +26,7 @@ from pynori.api.query_guards import QueryGuards
 from pynori.api.records import ReceivedDocument, Stored
 from pynori.api.results import read_answer
 from pynori.api.unique_values import are_alike, texts_of, value_of
+from pynori.api.write_order import stop_if_cancelled
 from pynori.documents.unique_rules import UniqueRule, UpsertRequest
 from pynori.errors import (
     AlreadyExists,
@@ -57,6 +58,7 @@ def upsert_in_database(
     upserted = None
     try:
         if not database.needs_check(Command(ids[0], body)):
+            stop_if_cancelled(begins_write=True)
             upserted = database.backend.upsert(request)
     finally:
         if upserted is None and key is None:  # The value must not keep an id under which it may not be stored.

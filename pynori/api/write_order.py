@@ -16,7 +16,7 @@ from functools import wraps
 from operator import attrgetter
 from typing import Any, Final, TypeVar, cast
 
-from pynori.errors import Overloaded
+from pynori.errors import OperationCanceled, Overloaded
 from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.time.clock import SystemClock
 
@@ -26,6 +26,26 @@ has_precedence = ContextVar("has_precedence", default=False)  # within such an a
 # The orders that have admitted the writes which the caller is inside.
 admitted_by: ContextVar[Sequence[WriteOrder]] = ContextVar("admitted_by", default=())
 _now_ms = SystemClock().monotonic_ms
+
+
+class Preparation:
+    """The part of an asyncio call before its first write, in which it reads the caller's objects."""
+
+    is_cancelled = False
+    has_ended = False
+
+
+current_preparation: ContextVar[Preparation | None] = ContextVar("preparation", default=None)
+
+
+def stop_if_cancelled(*, begins_write: bool) -> None:
+    """Raise OperationCanceled if the call was cancelled before its first write. Its caller may reuse the objects."""
+    preparation = current_preparation.get()
+    if preparation is None or preparation.has_ended:
+        return
+    if preparation.is_cancelled:
+        raise OperationCanceled("the call was cancelled")
+    preparation.has_ended = begins_write
 
 
 class Leftover(ABC):

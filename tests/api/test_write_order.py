@@ -17,6 +17,7 @@ from pynori import limits
 from pynori.api.aio import AsyncDatabase
 from pynori.api.backend import _retry_in_turn
 from pynori.api.bulk import BulkPut
+from pynori.api.documents import Documents
 from pynori.api.querying.editing import ConditionalEdit
 from pynori.api.write_order import Leftover
 from pynori.errors import DuplicateValue, InvalidArgument, OperationFailed, Overloaded, SaveNotConfirmed
@@ -310,6 +311,42 @@ def test_a_cancelled_put_many_leaves_the_id_that_a_later_put_has_given(memory, m
         assert [row.id for row in rows] == [id, None, own_id]
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("db", ["held", "joined"], indirect=True)
+@pytest.mark.parametrize("verb", ["put", "insert", "upsert"])
+def test_a_thread_that_is_cancelled_while_it_reads_its_object_stores_nothing(db, monkeypatch, verb):
+    parts = AsyncDatabase(db).collection(Part, unique=["key"])
+    is_reading, may_go_on = threading.Event(), threading.Event()
+    given_key = Documents.given_key
+
+    def read_slowly(*arguments):
+        is_reading.set()
+        may_go_on.wait(60)
+        return given_key(*arguments)
+
+    monkeypatch.setattr(Documents, "given_key", read_slowly)
+    part = Part(1)
+
+    async def main():
+        write = partial(parts.upsert, on="key") if verb == "upsert" else getattr(parts, verb)
+        task = asyncio.ensure_future(write(part))
+        assert await asyncio.to_thread(is_reading.wait, 60)
+        task.cancel()
+        part.id = "parts/next"
+        may_go_on.set()
+        await parts.put(Part(2))
+        assert [stored.key async for stored in parts] == [2]
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("chunk_size", [1, 10])
+def test_put_many_generates_no_id_that_a_later_row_has(memory, monkeypatch, chunk_size):
+    monkeypatch.setattr(limits, "PUT_MANY_DOCUMENTS", chunk_size)
+    parts = memory.collection(Part)
+    parts.put_many([Part(0), Part(1, "parts/1-A"), Part(2, "Parts/2-A"), Part(3)])
+    assert sorted(part.key for part in parts) == [0, 1, 2, 3]
 
 
 def test_a_session_can_undo_an_abandoned_write(db, api, sweep):
