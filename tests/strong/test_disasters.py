@@ -91,7 +91,8 @@ def test_an_only_instance_that_lacks_trimmed_commits_is_recovered_only_by_force(
     def starts_behind_the_trim():
         time.sleep(2)  # A running instance reports its position once a second, and nothing shows the trim.
         assert stop_all([node]) == [0]
-        shutil.rmtree(folder)
+        shutil.rmtree(tmp_path / "new", ignore_errors=True)
+        folder.rename(tmp_path / "new")
         shutil.copytree(tmp_path / "old", folder)
         node.start()
         return b"needs a copy" in database.send("GET", "/docs", id="things/2").body
@@ -101,6 +102,12 @@ def test_an_only_instance_that_lacks_trimmed_commits_is_recovered_only_by_force(
         recover(database, "A")
     recover(database, "A", force="true")
     assert documents_of(database).keys() == {"things/1"}
+
+    assert stop_all([node]) == [0]
+    shutil.rmtree(folder)
+    (tmp_path / "new").rename(folder)  # These files have commits that the recovery has given up.
+    node.start()
+    wait_until(lambda: b"needs a copy" in database.send("GET", "/docs", id="things/2").body)
 
 
 def test_a_majority_without_its_logs_waits_for_a_recovery_that_keeps_all_writes(own_cluster):

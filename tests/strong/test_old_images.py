@@ -334,3 +334,33 @@ def test_a_directory_that_a_move_has_left_behind_does_not_vote(own_cluster):
     first.start()
     assert documents_of(database.through(moved)).keys() == {"things/1", "things/2", "things/3"}
     wait_until(lambda: "does not vote" not in health_of(moved))
+
+
+def test_a_majority_on_directories_that_were_left_behind_waits_for_the_latest_ones(own_cluster):
+    *moved, lagging = own_cluster.nodes
+    database = own_cluster.create(0, 3, Settings=STRONG)
+    for node in moved:
+        save_when_served(database.through(node), "things/1")
+        node.kill()
+        node.directory = shutil.copytree(node.directory, node.directory.with_suffix(".moved"))
+        node.start()
+        assert documents_of(database.through(node))
+        wait_until(lambda node=node: "does not vote" not in health_of(node))
+    lagging.kill()
+    save_when_served(database, "things/2")
+    for node in moved:
+        node.kill()
+    lagging.start()
+    for node in moved:
+        node.directory = node.directory.with_suffix("")
+        node.start()
+        wait_until(lambda node=node: "another copy of its data directory" in health_of(node))
+    for node in moved:
+        wait_until(lambda node=node: "Most members run on such files" in health_of(node))
+
+    for node in moved:
+        node.kill()
+        node.directory = node.directory.with_suffix(".moved")
+    for node in moved:
+        node.start()
+    assert documents_of(database.through(lagging)).keys() == {"things/1", "things/2"}

@@ -74,6 +74,7 @@ class VoteGuard:
         self.floor: Floor | None = None
         self.witnesses: Set[int] = frozenset()  # of an only voter: the nodes whose reports it needs
         self.on_silence_end: Callable[[], None] = lambda: None  # The node is about to make promises again.
+        self.trusts_reports = True  # False if most voters are known to have forgotten their promises
         self._log = log
         self._stall_s = stall_s
         self._trust_files_at = math.inf  # when the wait after a reboot ends
@@ -185,7 +186,7 @@ class VoteGuard:
         """Enter the next stages if they are due, and return whether the guard has just stopped being active."""
         if not self.is_active:
             return False
-        if self.is_silent and voters:
+        if self.is_silent and voters and self.trusts_reports:
             self._take_floor_from_reports(own_id, voters)
         if self.floor is not None and self._end_of_log() >= self.floor.log:
             self.stage = Stage.CAUGHT_UP

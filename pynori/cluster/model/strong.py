@@ -36,7 +36,7 @@ class Sequence:
 
     group_number: int
     epoch: int  # the raft index at which it began
-    sources: tuple[str, ...]  # the ids of the instances whose files are its start. Without any, it starts empty.
+    sources: tuple[str, ...]  # the files that are its start, as `is_source` reads them; none if it starts empty
     seal: int = 0  # the id of the conversion that has compared those files, if one has
 
 

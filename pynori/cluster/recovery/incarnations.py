@@ -39,6 +39,7 @@ class Incarnations:
         self._node = node
         self._notebook = notebook
         self._rand = rand
+        self._running: dict[int, int] = {}  # by raft id, the incarnation of the files on which a peer has last called
         self._latest: dict[int, int] = {}  # by the raft id of this node, its highest incarnation that a peer has named
 
     def hello_fields(self) -> dict[str, Any]:
@@ -71,9 +72,22 @@ class Incarnations:
 
     def note_callers(self, hello: dict[str, Any]) -> None:
         """Store the incarnations that an accepted caller knows of itself and of the other peers."""
-        for node_id, incarnation in _parse(hello).incarnations:
-            if node_id != self._node.driver.node_id and incarnation > self._known(node_id):
+        driver = self._node.driver
+        caller = _parse(hello)
+        for node_id, incarnation in caller.incarnations:
+            if node_id != driver.node_id and incarnation > self._known(node_id):
                 self._note(node_id, incarnation)
+        self._running[caller.id] = dict(caller.incarnations).get(caller.id, 0)
+        driver.guard.trusts_reports = not self._is_in_superseded_majority()
+
+    def _is_in_superseded_majority(self) -> bool:
+        """Return whether this node and others, which may have committed without the rest, run on superseded files."""
+        driver = self._node.driver
+        voters = driver.membership.voters
+        if len(voters) < 2 or self._highest_own == self._known(driver.node_id):
+            return False
+        peers = {peer for peer, incarnation in self._running.items() if incarnation < self._known(peer)}
+        return len(voters & {driver.node_id, *peers}) >= topology.quorum(len(voters))
 
     def _known(self, node_id: int) -> int:
         return self._notebook.notes.incarnations.get(node_id, 0)

@@ -228,6 +228,10 @@ class StateRecovery:
             effect = "does not vote until it has caught up with a leader or with all other members"
             text = f"this node {self._describe_cause()}, and {effect}"
             advice = "Start the other nodes. If one is lost for good, run: pynori cluster resume-voting"
+            if not driver.guard.trusts_reports:
+                advice = "Most members run on such files. To give up later writes, run: pynori cluster resume-voting"
+            if self.incarnations.superseded_count:
+                advice = f"{advice}. But if you still have its latest directory, start it on that instead."
             return [Problem("old-copy", text, advice)]
         return []
 

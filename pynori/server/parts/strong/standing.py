@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from pynori_core.writer import STRONG_POSITION
+from pynori_core.writer import STRONG_COMMIT_ID, STRONG_POSITION
 
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.strong import Sequence
@@ -41,8 +41,13 @@ def comparable_vector(database: Database, sequence: Sequence | None, position: i
 
 
 def source_name(database: Database) -> str:
-    """Return the entry of `Sequence.sources` for these files. An earlier image of them does not match it."""
-    return f"{database.id}@{database.last_etag}"
+    """Return the entry of `Sequence.sources` for these files. No image of them with other commits matches it."""
+    return f"{_content_name(database)}@{database.last_etag}"
+
+
+def _content_name(database: Database) -> str:
+    last_commit = map(database.position, (EPOCH_POSITION, STRONG_POSITION, STRONG_COMMIT_ID))
+    return ":".join([database.id, *map(str, last_commit)])
 
 
 def is_source(database: Database, sequence: Sequence, group: Topology) -> bool:
@@ -55,7 +60,8 @@ def is_source(database: Database, sequence: Sequence, group: Topology) -> bool:
     if database.position(_ADDED) == sequence.epoch:
         return False
     sources = (source.partition("@") for source in sequence.sources)
-    return any(id == database.id and database.last_etag >= int(etag or 0) for id, _, etag in sources)
+    names = (database.id, _content_name(database))  # A conversion names only the id, since it seals the files.
+    return any(name in names and database.last_etag >= int(etag or 0) for name, _, etag in sources)
 
 
 async def forget_sequence(database: Database) -> None:
