@@ -400,12 +400,13 @@ class BulkPut:
         while len(ids) < count:
             candidates = documents.database.backend.new_ids(documents.prefix, count - len(ids))
             if self._own_keys or self._spellings:
-                candidates = [id for id in candidates if not self._is_given(folded(id))]
+                candidates = [id for id in candidates if not self._is_given(id)]
             ids += candidates
         return ids
 
-    def _is_given(self, key: str) -> bool:
-        return key in self._own_keys or key in self._spellings
+    def _is_given(self, id: str) -> bool:
+        keys = map(folded, (id, id.removeprefix(self._documents.prefix)))
+        return any(key in self._own_keys or key in self._spellings for key in keys)
 
     @cached_property
     def _own_keys(self) -> set[str]:

@@ -43,6 +43,7 @@ from pynori.errors import (
     Conflict,
     DocumentDoesNotFit,
     InvalidArgument,
+    OperationCanceled,
     with_our_errors,
 )
 from pynori.runtime.time.clock import SystemClock, wire_time
@@ -310,7 +311,7 @@ class Collection(Generic[T]):
                 return whole_id
             try:
                 return database.put(command).id
-            except Conflict as error:
+            except (Conflict, OperationCanceled) as error:
                 if is_new:  # The value was not stored, so it must not keep the generated id.
                     self.model.forget_id(value)
                 is_taken = is_new and not expected and isinstance(error, ConcurrencyError)

@@ -292,11 +292,11 @@ class Documents(Generic[T]):
         Unless the writer can do that by itself, the document is read, passed through `changed`, and written. Without an
         `expected` change vector, this is repeated if another write intervenes.
         """
+        if callable(change):
+            stop_if_cancelled(begins_write=True)  # A function that has begun runs to its end, with its effects.
         if isinstance(change, Mapping):
             fields = {**change, **fields}
             change = None
-        if change is not None:
-            stop_if_cancelled(begins_write=True)  # A function that has begun runs to its end, with its effects.
         elif change is not None and not callable(change):
             raise InvalidArgument(f"update() expects a function or a dict of fields, got {change!r:.60}")
         assignments, fields = self.divided(fields)

@@ -345,8 +345,15 @@ def test_a_thread_that_is_cancelled_while_it_reads_its_object_stores_nothing(db,
 def test_put_many_generates_no_id_that_a_later_row_has(memory, monkeypatch, chunk_size):
     monkeypatch.setattr(limits, "PUT_MANY_DOCUMENTS", chunk_size)
     parts = memory.collection(Part)
-    parts.put_many([Part(0), Part(1, "parts/1-A"), Part(2, "Parts/2-A"), Part(3)])
-    assert sorted(part.key for part in parts) == [0, 1, 2, 3]
+    parts.put_many([Part(0), Part(1, "parts/1-A"), Part(2, "Parts/2-A"), Part(3), Part(4, "3-A")])
+    assert sorted(part.key for part in parts) == [0, 1, 2, 3, 4]
+
+
+def test_an_update_refuses_an_object_in_place_of_a_change(memory):
+    parts = memory.collection(Part)
+    id = parts.put(Part(1))
+    with pytest.raises(InvalidArgument, match="a function or a dict"):
+        parts.update(id, Part(2))
 
 
 def test_a_session_can_undo_an_abandoned_write(db, api, sweep):
