@@ -10,7 +10,7 @@ from ravendb import DocumentStore
 import pynori
 from pynori.errors import PynoriError
 from tests.servers import RestartableServer, stop_all
-from tests.sharding.databases import Endpoint, Refused
+from tests.sharding.databases import Endpoint, Refused, running_cluster
 from tests.strong.clusters import STRONG
 from tests.strong.conversions import convert
 from tests.strong.operations import documents_of, save_when_served
@@ -336,9 +336,18 @@ def test_a_directory_that_a_move_has_left_behind_does_not_vote(own_cluster):
     wait_until(lambda: "does not vote" not in health_of(moved))
 
 
-def test_a_majority_on_directories_that_were_left_behind_waits_for_the_latest_ones(own_cluster):
-    *moved, lagging = own_cluster.nodes
-    database = own_cluster.create(0, 3, Settings=STRONG)
+@pytest.fixture
+def cluster_with_keys(tmp_path):
+    with running_cluster(tmp_path, 3, "--rpc-addr", "127.0.0.1:0") as running:
+        yield running
+
+
+def test_a_majority_on_directories_that_were_left_behind_waits_for_the_latest_ones(cluster_with_keys):
+    *moved, lagging = cluster_with_keys.nodes
+    database = cluster_with_keys.create(0, 3, Settings=STRONG)
+    for node in cluster_with_keys.nodes:
+        wait_until(lambda node=node: requests.get(f"{node.url}/kv/key", timeout=60).status_code == 404)
+    wait_until(lambda: requests.put(f"{lagging.url}/kv/key", "value", timeout=60).ok)
     for node in moved:
         save_when_served(database.through(node), "things/1")
         node.kill()
@@ -357,6 +366,7 @@ def test_a_majority_on_directories_that_were_left_behind_waits_for_the_latest_on
         wait_until(lambda node=node: "another copy of its data directory" in health_of(node))
     for node in moved:
         wait_until(lambda node=node: "Most members run on such files" in health_of(node))
+    assert requests.get(f"{lagging.url}/kv/key", timeout=60).status_code >= 500
 
     for node in moved:
         node.kill()

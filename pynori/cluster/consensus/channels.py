@@ -109,10 +109,8 @@ class Channels(ABC):
     def open_anew(self) -> None:
         """Open a new channel to each node, and close the old one only then.
 
-        This is needed after a change of certificate, since channels that have shown the earlier one will be cut. It
-        also tells the nodes of a changed hello.
+        This is needed after a change of certificate, since channels that have shown the earlier one will be cut.
         """
-        self._renewal_count += 1
         for node_id, peer in self._peers.items():
             self._open(node_id, peer)
 

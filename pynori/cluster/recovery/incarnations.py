@@ -50,7 +50,7 @@ class Incarnations:
         driver = self._node.driver
         if driver.guard.cause is Cause.OLD_FILES:
             self._note(driver.node_id, self._highest_own + 1 + self._rand.below(_STEP_MAX))
-            driver.transport.open_anew()
+            driver.transport.renew_hellos()
 
     def check_own(self, hello: dict[str, Any]) -> None:
         """Begin the recovery guard if a caller has met a later incarnation of this node. Raises BadRequest."""

@@ -173,6 +173,8 @@ class KvService(Service):
         if self._superseded_count != self._state.recovery.incarnations.superseded_count:
             self._superseded_count = self._state.recovery.incarnations.superseded_count
             self._hosting.host.guard_until_caught_up()
+        if self._superseded_count and self._state.driver.guard.is_silent:  # The shards follow the cluster's state.
+            raise Unavailable("this node's files are an old copy, and it has not caught up with its cluster yet")
         return self._hosting.links.accept(hello)
 
     @property
