@@ -12,8 +12,8 @@ from pynori.errors import PynoriError
 from tests.servers import RestartableServer, stop_all
 from tests.sharding.databases import Endpoint, Refused, running_cluster
 from tests.strong.clusters import STRONG
-from tests.strong.conversions import convert
-from tests.strong.operations import documents_of, save_when_served
+from tests.strong.conversions import convert, status_of
+from tests.strong.operations import documents_of, recover, save_when_served, wait_for_members
 from tests.strong.test_disasters import health_of, run_command
 from tests.waiting import wait_until
 
@@ -374,3 +374,28 @@ def test_a_majority_on_directories_that_were_left_behind_waits_for_the_latest_on
     for node in moved:
         node.start()
     assert documents_of(database.through(lagging)).keys() == {"things/1", "things/2"}
+
+
+def test_an_only_voter_on_old_files_repeats_no_change_vector(own_cluster):
+    first = own_cluster.nodes[0]
+    single, shrunk = (own_cluster.create(0, factor, Settings=STRONG) for factor in (1, 3))
+
+    def write_under_id(database):
+        save_when_served(database, "things/1")
+        return database.send("GET", "/stats").json["DatabaseId"]
+
+    for database in (single, shrunk):
+        write_under_id(database)
+    image = take_image(first)
+    wait_for_members(shrunk, "ABC")
+    for tag in "BC":
+        run_command("database", "remove-node", shrunk.name, tag, "--url", first.url)
+    wait_until(lambda: status_of(shrunk)["Voters"] == ["A"])
+    used_ids = {write_under_id(single), write_under_id(shrunk)}
+    first.kill()
+
+    restore(first, image)
+    assert write_under_id(single) not in used_ids
+    wait_until(lambda: "older than the removal of the other voters" in health_of(first))
+    recover(shrunk, "A")
+    assert write_under_id(shrunk) not in used_ids

@@ -44,6 +44,7 @@ class CopyReport(msgspec.Struct, frozen=True):
     is_recovering: bool = False  # it has joined late or may be an old copy, and has not been fed since
     is_confirmed: bool = False  # it is strong, and has just passed a read barrier
     is_unverified: bool = False  # it is strong and open, and its log has not confirmed that the files are its prefix
+    reach: int = -1  # `StrongInstance.reach`, if it is strong and open
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ hello arrives before any of its messages.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 
 import msgspec
@@ -36,6 +37,7 @@ class Incarnations:
 
     def __init__(self, node: LocalNode, notebook: PeerNotebook, rand: Rand) -> None:
         self.superseded_count = 0  # how often this process has learnt that its files are superseded
+        self.on_superseded: Callable[[], None] = lambda: None
         self._node = node
         self._notebook = notebook
         self._rand = rand
@@ -64,6 +66,7 @@ class Incarnations:
         driver.begin_guard_for_old_files()
         if not driver.guard.is_silent:
             self.renew()
+        self.on_superseded()
 
     @property
     def _highest_own(self) -> int:

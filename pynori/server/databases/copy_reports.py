@@ -149,8 +149,18 @@ class CopyReports:
         is_confirmed = opened is not None and opened is confirmed
         instance = None if opened is None else opened.strong
         is_unverified = instance is not None and not instance.member.follower.is_verified
+        reach = instance.reach if instance is not None and vector else -1
         return CopyReport(
-            stamp, vector, is_opening, is_sealed, is_damaged, last_vectors, is_recovering, is_confirmed, is_unverified
+            stamp,
+            vector,
+            is_opening,
+            is_sealed,
+            is_damaged,
+            last_vectors,
+            is_recovering,
+            is_confirmed,
+            is_unverified,
+            reach,
         )
 
     async def _confirm_files(self, key: str) -> None:

@@ -52,6 +52,7 @@ class Instances:
         )  # names of deleted instances whose files have writes that the others lack
         state.listen(self._state_changed)
         state.recovery.only_voter.on_change = self._follow_all_records
+        state.recovery.incarnations.on_superseded = self._follow_all_records
 
     # ------------------------------------------------------------ what the cluster has decided
 
@@ -144,6 +145,7 @@ class Instances:
             is_another = not self.is_wanted(key) or opened.group_id != self._state.records.group_id(key)
             is_seal_outdated = opened.is_retired != opened.is_sealed
             needs_new_id = opened.group_id in self._files.copies.set_back_to
+            needs_new_id |= opened.database.directory is not None and self._files.copies.is_forgetful_only_voter(key)
             return is_another or is_seal_outdated or needs_new_id or opened.mode.needs_reopening
         return self.is_wanted(key) and failure is None
 

@@ -7,8 +7,10 @@ different content. Each instance is therefore checked before it is served, while
 1. it is part of a detached copy of a node, and still has the id of its original;
 2. a link has found it to be set back while it was served;
 3. a receiver has later writes of it (`receivers.py`);
-4. its files are not known to be current, and a receiver whose response is needed is silent; or
-5. a subscription or an ETL task has read more than the files have. This also holds on a single server.
+4. its files are not known to be current, and a receiver whose response is needed is silent;
+5. a subscription or an ETL task has read more than the files have. This also holds on a single server; or
+6. it is strong, and no log can give it back the etags that it may have forgotten: it is the survivor of a recovery, or
+   the only voter on a node with old files.
 
 A *mark* is a small file in the database's folder from which the next start judges the age of the files. It is written
 only after the check, so a restart repeats an unfinished check. `cluster/recovery/DESIGN.md` compares these rules with
@@ -41,7 +43,7 @@ from pynori.runtime.time.clock import Clock
 from pynori.server.databases.new_ids import reopen_with_new_id
 from pynori.server.databases.positions import reader_ahead_of
 from pynori.server.databases.receivers import Receivers
-from pynori.server.parts.strong.standing import forget_sequence, has_sequence, require_copy
+from pynori.server.parts.strong.standing import forget_sequence, has_sequence, is_of_sequence, is_survivor, require_copy
 
 _TOMBSTONE_HOLDER = "check of the id"
 
@@ -57,6 +59,7 @@ class OldCopies:
         self.checking: set[str] = set()  # the groups whose instances are not served until `check` returns
         # For each instance that a link has found to be set back: the last etag that both of its histories share.
         self.set_back_to: dict[str, int] = {}
+        self._renewed: set[str] = set()  # the groups that `is_forgetful_only_voter` has been handled for
         # The groups of which this node has had files since its start.
         self.held = {state.records.group_id(name) for name in state.records.names() if state.records.is_here(name)}
         self.kept_folders: set[Path] = set()  # that were put aside, also before this start
@@ -195,6 +198,11 @@ class OldCopies:
                 database = await self._take_new_id(database, database.last_etag, indexes)
                 reason = f"was started from an old copy: {reader} has read later changes of it"
                 _warn(database, f"{reason}. It has the new id {database.id}")
+            elif self._may_repeat_etags(database, record):
+                database = await self._take_new_id(database, database.last_etag, indexes)
+                _warn(database, f"continues from files that may lack its last writes. It has the new id {database.id}")
+            if self.is_forgetful_only_voter(database.name):
+                self._renewed.add(group)
             self.set_back_to.pop(group, None)
             await self.mark(database.name, group, path)
         except BaseException:
@@ -204,6 +212,25 @@ class OldCopies:
             self.checking.discard(group)
         database.tombstones.release(_TOMBSTONE_HOLDER)
         return database
+
+    def is_forgetful_only_voter(self, name: str) -> bool:
+        """Return whether this node may have committed alone to a strong database in the time that it has forgotten."""
+        state = self._state
+        if not state.records.has(name):
+            return False
+        record = state.records.shared(name)
+        if not state.driver.guard.may_have_applied(record["Etag"]) or group_id(record) in self._renewed:
+            return False
+        voters = state.records.voters(name)
+        return voters is not None and voters.tags == [state.node_tag]
+
+    def _may_repeat_etags(self, database: Database, record: Record) -> bool:
+        sequence = sequence_of(record)
+        if sequence is None or len(counts_of(database.change_vector)) >= limits.INSTANCE_IDS_MAX:
+            return False
+        if is_survivor(database, sequence):
+            return True
+        return is_of_sequence(database, sequence) and self.is_forgetful_only_voter(database.name)
 
     def _has_kept_files(self, database: Database, record: Record) -> bool:
         """Return whether a new instance was added to its group, and yet has files with a history."""

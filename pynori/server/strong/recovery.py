@@ -121,7 +121,8 @@ class StrongRecovery(Service):
             confirmed = [other for other in confirmed if survey.has_all(other, own_vector)]
         if is_served_here or confirmed:
             raise OperationFailed(f"database '{name}' has its majority, so there is nothing to recover")
-        ahead = [other for other in survey.topology.instances if not survey.has_all(tag, survey.vector(other) or "")]
+        own_reach = instance.reach if own_vector else -1
+        ahead = sorted(other for other, report in survey.reports.items() if report.reach > own_reach)
         if ahead and not force:
             raise OperationFailed(
                 f"node {', '.join(ahead)} has later commits of database '{name}' than node {tag}. "
@@ -130,8 +131,7 @@ class StrongRecovery(Service):
         if survey.vector(tag) and _has_complete_copy(instance):
             if instance.member.follower.is_ahead_of_log and len(survey.topology.instances) > 1:
                 return f"all writes to database '{name}' that other nodes have accepted since its log was set back"
-            position = instance.member.position
-            return f"any writes to database '{name}' after commit {position} that have not reached node {tag}"
+            return f"any writes to database '{name}' after commit {own_reach} that have not reached node {tag}"
         if not force:
             raise OperationFailed(
                 f"node {tag} has no complete copy of database '{name}'. Use another node, or restore a backup. "

@@ -149,6 +149,15 @@ class StrongInstance(Part, MemberHost):
         except EngineError:
             return None
 
+    @property
+    def reach(self) -> int:
+        """The number of the last commit that is in the files, or that this node's log is known to have after them."""
+        position = self.member.position
+        head = self.head()
+        if head is None or position < head.trimmed or self.member.follower.is_forked:
+            return position
+        return max(position, head.last_number)
+
     def _explain_silence(self) -> str:
         state = self._state
         name = self._database.name

@@ -47,7 +47,12 @@ def source_name(database: Database) -> str:
 
 def _content_name(database: Database) -> str:
     last_commit = map(database.position, (EPOCH_POSITION, STRONG_POSITION, STRONG_COMMIT_ID))
-    return ":".join([database.id, *map(str, last_commit)])
+    return ":".join([database.node_tag, *map(str, last_commit)])
+
+
+def is_survivor(database: Database, sequence: Sequence) -> bool:
+    """Return whether a recovery is about to begin a sequence on these files."""
+    return any(source.startswith(f"{_content_name(database)}@") for source in sequence.sources)
 
 
 def is_source(database: Database, sequence: Sequence, group: Topology) -> bool:
