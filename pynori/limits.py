@@ -267,6 +267,7 @@ ETL_OUTPUT_KEPT_MS: Final = 600_000  # how long a standby instance keeps the tom
 # ---- queries
 RQL_SIZE_BYTES_MAX: Final = 64 * KIB
 RQL_DEPTH_MAX: Final = 64  # conditions within conditions
+RQL_OPERATORS_MAX: Final = 64  # of arithmetic in one query; each may make its tree deeper
 RQL_IN_TERMS_MAX: Final = 1_024  # values of one `in (...)`; a parameter may hold more
 RQL_CACHED_QUERIES: Final = 2_048  # parsed queries that a process keeps
 RQL_CACHED_SIZE_MAX: Final = 8 * KIB  # characters; longer queries are parsed each time
@@ -313,6 +314,8 @@ QUERY_SORT_VALUES_MAX: Final = 1_000_000  # distinct values that a user's sorter
 QUERY_TEXT_PART_SIZE_BYTES_MAX: Final = 512
 QUERY_PATTERN_TERMS_STEP: Final = 4_096  # terms that one call of the script engine compares with a regular expression
 QUERY_DISTINCT_MAX: Final = 1_000_000  # different results of one `select distinct`
+REPORT_SIZE_BYTES_MAX: Final = 1_024 * MIB  # of the groups and distinct values of one report
+REPORT_THREADS_MAX: Final = 8  # that scan for one report; with fewer processors, one for each
 BY_QUERY_BATCH: Final = 1_024  # documents that a deletion or a patch by query writes in one transaction
 BY_QUERY_AHEAD_SIZE_BYTES: Final = 32 * MIB  # ids that such an operation reads before it writes
 BY_QUERY_DETAILS_MAX: Final = 100_000  # documents that the result of such an operation lists

@@ -25,6 +25,7 @@ FOLDERS_OF_ENGINE_MODULES = {
     "plans": "queries",
     "query_script": "queries",
     "reduce": "indexes",
+    "reports": "queries",
     "scoring": "queries",
     "script_loader": "js",
     "scripts": "js",

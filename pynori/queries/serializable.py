@@ -36,6 +36,7 @@ from pynori.documents.guards import (
     versions_digest,
 )
 from pynori.documents.precedence import EVERYTHING, HILO, WHOLE_DATABASE, Entry, Footprint
+from pynori.documents.scan_plans import REPORT_FUNCTION
 from pynori.errors import (
     ConcurrencyError,
     DatabaseClosed,
@@ -48,6 +49,7 @@ from pynori.queries.pipeline.held import new_moment_id
 from pynori.queries.pipeline.planned import PlannedQuery
 from pynori.queries.request import QueryRequest, from_body
 from pynori.rql.ast import SourceKind
+from pynori.rql.functions import OPERATORS, REPORT_AGGREGATES, REPORT_VALUES
 from pynori.rql.parser import parse
 
 T = TypeVar("T")
@@ -61,6 +63,7 @@ _UNKNOWN_ETAG: Final = -1
 _LOCAL_FUNCTIONS: Final = frozenset((
     "avg", "boost", "count", "endswith", "exact", "exists", "facet", "id", "key", "max", "min", "pynori.holds",
     "regex", "score", "search", "startswith", "sum", "vector.search",
+    REPORT_FUNCTION, *OPERATORS, *REPORT_AGGREGATES, *REPORT_VALUES,
 ))  # fmt: skip
 
 

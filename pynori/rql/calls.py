@@ -6,6 +6,7 @@ functions.py. The values of the arguments are checked later, by the code that im
 
 from __future__ import annotations
 
+from pynori.errors import InvalidQuery
 from pynori.rql.ast import (
     And,
     Between,
@@ -19,7 +20,7 @@ from pynori.rql.ast import (
     declared_functions,
     field_filter_of,
 )
-from pynori.rql.functions import FUNCTIONS, Argument, Role, is_a, misused, refused
+from pynori.rql.functions import FUNCTIONS, OPERATORS, Argument, Role, is_a, misused, refused
 
 # For each kind of argument, the role that a call must have to be passed there. Arguments of other kinds are checked by
 # the function's implementation.
@@ -41,11 +42,18 @@ _CONDITIONS = (Argument.CONDITION, Argument.EXACT, Argument.SOURCE)
 
 def check_calls(query: Query) -> None:
     """Raises InvalidQuery for the first call in a wrong place, or with too few or too many arguments."""
+    if not query.called_names.isdisjoint(OPERATORS):
+        raise InvalidQuery(
+            "arithmetic is allowed only in a report, which aggregates a collection and declares no functions. "
+            "Elsewhere, use JavaScript, as in `select { Total: o.Price * o.Quantity }`."
+        )
     declared = declared_functions(query)
     if query.where is not None:
         _check_condition(query.where)
     if query.filter is not None and field_filter_of(query) is None:
         _check_condition(query.filter, declared)
+    for key in query.group_by:
+        _check(key.expression, Role.GROUP_KEY)
     for order in query.order_by:
         _check(order.exact_path or order.expression, Role.ORDER)
     selectable = {each.name for each in query.declarations}
@@ -55,7 +63,7 @@ def check_calls(query: Query) -> None:
             continue
         if not is_a(call, Role.TERMS) and not is_a(call, Role.GROUP_FIELD if query.group_by else Role.SELECT):
             raise refused(call.name, Role.GROUP_FIELD if query.group_by else Role.SELECT, selectable - {call.name})
-        _check_arguments(call)
+        check_arguments(call)
     for include in query.includes:
         _check(include, Role.INCLUDE)
 
@@ -87,10 +95,10 @@ def _check(node: Expression, role: Role, declared: frozenset[str] = frozenset())
     if isinstance(node, Call) and node.name not in declared:
         if not is_a(node, role):
             raise refused(node.name, role)
-        _check_arguments(node)
+        check_arguments(node)
 
 
-def _check_arguments(call: Call) -> None:
+def check_arguments(call: Call) -> None:
     function = FUNCTIONS[call.name]
     if not function.accepts(len(call.arguments)):
         raise misused(call)

@@ -1,8 +1,9 @@
 """Parses the expressions of RQL: conditions, values, paths and calls.
 
 This is a recursive descent parser, with one method for each rule of GRAMMAR.md below the level of clauses. From the
-lowest precedence to the highest, they are `condition` (or), `conjunction` (and), `negation`, `comparison` and
-`operand`. A method's docstring usually shows the syntax that it parses. `parser.py` adds the clauses.
+lowest precedence to the highest, they are `condition` (or), `conjunction` (and), `negation`, `comparison`,
+`arithmetic` and `operand`. A method's docstring usually shows the syntax that it parses.
+`parser.py` adds the clauses.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 from pynori.errors import InvalidQuery
-from pynori.limits import RQL_IN_TERMS_MAX
+from pynori.limits import RQL_IN_TERMS_MAX, RQL_OPERATORS_MAX
 from pynori.rql import tokens
 from pynori.rql.ast import (
     And,
@@ -30,7 +31,7 @@ from pynori.rql.ast import (
     split_path,
     walk,
 )
-from pynori.rql.functions import FUNCTIONS, SPELLINGS, Argument, Role, names_of
+from pynori.rql.functions import FUNCTIONS, OPERATORS, SPELLINGS, Argument, Role, names_of
 from pynori.rql.reader import RESERVED, TokenReader
 from pynori.rql.tokens import END, NAME, NUMBER, OPERATOR, PARAMETER, PUNCTUATION, STRING
 
@@ -43,12 +44,13 @@ _PLACES: Final = tuple(f"{name}(" for name in names_of(Role.PLACE))  # how a quo
 class ConditionParser(TokenReader):
     """Reads expressions. `declared`: the names of the functions that the query declares."""
 
-    __slots__ = ("called_names", "declared", "is_in_test", "when_tests")
+    __slots__ = ("called_names", "declared", "is_in_test", "operator_count", "when_tests")
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
         self.declared: set[str] = set()
         self.called_names: set[str] = set()
+        self.operator_count = 0
         self.when_tests: list[Expression] = []
         # True within the first argument of `when()`, where values may take the place of fields.
         self.is_in_test = False
@@ -107,7 +109,7 @@ class ConditionParser(TokenReader):
             inner = self.boolean(self.condition())
             self.expect(")")
             self.depth -= 1
-            return inner
+            return self.comparison(inner) if isinstance(inner, Call) and inner.name in OPERATORS else inner
         if kind == NAME and token_text.lower() == "not" and not self._reads_as_name():
             self.deeper()
             self.index += 1
@@ -116,9 +118,9 @@ class ConditionParser(TokenReader):
             return Not(inner, start)
         return self.comparison()
 
-    def comparison(self) -> Expression:
+    def comparison(self, first: Expression | None = None) -> Expression:
         """`operand`, `field = value`, `field in (values)`, `field all in (values)`, `field between low and high`."""
-        left = self.operand()
+        left = self.arithmetic(first)
         kind, token_text, start = self.tokens[self.index]
         if kind == OPERATOR:
             operator = COMPARISONS.get(token_text)
@@ -126,7 +128,7 @@ class ConditionParser(TokenReader):
                 return left
             left = self._left_side(left)
             self.index += 1
-            return Comparison(operator, left, self.operand(), start)
+            return Comparison(operator, left, self.arithmetic(), start)
         if kind != NAME:
             return left
         keyword = token_text.lower()
@@ -186,6 +188,40 @@ class ConditionParser(TokenReader):
         return Between(left, low, self.operand(), start)
 
     # ------------------------------------------------------------ operands
+
+    def arithmetic(self, first: Expression | None = None, precedence: int = 1) -> Expression:
+        """`operand`, `a + b * (c - 1)`. `first` is the first operand, if it has been read."""
+        left = first or self._factor()
+        while True:
+            kind, sign, start = self.tokens[self.index]
+            if kind != PUNCTUATION or OPERATORS.get(sign, 0) < precedence:
+                return left
+            self.index += 1
+            self.operator_count += 1
+            if self.operator_count > RQL_OPERATORS_MAX:
+                raise self.failed(f"at most {RQL_OPERATORS_MAX} arithmetic operators (RQL_OPERATORS_MAX)")
+            self.called_names.add(sign)
+            left = Call(sign, (left, self.arithmetic(None, OPERATORS[sign] + 1)), start)
+
+    def _factor(self) -> Expression:
+        """`operand`, or arithmetic in parentheses."""
+        if not self.at("("):
+            return self.operand()
+        self.deeper()
+        self.index += 1
+        inner = self.arithmetic()
+        if not (isinstance(inner, Call) and inner.name in OPERATORS):
+            raise self.failed("an arithmetic operator")
+        self.expect(")")
+        self.depth -= 1
+        return inner
+
+    def computed_field(self) -> Path | Call:
+        """A field, a call, or arithmetic."""
+        is_value = self.tokens[self.index][0] in (NUMBER, PARAMETER) and self.next_is(*OPERATORS)
+        expression = self.arithmetic(None if is_value or self.at("(") else self.field_or_call())
+        assert isinstance(expression, Path | Call)
+        return expression
 
     def operand(self) -> Expression:
         """A value, a field or a call."""
@@ -380,6 +416,6 @@ class ConditionParser(TokenReader):
         fields = []
         while True:
             start = self.position()
-            fields.append(SelectField(self.operand(), self.alias(), start))
+            fields.append(SelectField(self.arithmetic(), self.alias(), start))
             if not self.take(","):
                 return tuple(fields)

@@ -32,6 +32,7 @@ from pynori.rql.ast import (
     TimeSeriesDeclaration,
     TimeSeriesQuery,
 )
+from pynori.rql.functions import OPERATORS
 from pynori.rql.reader import RESERVED
 from pynori.rql.tokens import BARE_NAME, quoted
 
@@ -69,6 +70,9 @@ def format_expression(node: Expression) -> str:
         return _literal(node)
     if isinstance(node, Parameter):
         return "$" + node.name
+    if isinstance(node, Call) and node.name in OPERATORS:
+        left, right = node.arguments
+        return f"{_term(left, OPERATORS[node.name])} {node.name} {_term(right, OPERATORS[node.name] + 1)}"
     if isinstance(node, Call):
         return f"{node.name}({', '.join(map(format_expression, node.arguments))})"
     if isinstance(node, Comparison):
@@ -98,6 +102,12 @@ def _operand(node: Expression, in_brackets: tuple[type, ...]) -> str:
     """Format an operand, in parentheses if it is of one of the types `in_brackets`."""
     text = format_expression(node)
     return f"({text})" if isinstance(node, in_brackets) else text
+
+
+def _term(node: Expression, precedence: int) -> str:
+    """Format an operand of arithmetic, in parentheses if its own operator has a lower precedence."""
+    text = format_expression(node)
+    return f"({text})" if isinstance(node, Call) and OPERATORS.get(node.name, precedence) < precedence else text
 
 
 def _path(node: Path) -> str:

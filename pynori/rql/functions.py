@@ -185,6 +185,21 @@ _ROWS: Final = (
 FUNCTIONS: Final = {each.name: each for each in _ROWS}
 SPELLINGS: Final = {each.name.lower(): each.name for each in _ROWS}
 
+# What only reports can compute (reports.py). An operator is parsed as a call, and has its precedence here. A function
+# is in lower case, and has the numbers of arguments that it accepts, and their description.
+OPERATORS: Final = {"+": 1, "-": 1, "*": 2, "/": 2}
+REPORT_AGGREGATES: Final[dict[str, tuple[tuple[int, ...], str]]] = {
+    **dict.fromkeys(("sum", "avg", "average", "min", "max", "countdistinct"), ((1,), "one value")),
+    "count": ((0, 1), "an optional field"),
+}
+REPORT_VALUES: Final[dict[str, tuple[tuple[int, ...], str]]] = {
+    **dict.fromkeys(("year", "month", "day", "hour", "minute", "second"), ((1,), "a timestamp")),
+    "length": ((1,), "a string or an array"),
+    "substring": ((2, 3), "a string, a start, and optionally a length"),
+    "floor": ((1,), "a number"),
+    "coalesce": ((2,), "a value and its default"),
+}
+
 
 def names_of(role: Role) -> list[str]:
     """The functions that have a role."""

@@ -14,6 +14,7 @@ from pynori.errors import InvalidQuery
 from pynori.limits import RQL_SIZE_BYTES_MAX
 from pynori.rql.ast import Query, Source, SourceKind, included
 from pynori.rql.parser import Parser, parse_with_clause_starts
+from pynori.rql.reports import is_report
 
 
 def outline(text: str) -> dict[str, Any]:
@@ -30,7 +31,7 @@ def outline(text: str) -> dict[str, Any]:
         "Source": _source_as_json(query.source),
         "Kind": "Patch" if is_patch else "Query",
         "Projects": query.select is not None,
-        "Groups": bool(query.group_by),
+        "Groups": bool(query.group_by) or is_report(query),
         "IsDistinct": query.select is not None and query.select.distinct,
         "Limits": query.skip is not None or query.take is not None,
         "Filters": query.filter is not None,

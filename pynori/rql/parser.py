@@ -35,7 +35,7 @@ from pynori.rql.ast import (
     Value,
 )
 from pynori.rql.conditions import COMPARISONS
-from pynori.rql.functions import Role, is_a
+from pynori.rql.functions import OPERATORS, REPORT_VALUES, Role, is_a
 from pynori.rql.reader import RESERVED
 from pynori.rql.series import ExpressionParser, TimeSeriesParser
 from pynori.rql.tokens import END, NAME, NUMBER, OPERATOR, PARAMETER, STRING
@@ -262,8 +262,8 @@ class Parser(ExpressionParser):
         while True:
             start = self.position()
             expression = self._group_key()
-            if isinstance(expression, Call) and not is_a(expression, Role.GROUP_KEY):
-                raise self.failed_at(expression, "a field or array(field)")
+            if isinstance(expression, Call) and not _may_be_key(expression):
+                raise self.failed_at(expression, "a field, array(field) or a computed value")
             keys.append(GroupKey(expression, self.alias(), start))
             if not self.take(","):
                 break
@@ -276,8 +276,8 @@ class Parser(ExpressionParser):
         lack, so all of them have the same key.
         """
         kind, token_text, start = self.tokens[self.index]
-        if kind != NUMBER or not token_text.isdecimal():
-            return self.field_or_call()
+        if kind != NUMBER or not token_text.isdecimal() or self.next_is(*OPERATORS):
+            return self.computed_field()
         self.index += 1
         return Path((token_text,), True, start)
 
@@ -292,7 +292,7 @@ class Parser(ExpressionParser):
 
     def order(self) -> Order:
         start = self.position()
-        expression = self.field_or_call()
+        expression = self.computed_field()
         descending, kind, nulls = False, OrderKind.IMPLICIT, None
         if self.take_word("as"):
             spelt = _ORDER_KINDS.get(self.word())
@@ -370,6 +370,10 @@ class Parser(ExpressionParser):
             ):
                 return value
         raise self.failed("an integer or a parameter", index, InvalidQuery)
+
+
+def _may_be_key(call: Call) -> bool:
+    return is_a(call, Role.GROUP_KEY) or call.name in OPERATORS or call.name.lower() in REPORT_VALUES
 
 
 _RULES: Final[dict[str, Callable[[Parser], None]]] = {

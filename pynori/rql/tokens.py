@@ -23,7 +23,7 @@ STRING: Final = "string"  # with its quotes
 NUMBER: Final = "number"
 PARAMETER: Final = "parameter"  # with its dollar sign
 OPERATOR: Final = "operator"  # `= != < <= > >= && ||`, as written
-PUNCTUATION: Final = "punctuation"  # one of `( ) { } [ ] , . / *`
+PUNCTUATION: Final = "punctuation"  # one of `( ) { } [ ] , . / * + -`
 END: Final = "end"
 
 # Characters repeat possessively, groups do not: Python before 3.11.5 matches possessive groups wrongly.
@@ -33,7 +33,7 @@ _BLANKS = r"(?:\s++|//[^\n]*+|/\*(?:[^*]++|\*(?!/))*\*/)*"
 _TOKEN = re.compile(
     rf"{_BLANKS}(?:(?P<{NAME}>{_NAME}(?:\.(?:{_NAME}|{_KEY}))*)"
     rf"|(?P<{PARAMETER}>\$\w++)"
-    rf"|(?P<{PUNCTUATION}>[(){{}}\[\],.*]|/(?![/*]))"
+    rf"|(?P<{PUNCTUATION}>[(){{}}\[\],.*+]|/(?![/*])|-(?!\d))"
     rf"|(?P<{OPERATOR}>==?|!=|<>|<=|>=|<|>|&&|\|\|)"
     rf"|(?P<{STRING}>'(?:[^'\\]++|\\.|'')*'|\"(?:[^\"\\]++|\\.|\"\")*\")"
     rf"|(?P<{NUMBER}>-?+\d[\d_]*+(?:\.\d++)?(?:[eE][+\-]?+\d++(?!\w))?)"

@@ -11,7 +11,7 @@ from pynori.errors import LimitExceeded
 from pynori.indexes.definition import IndexDefinition
 from pynori.queries.plan.key_conditions import key_condition
 from pynori.rql.parser import parse
-from pynori.server.sharding.merged_queries import collect
+from pynori.server.sharding.partial_results import collect
 from tests.sharding.databases import Pair, Refused, put
 from tests.waiting import wait_until
 

@@ -196,7 +196,10 @@ def stamp_of_query(request: Request, planned: PlannedQuery, context: QueryContex
     if not is_merged(request):
         return stamp_of(context.database, context.facts.last_etag)
     from pynori.server.sharding.merged_queries import MergedQuery  # slow to import
+    from pynori.server.sharding.merged_reports import MergedReport
 
+    if isinstance(planned, MergedReport):
+        return planned.stamp
     assert isinstance(planned, MergedQuery)
     return planned.index.stamp
 

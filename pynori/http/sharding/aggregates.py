@@ -24,6 +24,7 @@ from pynori.queries.plan.planner import selects_by_terms
 from pynori.queries.request import QueryRequest
 from pynori.queries.values import Values
 from pynori.rql.ast import Query, SourceKind
+from pynori.rql.reports import is_report
 from pynori.runtime.net.calls import Streamed
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
@@ -60,7 +61,7 @@ async def respond(orchestrator: Orchestrator, query: QueryRequest) -> Answer:
 
 def _is_aggregate(orchestrator: Orchestrator, query: Query) -> bool | None:
     """Return whether a query computes groups, facets or suggestions, or None if this node does not know its index."""
-    if query.group_by or selects_by_terms(query):
+    if query.group_by or is_report(query) or selects_by_terms(query):
         return True
     return query.source.kind is SourceKind.INDEX and is_map_reduce(orchestrator, query.source.name)
 
@@ -90,4 +91,9 @@ async def _serve_partial_result(server: Server, opened: OpenDatabase, json: byte
     await catch_up_for(server, request)
     find = compare_exchange.finder(server.state, opened.name)
     values = Values(request.parameters, question.now, find, request.written, request.exact_numbers)
-    return await partial_results.serve(server, opened, question, values)
+    query_plan = await partial_results.plan_of(request, values)
+    if query_plan.report is not None:
+        from pynori.server.sharding import merged_reports  # slow to import
+
+        return await merged_reports.serve(server, opened, question, values)
+    return await partial_results.serve(server, opened, query_plan, question, values)

@@ -63,6 +63,7 @@ class NativePlanner:
         """
         query = self._query
         options = self._options
+        require(self._shape.plan.report is None)
         require(options.native_stages and not (options.exact_numbers or options.debug or options.patches))
         require(not self._shape.has_series_queries and (query.filter is not None or query.filter_limit is None))
         # A stream states its total first, but these queries know it only after their results.

@@ -122,6 +122,8 @@ class PlannedQuery:
     @property
     def needs_thread(self) -> bool:
         """Whether the event loop must not even try to run it."""
+        if self.plan.report is not None:
+            return True
         sent = self._sent
         is_slow = sent.needs_thread if isinstance(sent, Call) else self.request.is_long
         kept = self._kept_documents if self.source is None else self.source.awaited  # a failed attempt would lose it
@@ -134,8 +136,8 @@ class PlannedQuery:
 
     @property
     def finds_groups(self) -> bool:
-        """Whether results come from a reduce, and stand for no documents."""
-        return self.source is not None and self.source.found.stores_results
+        """Whether results come from a reduce or a report, and stand for no documents."""
+        return self.plan.report is not None or (self.source is not None and self.source.found.stores_results)
 
     @property
     def map_counts(self) -> tuple[int, int]:

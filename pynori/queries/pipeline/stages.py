@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from pynori.queries.match.index_source import OpenIndex
     from pynori.queries.pipeline.facets import SelectedFacets
     from pynori.queries.plan.planner import Page
+    from pynori.queries.reports.finishing import FindGroups
     from pynori.queries.results.highlights import Highlightings
     from pynori.queries.results.projection import Projector
     from pynori.queries.results.series import RunElsewhere
@@ -67,6 +68,7 @@ class Overrides(NamedTuple):
     indexed: Callable[..., IndexedQuery] | None = None  # takes the arguments of `IndexedQuery`
     through_terms: Callable[[IndexedQuery], tuple[Found, Finished]] | None = None
     execution: Callable[[QueryContext, Found, ResultStages], Execution] = Execution
+    report_groups: FindGroups | None = None
 
 
 NO_OVERRIDES: Final = Overrides()
@@ -193,6 +195,8 @@ class Pipeline(Locked):
 
         `page` has the matches if a native plan has found them already.
         """
+        if context.plan.report is not None:
+            return self._execute_report(context, overrides)
         if context.view is None:
             found = without_index(context.plan, context.documents, context.plan.matched_page)
             return self._execution(context, overrides, found, None)
@@ -206,6 +210,13 @@ class Pipeline(Locked):
             else:
                 found, finished = through_terms(indexed, None if self._facets is None else self._facets.constant)
         return self._execution(context, overrides, found, indexed, finished)
+
+    def _execute_report(self, context: QueryContext, overrides: Overrides) -> Execution:
+        from pynori.queries.reports.finishing import ReportResults, run_report  # slow to import
+
+        with span(context.timings, "Match"):
+            found = run_report(context, overrides.report_groups)
+        return overrides.execution(context, found, ResultStages(ReportResults(), self.includes))
 
     def _indexed(self, context: QueryContext, overrides: Overrides, is_native: bool) -> IndexedQuery:
         """Return the stage that matches and orders."""

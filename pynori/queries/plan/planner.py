@@ -2,12 +2,13 @@
 
 A query that neither tests nor sorts by fields reads its collection, or all documents, in stored order. One that selects
 only by id looks its documents up directly. Any other query uses an index: the one that it names, or an automatic one.
-requirements.py works out which fields the automatic index needs.
+requirements.py works out which fields the automatic index needs. A report scans its collection (`queries/reports/`).
 """
 
 from __future__ import annotations
 
 import sys
+from dataclasses import replace
 from enum import Enum
 from typing import Protocol
 
@@ -24,6 +25,7 @@ from pynori.rql.ast import Call, Comparison, Expression, In, Literal, Query, Sou
 from pynori.rql.calls import check_calls
 from pynori.rql.functions import Role, is_a
 from pynori.rql.optional import Outcomes, choose_clauses, evaluate_tests
+from pynori.rql.reports import is_report
 from pynori.runtime.scheduling import gil
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.text.filters import lower
@@ -37,6 +39,7 @@ class Access(Enum):
     PREFIX = "prefix"
     INDEX = "index"
     AUTO_INDEX = "auto index"
+    REPORT = "report"
 
 
 class Paging(Protocol):
@@ -60,7 +63,8 @@ class Plan(msgspec.Struct, frozen=True):
     """How a query reaches its documents, with the details that this kind of access needs.
 
     collection: as the query spells it; None for everything, and for named indexes. ids: in lower case, in order.
-    reasons: sentences that say why, for people.
+    reasons: sentences that say why, for people. report: the whole query of a report; `query` then has only
+    the clauses that apply to its finished results.
     """
 
     query: Query
@@ -72,6 +76,7 @@ class Plan(msgspec.Struct, frozen=True):
     index_name: str = ""
     requirements: AutoIndexDefinition | None = None
     reasons: tuple[str, ...] = ()
+    report: Query | None = None
 
     @property
     def counts_passed(self) -> bool:
@@ -97,6 +102,8 @@ def plan(query: Query, request: QueryRequest, values: Values) -> Plan:
     source = query.source
     if source.revisions:
         raise InvalidQuery("(Revisions = true) is allowed only in subscriptions")
+    if is_report(query):
+        return _report_plan(query, page)
     if source.kind is SourceKind.INDEX and query.group_by:
         raise InvalidQuery("group by is allowed only on a collection. To group in an index, give it a reduce.")
     if request.debug == "entries" and selects_by_terms(query):
@@ -122,6 +129,12 @@ def plan(query: Query, request: QueryRequest, values: Values) -> Plan:
         )
     ids = document_ids(query.where, values)
     return Plan(query, Access.IDS, page, collection, ids=ids, reasons=("documents are found by their ids",))
+
+
+def _report_plan(query: Query, page: Page) -> Plan:
+    rest = replace(query, where=None, filter=None, order_by=(), loads=())
+    reasons = ("the query is a report, which scans the collection and builds no index",)
+    return Plan(rest, Access.REPORT, page, _collection(query), reasons=reasons, report=query)
 
 
 def for_request(shape_plan: Plan, request: Paging, values: Values) -> Plan:
@@ -180,7 +193,8 @@ def _with_chosen_clauses(query: Query, outcomes: Outcomes) -> Query:
     key = (id(query), outcomes)
     cached = _known_choices.get(key)
     if cached is None or cached[0] is not query:
-        check_calls(query)
+        if not is_report(query):
+            check_calls(query)
         cached = query, choose_clauses(query, outcomes)
         _known_choices.put(key, cached)
     return cached[1]

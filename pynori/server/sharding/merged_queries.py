@@ -13,8 +13,8 @@ A `Source` describes the index that one shard has read.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Hashable, Iterable, Iterator, Mapping
-from contextlib import asynccontextmanager, closing, suppress
+from collections.abc import Hashable, Iterable, Iterator, Mapping
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -24,10 +24,9 @@ from pynori_core.documents import DocumentSnapshot
 from pynori_core.index import IndexStore
 
 from pynori import limits
-from pynori.cluster.model.sharding import Shard
 from pynori.documents.other_shards import BlockingReads
 from pynori.documents.script_extensions import ANSWERS
-from pynori.errors import LimitExceeded, PynoriError, ShardMoved
+from pynori.errors import PynoriError, ShardMoved
 from pynori.indexes.auto import AutoIndexDefinition, to_build
 from pynori.indexes.feeders import content_digest
 from pynori.indexes.group_parts import Part, auto_parts
@@ -54,14 +53,14 @@ from pynori.queries.sharding.totals import ROUNDS_MAX, Shares, add_up, needed_na
 from pynori.queries.timings import span
 from pynori.queries.values import Values
 from pynori.rql.ast import Parameter, walk
-from pynori.runtime.net.calls import Items, close_items
-from pynori.runtime.scheduling import gil, jobs
+from pynori.runtime.net.calls import Items
+from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.server.databases.open_database import OpenDatabase
-from pynori.server.sharding.partial_results import CALL, Host, Question, Source, plan_of
+from pynori.server.sharding.partial_results import Host, Question, Source, ask_all, collect, plan_of, rows_in
 from pynori.sharding.queries.members import call_for_series, included_extensions
-from pynori.sharding.shards import Instance, Shards, together
+from pynori.sharding.shards import Instance, Shards
 
 if TYPE_CHECKING:
     from pynori.indexes.group_merge import MergedGroups
@@ -184,6 +183,13 @@ async def plan_merged_query(server: Host, opened: OpenDatabase, request: QueryRe
     pipelines = opened.pipelines
     began_ms = server.clock.monotonic_ms()
     shape = await find_shape(pipelines, request)
+    if shape.plan.report is not None:
+        from pynori.server.sharding.merged_reports import MergedReport  # slow to import
+
+        report = MergedReport(pipelines, shape, request, began_ms)
+        with span(report.timings, "Wait"):
+            await report.ask_shards(opened)
+        return report
     planned = await gil.run(request.is_long, lambda: MergedQuery(pipelines, shape, request, began_ms))
     with span(planned.timings, "Wait"):
         merge = Merge(server, opened, request, planned.plan, planned.values)
@@ -223,7 +229,7 @@ class Merge:
         subjects = await self._in_thread(self._read_subjects) if selects_by_terms(self._plan.query) else None
         question = self._question
         for _ in range(ROUNDS_MAX):
-            async with _ask_all(self.shards, question) as (sources, streams):
+            async with ask_all(self.shards, question, Source) as (sources, streams):
                 if (definition := self._common_definition(sources)) is None:
                     if question.wants_newest:
                         break
@@ -250,7 +256,7 @@ class Merge:
         shares: list[Shares] = []
 
         def read_tallies() -> Iterator[tallies.Tally]:
-            for row in _decode(batches, tallies.Tally | Shares):
+            for row in rows_in(batches, tallies.Tally | Shares):
                 if isinstance(row, tallies.Tally):
                     yield row
                 else:
@@ -297,9 +303,9 @@ class Merge:
         if merged is None or merged.versions != versions:
             batches = await collect(streams)
             if isinstance(definition, AutoIndexDefinition):
-                parts = auto_parts(definition, _decode(batches, bytes))
+                parts = auto_parts(definition, rows_in(batches, bytes))
             else:
-                parts = _decode(batches, Part)
+                parts = rows_in(batches, Part)
             merged = _Merged(versions, await self._in_thread(partial(merge, parts)))
             await self._report_errors(sources[0].name, [message for *_, message in merged.groups.reduced.errors])
             _kept.put(key, merged, max(merged.groups.size_bytes, KEPT_INDEX_SIZE_BYTES_MIN))
@@ -337,51 +343,3 @@ def _check_errors(sources: list[Source], groups: tuple[int, int] = (0, 0)) -> No
     """
     if not any(source.is_stale for source in sources):
         check_shards(sources[0].name, [source.maps for source in sources], groups)
-
-
-@asynccontextmanager
-async def _ask_all(shards: Shards, question: Question) -> AsyncIterator[tuple[list[Source], list[Items]]]:
-    """Yield the source of each shard, and the stream of its rows."""
-    json = msgspec.json.encode(question)
-    to_close: list[Items] = []
-
-    async def ask(shard: Shard) -> tuple[Source, Items]:
-        source, items = await shards.call(shard, CALL, json)
-        to_close.append(items)
-        return msgspec.convert(source, Source), items
-
-    try:
-        results = await together(map(ask, shards.map.all_shards()))
-        yield [source for source, _ in results], [items for _, items in results]
-    finally:
-        for items in to_close:
-            await close_items(items)
-
-
-async def collect(streams: list[Items]) -> list[bytes]:
-    """Return the batches of all shards, shard by shard. Raises LimitExceeded."""
-    row_count = size_bytes = 0
-
-    async def read(items: Items) -> list[bytes]:
-        nonlocal row_count, size_bytes
-        batches = []
-        async for count, batch in items:
-            row_count += count
-            size_bytes += len(batch)
-            if row_count > limits.SHARD_MERGE_ROWS_MAX or size_bytes > limits.SHARD_MERGE_SIZE_BYTES_MAX:
-                raise LimitExceeded(
-                    f"a query can merge at most {limits.SHARD_MERGE_ROWS_MAX} groups or terms of the shards "
-                    f"(SHARD_MERGE_ROWS_MAX), with {limits.SHARD_MERGE_SIZE_BYTES_MAX} bytes together "
-                    "(SHARD_MERGE_SIZE_BYTES_MAX), and this one needs more. Add a condition; for groups, on their key."
-                )
-            batches.append(batch)
-        return batches
-
-    return [batch for batches in await together(map(read, streams)) for batch in batches]
-
-
-def _decode(batches: Iterable[bytes], row_type: Any) -> Iterator[Any]:
-    decode = msgspec.msgpack.Decoder(list[row_type]).decode
-    for batch in batches:
-        jobs.check()
-        yield from decode(batch)

@@ -9,15 +9,17 @@ are read only if the caller pulls them, because the caller may have them cached.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
-from contextlib import closing
+from collections.abc import AsyncIterator, Iterable, Iterator
+from contextlib import asynccontextmanager, closing
 from datetime import datetime
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
-from pynori.errors import IndexDoesNotExist
+from pynori import limits
+from pynori.cluster.model.sharding import Shard
+from pynori.errors import IndexDoesNotExist, LimitExceeded
 from pynori.indexes.definition import REPLACEMENT_PREFIX
 from pynori.indexes.feeders import content_digest
 from pynori.indexes.group_parts import auto_results, static_parts
@@ -39,13 +41,15 @@ from pynori.queries.sharding.facts import AskingQuery, has_strings, ranges_in, t
 from pynori.queries.sharding.totals import Shares, Totals
 from pynori.queries.threads import QueryThreads, WouldBlock
 from pynori.queries.values import Values
-from pynori.runtime.net.calls import Streamed, encode
+from pynori.runtime.net.calls import Items, Streamed, close_items, encode
 from pynori.runtime.scheduling import gil, jobs
 from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.time.clock import Clock
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.sharding.shards import Shards, together
 
+T = TypeVar("T")
 CALL: Final = "partial result"
 BATCH_SIZE_BYTES: Final = MIB // 2
 
@@ -92,9 +96,8 @@ async def plan_of(request: QueryRequest, values: Values) -> Plan:
     return await gil.run(request.is_long, lambda: plan(parsed(request), request, values))
 
 
-async def serve(server: Host, opened: OpenDatabase, question: Question, values: Values) -> Streamed:
+async def serve(server: Host, opened: OpenDatabase, query_plan: Plan, question: Question, values: Values) -> Streamed:
     """Wait for the index of a query. Return its `Source`, followed by batches of rows in MessagePack."""
-    query_plan = await plan_of(question.request, values)
     if question.request.moment_id:
         return await _serve_held(server, opened, query_plan, question, values)
     try:
@@ -110,7 +113,7 @@ async def serve(server: Host, opened: OpenDatabase, question: Question, values: 
     except WouldBlock:
         moment = await server.query_threads.run(index_source.open, job)
     source, batches = _partial_result(opened, query_plan, question, values, index_source, moment)
-    return Streamed(source, _from_threads(server, job, _then_close(batches, moment)))
+    return Streamed(source, from_threads(server, job, _then_close(batches, moment)))
 
 
 async def _serve_held(
@@ -126,7 +129,7 @@ async def _serve_held(
             return source, list(batches)
 
     source, batches = await server.query_threads.run(read, planned.job)
-    return Streamed(source, _from_threads(server, Job(opened.database.id), iter(batches)))
+    return Streamed(source, from_threads(server, Job(opened.database.id), iter(batches)))
 
 
 def _then_close(batches: Iterator[Batch], moment: Moment) -> Iterator[Batch]:
@@ -158,7 +161,7 @@ def _partial_result(
         index_source.map_counts,
         stamp_of(opened.database, moment.last_etag),
     )
-    return source, _batches(_rows(opened, query_plan, values, definition, view, moment, question))
+    return source, batches_of(_rows(opened, query_plan, values, definition, view, moment, question))
 
 
 async def _find(opened: OpenDatabase, query_plan: Plan, question: Question) -> IndexSource:
@@ -210,7 +213,7 @@ def _rows(
         yield totals.shares
 
 
-def _batches(rows: Iterator[Any]) -> Iterator[Batch]:
+def batches_of(rows: Iterator[Any]) -> Iterator[Batch]:
     """Yield the number of rows in each batch, and an array of them."""
     batch: list[msgspec.Raw] = []
     size_bytes = 0
@@ -225,10 +228,63 @@ def _batches(rows: Iterator[Any]) -> Iterator[Batch]:
         yield len(batch), encode(batch)
 
 
-async def _from_threads(server: Host, job: Job, batches: Iterator[Any]) -> AsyncIterator[Any]:
+async def from_threads(server: Host, job: Job, batches: Iterator[Any]) -> AsyncIterator[Any]:
     """Yield the items of a blocking iterator, each computed in a query thread.
 
     If the caller stops early, the generator closes its snapshots when it is garbage-collected.
     """
     while (batch := await server.query_threads.run(partial(next, batches, None), job)) is not None:
         yield batch
+
+
+# ---- for the shard that merges
+
+
+@asynccontextmanager
+async def ask_all(
+    shards: Shards, question: Question, source_type: type[T]
+) -> AsyncIterator[tuple[list[T], list[Items]]]:
+    """Yield the source of each shard, and the stream of its rows."""
+    json = msgspec.json.encode(question)
+    to_close: list[Items] = []
+
+    async def ask(shard: Shard) -> tuple[T, Items]:
+        source, items = await shards.call(shard, CALL, json)
+        to_close.append(items)
+        return msgspec.convert(source, source_type), items
+
+    try:
+        results = await together(map(ask, shards.map.all_shards()))
+        yield [source for source, _ in results], [items for _, items in results]
+    finally:
+        for items in to_close:
+            await close_items(items)
+
+
+async def collect(streams: list[Items]) -> list[bytes]:
+    """Return the batches of all shards, shard by shard. Raises LimitExceeded."""
+    row_count = size_bytes = 0
+
+    async def read(items: Items) -> list[bytes]:
+        nonlocal row_count, size_bytes
+        batches = []
+        async for count, batch in items:
+            row_count += count
+            size_bytes += len(batch)
+            if row_count > limits.SHARD_MERGE_ROWS_MAX or size_bytes > limits.SHARD_MERGE_SIZE_BYTES_MAX:
+                raise LimitExceeded(
+                    f"a query can merge at most {limits.SHARD_MERGE_ROWS_MAX} groups or terms of the shards "
+                    f"(SHARD_MERGE_ROWS_MAX), with {limits.SHARD_MERGE_SIZE_BYTES_MAX} bytes together "
+                    "(SHARD_MERGE_SIZE_BYTES_MAX), and this one needs more. Add a condition; for groups, on their key."
+                )
+            batches.append(batch)
+        return batches
+
+    return [batch for batches in await together(map(read, streams)) for batch in batches]
+
+
+def rows_in(batches: Iterable[bytes], row_type: Any) -> Iterator[Any]:
+    decode = msgspec.msgpack.Decoder(list[row_type]).decode
+    for batch in batches:
+        jobs.check()
+        yield from decode(batch)

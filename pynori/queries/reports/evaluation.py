@@ -1,0 +1,192 @@
+"""Evaluates the trees of a plan in Python (`documents/scan_plans.py`), and so defines what they mean in RQL.
+
+It takes the documents that the engine leaves undecided, and all expressions over finished groups. Those have two more
+operators: `["column", position]` and `["mean", sum, count]`. A tree becomes a function of the *slots*, the first of
+which is the document or the group.
+"""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Callable, Iterator, Sequence
+from decimal import ROUND_FLOOR, Context, Decimal
+from functools import partial
+from typing import Any, Final
+
+from pynori.documents.scan_plans import Tree
+from pynori.queries.reports.values import (
+    EXACT,
+    MISSING,
+    NUMBERS,
+    bounded,
+    decimal_of,
+    from_json,
+    ticks_of,
+    timestamp_of,
+    to_json,
+)
+from pynori.rql.members import computed_name, computed_value
+from pynori.runtime.scheduling import jobs
+from pynori.text.filters import lower
+
+Slots = tuple[Any, ...]
+Evaluate = Callable[[Slots], Any]
+Load = Callable[[str], Any]
+_MEAN: Final = Context(prec=28, traps=[])
+
+
+class _Instant(int):
+    """The ticks of a timestamp, which do not compare with numbers."""
+
+
+def evaluator_of(tree: Tree, load: Load = lambda id: MISSING) -> Evaluate:
+    """Return the function for a value or a condition."""
+    name, *operands = tree
+    if name == "constant":
+        constant = from_json(operands[0])
+        return lambda slots: constant
+    if name == "slot":
+        return operator.itemgetter(operands[0])
+    if name == "column":
+        return lambda slots: slots[0][operands[0]]
+    if name == "id":
+        return lambda slots: slots[0]["@metadata"]["@id"]
+    parts = [evaluator_of(operand, load) for operand in operands if isinstance(operand, tuple)]
+    if name in ("and", "or"):
+        combine = all if name == "and" else any
+        return lambda slots: combine(part(slots) for part in parts)
+    if name == "any":
+        return lambda slots: any(map(parts[1], rows_of(parts[:1], slots)))
+    function = partial(_loaded, load) if name == "load" else _FUNCTIONS[name]
+    options = operands[len(parts) :]
+    return lambda slots: function(*[part(slots) for part in parts], *options)
+
+
+def input_evaluator_of(tree: Tree, load: Load) -> Callable[[Slots], list[Any]]:
+    """Return the function that gives the values of an input, without the missing ones and nulls."""
+    loops = []
+    while tree[0] == "each":
+        loops.append(evaluator_of(tree[1], load))
+        tree = tree[2]
+    evaluate = evaluator_of(tree, load)
+    return lambda slots: [value for value in map(evaluate, rows_of(loops, slots)) if _is_present(value)]
+
+
+def rows_of(loops: Sequence[Evaluate], slots: Slots) -> Iterator[Slots]:
+    """Yield the slots with each combination of the items of some loops."""
+    if not loops:
+        yield slots
+        return
+    jobs.check()
+    for item in jobs.checked(_items_of(loops[0](slots))):
+        yield from rows_of(loops[1:], (*slots, item))
+
+
+def _items_of(value: Any) -> list[Any]:
+    return value if type(value) is list else [value]
+
+
+def _is_present(value: Any) -> bool:
+    return value is not None and value is not MISSING
+
+
+# ---- stored values
+
+
+def _member(holder: Any, path: str) -> Any:
+    names = path.split(".")
+    while names and holder is not MISSING:
+        if type(holder) is list and computed_name(names[0]) != "Length":
+            members = (_member(item, ".".join(names)) for item in jobs.checked(holder))
+            return [item for member in members if member is not MISSING for item in _items_of(member)]
+        holder, name_count = _step(holder, names)
+        del names[:name_count]
+    return holder
+
+
+def _step(holder: Any, names: list[str]) -> tuple[Any, int]:
+    """Return the value under the first names, and how many of them that has taken."""
+    if type(holder) is dict:
+        for count in jobs.checked(range(1, len(names) + 1)):
+            if (name := ".".join(names[:count])) in holder:
+                return holder[name], count
+    known_name = computed_name(names[0])
+    if known_name is None or type(holder) not in (dict, list, str):
+        return MISSING, 1
+    value = computed_value(to_json(holder), known_name)
+    return MISSING if value is None else from_json(to_json(value).decode()), 1
+
+
+def _entries(holder: Any) -> Any:
+    if type(holder) is not dict:
+        return holder if type(holder) is list else MISSING
+    return [{**(value if type(value) is dict else {}), "Key": key, "Value": value} for key, value in holder.items()]
+
+
+def _loaded(load: Load, id: Any) -> Any:
+    return load(id) if type(id) is str else MISSING
+
+
+# ---- values
+
+
+def _calculate(function: Callable[[Any, Any], Decimal], first: Any, second: Any) -> Decimal | None:
+    return bounded(function(first, second)) if type(first) in NUMBERS and type(second) in NUMBERS else None
+
+
+def _divide(first: Any, second: Any) -> Decimal | None:
+    if type(first) not in NUMBERS or type(second) not in NUMBERS or not float(second):
+        return None
+    return decimal_of(repr(float(first) / float(second)))
+
+
+def _part(value: Any, position: int) -> int | None:
+    timestamp = timestamp_of(value)
+    return None if timestamp is None else timestamp.parts[position]
+
+
+def _time(value: Any) -> Any:
+    ticks = ticks_of(value)
+    return value if ticks is None else _Instant(ticks)
+
+
+# ---- conditions
+
+
+def _are_ordered(first: Any, second: Any) -> bool:
+    if type(first) in NUMBERS:
+        return type(second) in NUMBERS
+    return type(first) is type(second) and type(first) in (str, _Instant)
+
+
+def _is_among(value: Any, *options: Any) -> bool:
+    if value is None or type(value) is bool:
+        return any(value is option for option in options)
+    return any(value == option and _are_ordered(value, option) for option in options)
+
+
+_FUNCTIONS: Final[dict[str, Callable[..., Any]]] = {
+    "member": _member,
+    "at": lambda items, position: items[position] if type(items) is list and position < len(items) else MISSING,
+    "entries": _entries,
+    "metadata": lambda holder: _member(holder, "@metadata"),
+    "+": partial(_calculate, EXACT.add),
+    "-": partial(_calculate, EXACT.subtract),
+    "*": partial(_calculate, EXACT.multiply),
+    "/": _divide,
+    "mean": lambda total, count: _MEAN.divide(total, count) if count else None,
+    "coalesce": lambda first, second: first if _is_present(first) else second,
+    "part": _part,
+    "substring": lambda text, start, count: text[start : start + count] if type(text) is str else None,
+    "length": lambda value: len(value) if type(value) in (str, list, dict) else None,
+    "floor": lambda value: Decimal(value).to_integral_value(ROUND_FLOOR) if type(value) in NUMBERS else None,
+    "lower": lambda value: lower(value) if type(value) is str else value,
+    "time": _time,
+    "not": operator.not_,
+    "exists": lambda value: value is not MISSING,
+    "in": _is_among,
+    "<": lambda first, second: _are_ordered(first, second) and first < second,
+    "<=": lambda first, second: _are_ordered(first, second) and first <= second,
+    "starts": lambda text, start: type(text) is type(start) is str and text.startswith(start),
+    "ends": lambda text, end: type(text) is type(end) is str and text.endswith(end),
+}
