@@ -43,6 +43,7 @@ nav:
       - Test drivers: test-drivers.md
       - documents.md
       - queries.md
+      - reports.md
       - slow-queries.md
       - vectors.md
       - time-series.md

@@ -30,8 +30,9 @@ if TYPE_CHECKING:
     from pynori.api.mapping.vector import VectorArray as Vector
     from pynori.api.models import register_type
     from pynori.api.options import Keywords
-    from pynori.api.querying.aggregates import Aggregate, Avg, Count, Max, Min, Sum
+    from pynori.api.querying.aggregates import Aggregate, Avg, Count, CountDistinct, Max, Min, Sum
     from pynori.api.querying.fields import Condition, Field, Fields
+    from pynori.api.querying.functions import Day, Hour, Length, Month, Substring, Year
     from pynori.api.querying.selection import Match, Selection
     from pynori.api.records import WriteResult
     from pynori.api.results import Results
@@ -56,7 +57,8 @@ __all__ = [  # noqa: RUF022
     "open", "aopen", "restore", "register_type", "schema_of", "errors", "__version__",
     "Database", "Collection", "Results", "Document", "Batch", "WriteResult", "SchemaReport", "Unique", "Duplicates",
     "Selection", "Fields", "Field", "Condition", "Computed", "Vector", "Match",
-    "Aggregate", "Count", "Sum", "Avg", "Min", "Max",
+    "Aggregate", "Count", "CountDistinct", "Sum", "Avg", "Min", "Max",
+    "Year", "Month", "Day", "Hour", "Length", "Substring",
     "Session", "Lazy", "Hooks", "DocumentEvent", "QueryEvent", "Watch", "Change", "Scan", "Snapshot",
     "Subscription", "SubscriptionBatch", "SubscriptionItem", "SubscriptionState",
     "Attachments", "Attachment", "Counters", "TimeSeries", "Entries", "Revision", "IndexState",
@@ -74,7 +76,8 @@ _MODULES = {
     "extensions": "Attachment Attachments Counters Entries IndexState Revision TimeSeries",
     "schemas": "SchemaReport schema_of", "conflicts": "ConflictedDocument ConflictVersion",
     "querying.fields": "Condition Field Fields", "querying.selection": "Match Selection",
-    "querying.aggregates": "Aggregate Avg Count Max Min Sum", "computed": "Computed", "unique": "Duplicates Unique",
+    "querying.aggregates": "Aggregate Avg Count CountDistinct Max Min Sum",
+    "querying.functions": "Day Hour Length Month Substring Year", "computed": "Computed", "unique": "Duplicates Unique",
     "subscriptions": "Subscription SubscriptionBatch SubscriptionItem SubscriptionState "
     "AsyncSubscription AsyncSubscriptionBatch",
 }  # fmt: skip

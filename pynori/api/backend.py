@@ -318,6 +318,7 @@ class Backend(ABC):
     def __init__(self, timeout_ms: int) -> None:
         self.timeout_ms = timeout_ms  # the `timeout` with which the database was opened
         self.guards_queries = False  # as the last stamp has shown (`query_guards.py`)
+        self.takes_reports = True  # until the database has refused one (`querying/reports.py`)
         self.takes_filters = True  # until the database has refused one (`querying/lookups.py`)
         self.write_order = WriteOrder(timeout_ms)
         self._turns = _Turns()

@@ -28,7 +28,8 @@ _JOINABLE = (list, tuple, set, frozenset, deque, type(None))
 class Computed:
     """A value that `update` computes from each object: a field, or fields and values joined by `+`, `-`, `*` or `/`.
 
-    A field that is `None` or missing counts as 0 in a sum or a difference with a number.
+    A field that is `None` or missing counts as 0 in a sum or a difference with a number. `group_by` and the
+    aggregates take such values too. There, a product or a quotient with `None` is `None`, and so is a division by zero.
     """
 
     @abstractmethod
@@ -100,7 +101,9 @@ class Applied(Computed):
         return Applied(self._sign, self._function, *(value_under(root, operand) for operand in self._operands))
 
     def _compute(self, record: Any) -> Any:
-        first, second = (computed(operand, record) for operand in self._operands)
+        return self._of(*(computed(operand, record) for operand in self._operands))
+
+    def _of(self, first: Any, second: Any) -> Any:
         try:
             result = self._function(first, second)
         except (TypeError, ArithmeticError) as error:

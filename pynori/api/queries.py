@@ -56,16 +56,18 @@ def sources_of(text: str, is_count: bool) -> str | None:
     Return None if those are simply the query's own results. Raises InvalidQuery.
     """
     from pynori.rql import ast, format_query, parse
+    from pynori.rql.reports import is_report
 
     query = parse(text)
     select = query.select or ast.Select()
     has_facets = any(
         isinstance(field.expression, ast.Call) and field.expression.name == "facet" for field in select.fields
     )
-    if not (is_count or query.group_by or query.loads or select.distinct or has_facets):
+    is_grouped = bool(query.group_by) or is_report(query)
+    if not (is_count or is_grouped or query.loads or select.distinct or has_facets):
         return None
     loaded = tuple(load.path for load in query.loads if isinstance(load.path, ast.Path))
-    where = None if query.group_by else query.where  # The `where` of a grouping filters groups, not documents.
+    where = None if is_grouped else query.where  # The `where` of a grouping may filter groups.
     sources = format_query(ast.Query(query.source, where=where, includes=loaded))
     return sources if loaded else f"{sources} select id()"
 

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from pynori.errors import InvalidQuery
-from pynori.rql.functions import FUNCTIONS, Argument, Function, Role, refused
+from pynori.rql.functions import FUNCTIONS, REPORT_AGGREGATES, Argument, Function, Role, refused
 from pynori.vectors.values import EMBEDDINGS
 from tests.queries.conftest import Desk
 
@@ -33,6 +33,8 @@ QUERIES = {
 }
 # Roles that may stand in the same place: facets and suggestions are selected like fields.
 BESIDE = {Role.SELECT: Role.TERMS, Role.GROUP_FIELD: Role.TERMS, Role.TERMS: Role.SELECT}
+# Here an aggregate makes the query a report, unless an index can hold it.
+IN_REPORTS = (Role.FIELD, Role.GROUP_FIELD, Role.ORDER, Role.SELECT, Role.TERMS)
 EXAMPLES = {
     Argument.VALUE: "'1'",
     Argument.CONDITION: "Name = 'tea'",
@@ -86,7 +88,9 @@ def test_each_function_is_refused_elsewhere(desk: Run) -> None:
         await desk.define("Goods", "from g in docs.Goods select new { g.Name, g.Body, g.Price }")
         for function in FUNCTIONS.values():
             for role, text in QUERIES.items():
-                if role not in function.roles and BESIDE.get(role) not in function.roles:
+                if function.name in REPORT_AGGREGATES and role in IN_REPORTS:
+                    await desk.ask(text.format(call(function, role)))
+                elif role not in function.roles and BESIDE.get(role) not in function.roles:
                     error = await desk.ask(text.format(call(function, role)), 400)
                     assert error["Type"].endswith("InvalidQueryException"), (function.name, role)
                     assert f"{function.name}(" in error["Message"], (function.name, role)

@@ -91,6 +91,6 @@ def test_a_missing_collection_is_not_taken_from_the_next_clause(desk: Run) -> No
         for text in ("from where", "from WHERE", "from select Name"):
             assert "name of a collection" in await refusal(desk, text)
         assert (await desk.ids("from 'where'"), await desk.ids("from Order")) == (["a"], ["b"])
-        assert "needs a group by" in await refusal(desk, "from Order select count()")
+        assert "needs a group by" in await refusal(desk, "from Order select key()")
 
     desk(body)

@@ -112,7 +112,7 @@ def test_the_engine_and_python_agree_on_odd_values(desk, seed):
 def test_a_report_finds_what_an_index_finds(desk):
     conditions = [
         "state = 'NEW'", "state != 'new'", "exact(state = 'New')", "state = null", "state != null", "state = true",
-        "total between '20' and '90'", "rank in (1, '30')", "exists(ship.city)", "lines[].sku = 'a'", "lines.sku != 'a'",
+        "total > 20", "rank in (1, '30')", "exists(ship.city)", "lines[].sku = 'a'", "lines.sku != 'a'",
         "lines[].sku all in ('a', 'b')", "lines[].price between 10 and 20", "lines.Count = 2", "at.Month = 1",
         "at < '2024-02-01'", "at = '2024-02-01T01:30:00Z'", "at < now()", "startsWith(id(), 'ORDERS/1')",
         "'@metadata'.'@collection' = 'Orders'", "when($absent != null, rank = 1) and rank > 1",
@@ -124,6 +124,9 @@ def test_a_report_finds_what_an_index_finds(desk):
         for condition in conditions:
             count = len(await desk.ids(f"from Orders where {condition}", WaitForNonStaleResults=True))
             assert count and await rows(desk, f"from Orders where {condition} select count()") == [[count]], condition
+        # An index would compare the spelling of the numbers with such bounds.
+        by_value = await rows(desk, "from Orders where total between 20 and 90 select count()")
+        assert await rows(desk, "from Orders where total between '20' and '90' select count()") == by_value
         for keys in ("state", "lines[].sku", "ship.city, at.Year", "1"):
             text = f"from Orders group by {keys} select key(), count(), sum(lines[].units)"
             indexed = await desk.results(text)
@@ -212,7 +215,7 @@ def test_any_number_of_threads_adds_floats_in_stored_order(desk):
 
 def test_an_endless_report_is_listed_and_can_be_killed(desk):
     async def test(desk: Desk) -> None:
-        await store(desk, [dict.fromkeys("abcd", list(range(1_000)))])
+        await store(desk, [{name: list(range(1_000)) for name in "abcd"}])
         body = {"Query": "from Orders where a[] + b[] + c[] + d[] < 0 select count()"}
         asked = asyncio.create_task(desk.api.call("POST", "/databases/db/queries", body))
         await until(opened(desk).running_queries.all)

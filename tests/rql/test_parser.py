@@ -351,7 +351,7 @@ ERRORS = {
     "from Users where a = 1e999": "line 1, column 22: found '1e999', expected a number that fits 64 bits",
     "declare function f() {} declare function f() {} from x": "line 1, column 42: found 'f', expected a name that is",
     "from X select timeseries(from Y group by 1 fortnight)": "line 1, column 42: found '1', expected a duration",
-    "from X group by sum(a)": "line 1, column 17: found a call, expected a field or array(field)",
+    "from X group by sum(a)": "line 1, column 17: found a call, expected a field, array(field) or a computed value",
     "from X (Revisions = 5)": "line 1, column 21: found '5', expected 'true' or 'false'",
     "match (a)": "line 1, column 1: found 'match', expected 'from'",
     "from X order by spatial.distance('spatial.point(a', spatial.wkt($p))": "line 1, column 34: found a function in",

@@ -48,10 +48,11 @@ def test_every_node_reads_what_another_has_just_written(db, views):
         lambda view: view.ask("POST", "/multi_get", lazy_load)["Results"][0]["Result"]["Results"][0],
         lambda view: view.query("from Things where n >= 0")["Results"][0],
         lambda view: view.ask("GET", "/streams/docs")["Results"][0],
+        lambda view: view.query("from Things select max(n) as n")["Results"][0],
     ]
     for number in range(60):
         views[number % 3].save(put("things/1", {"n": number}))
-        assert reads[number % 4](views[(number + 1) % 3])["n"] == number
+        assert reads[number % len(reads)](views[(number + 1) % 3])["n"] == number
 
 
 def test_an_unknown_read_consistency_is_refused(db):

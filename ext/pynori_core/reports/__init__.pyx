@@ -11,6 +11,7 @@ The parts of this extension module are listed from the bottom up: a part uses on
 
 include "cells.pyx"
 include "times.pyx"
+include "classes.pyx"
 include "programs.pyx"
 include "evaluation.pyx"
 include "rows.pyx"

@@ -60,17 +60,21 @@ cdef inline bint item_bind(Evaluator* evaluator, uint32_t slot, const BlittableV
     return may_continue(evaluator)
 
 
-cdef void locate(Evaluator* evaluator, const Node* node, BlittableValue* value) noexcept nogil:
-    cdef BlittableValue holder
+cdef inline void locate(Evaluator* evaluator, const Node* node, BlittableValue* value) noexcept nogil:
     if node.operator == OP_SLOT:
         value[0] = evaluator.slots[node.numbers[0]]
-        return
+    else:
+        step_take(evaluator, node, value)
+
+
+cdef void step_take(Evaluator* evaluator, const Node* node, BlittableValue* value) noexcept nogil:
+    cdef BlittableValue holder
     value[0] = node.constant
     if node.operator == OP_CONSTANT:
         return
     locate(evaluator, node.first, &holder)
     if node.operator == OP_MEMBER:
-        path_follow(evaluator, holder, node.name, node.name + node.name_size, value)
+        path_follow(evaluator, &holder, node, value)
     elif node.operator == OP_ATTRIBUTE:
         if holder.type == BLITTABLE_NULL:
             value[0] = holder
@@ -95,20 +99,21 @@ cdef inline const uint8_t* name_end(const uint8_t* here, const uint8_t* end) noe
     return here
 
 
-cdef void path_follow(Evaluator* evaluator, BlittableValue holder, const uint8_t* name, const uint8_t* end,
+cdef void path_follow(Evaluator* evaluator, BlittableValue* holder, const Node* node,
                       BlittableValue* value) noexcept nogil:
     """Follow names with dots between them. If an object lacks one, the next dot is taken as a part of the name."""
-    cdef const uint8_t* stop = name_end(name, end)
-    cdef BlittableValue member
+    cdef const uint8_t* name = node.name
+    cdef const uint8_t* stop = name + node.first_size
+    cdef const uint8_t* end = name + node.name_size
     while may_continue(evaluator):
-        if blittable_get(&holder, <const char*>name, stop - name, &member) == OK:
+        if blittable_get(holder, <const char*>name, stop - name, value) == OK:
             if stop == end:
-                value[0] = member
                 return
-            holder = member
+            holder[0] = value[0]
+            value[0] = node.constant
             name = stop + 1
         elif stop == end or holder.type != BLITTABLE_OBJECT:
-            property_compute(evaluator, &holder, name, end - name, value)
+            property_compute(evaluator, holder, name, end - name, value)
             return
         stop = name_end(stop + 1, end)
 
@@ -234,13 +239,20 @@ cdef void number_of(Evaluator* evaluator, const BlittableValue* value, bint has_
         evaluator.is_undecided |= not number_parse(text, size, cell)
 
 
-cdef void evaluate(Evaluator* evaluator, const Node* node, Cell* cell) noexcept nogil:
-    cdef BlittableValue value
-    cdef Cell second
+cdef inline void evaluate(Evaluator* evaluator, const Node* node, Cell* cell) noexcept nogil:
     if not may_continue(evaluator):
         cell_set(cell, MISSING, 0)
     elif node.is_known:
         cell[0] = node.cell
+    else:
+        compute(evaluator, node, cell)
+
+
+cdef void compute(Evaluator* evaluator, const Node* node, Cell* cell) noexcept nogil:
+    cdef BlittableValue value
+    cdef Cell second
+    if node.operator == OP_SLOT:
+        cell_of(evaluator, &evaluator.slots[node.numbers[0]], evaluator.program.is_python, cell)
     elif node.operator < OP_ID:
         locate(evaluator, node, &value)
         cell_of(evaluator, &value, evaluator.program.is_python, cell)
@@ -378,7 +390,8 @@ cdef void constants_evaluate(Evaluator* evaluator, Node* node) noexcept nogil:
             evaluator.is_undecided = False
             evaluator.steps_left = 1 << 30
             evaluate(evaluator, node, &node.cell)
-            node.is_known = not evaluator.is_undecided
+            # A long string counts as steps each time that it is used.
+            node.is_known = not evaluator.is_undecided and node.cell.size <= <uint32_t>TEXT_BYTES_PER_STEP
         node = node.next
 
 

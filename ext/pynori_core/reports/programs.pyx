@@ -52,6 +52,7 @@ cdef struct Node:
     uint32_t numbers[2]                # its operands that are numbers; of a loop, the slot that it fills
     const uint8_t* name
     size_t name_size
+    size_t first_size                  # of the name up to its first dot
     BlittableValue constant            # has the type 0 if there is none
     bint is_known                      # `cell` is its value for every document
     Cell cell
@@ -79,8 +80,8 @@ cdef struct Program:
     uint64_t seed                      # of the hashes; it is random, so that no stored keys can be made to collide
     # The rest is for field expressions.
     bint is_python
-    BlittableValue condition
-    BlittableValue type
+    BlittableValue condition           # has the type 0 if every document matches
+    Declared* type                     # NULL for dicts
     bint doubts_archived
     bint doubts_expiring
 
@@ -129,8 +130,10 @@ cdef class Compiled:
             self.add_aggregate(name, position)
         if plan.objects is not None:
             program.is_python = True
-            program.condition = self.constant_of(plan.objects.where)
-            program.type = self.constant_of(plan.objects.type)
+            if plan.objects.where != '["and"]':
+                program.condition = self.constant_of(plan.objects.where)
+            if plan.objects.type != "null":
+                program.type = declared_compile(&self.arena, self.constant_of(plan.objects.type))
             program.doubts_archived = plan.objects.doubts_archived
         return 0
 
@@ -173,7 +176,7 @@ cdef class Compiled:
         if node.operator == OP_PART and node.numbers[0] >= <uint32_t>TIME_PARTS:
             raise ValueError("a timestamp has no such part")
         self.program.has_loads |= node.operator == OP_LOAD
-        return node
+        return node.first if node.operator in (OP_AND, OP_OR) and len(roles) == 1 else node
 
     cdef int add_operands(self, Node* node, operands, uint32_t last_slot, int depth) except -1:
         cdef Node** link = &node.first
@@ -188,6 +191,7 @@ cdef class Compiled:
                 self.kept.append(name)
                 node.name = name
                 node.name_size = len(name)
+                node.first_size = len(name.partition(b".")[0])
             elif role == "j" and type(operand) is str:
                 node.constant = self.constant_of(operand)
             elif role in "ntj":

@@ -11,7 +11,7 @@ from pynori_core.base cimport (
     E_NOT_FOUND, OK, Output, Thread, arena_init, arena_release, arena_reset, hash64, output_append, output_byte,
     output_clear, output_init, output_release,
 )
-from pynori_core.conditions cimport TEXT_BYTES_PER_STEP, Evaluation, condition_holds, member_of, type_fits
+from pynori_core.conditions cimport TEXT_BYTES_PER_STEP, Evaluation, condition_holds, member_of
 from pynori_core.documents cimport ITEM_ARCHIVED, Item, Snapshot, Text, Walk, walk_collection_since, walk_next
 from pynori_core.encoding cimport BLITTABLE_ARRAY, BlittableValue, blittable_root
 
@@ -121,10 +121,10 @@ cdef bint object_matches(Evaluator* evaluator, const Item* item) noexcept nogil:
     cdef const Program* program = evaluator.program
     cdef BlittableValue document = evaluator.slots[0]
     cdef BlittableValue metadata
-    cdef bint has_class = program.type.type == BLITTABLE_ARRAY
+    cdef bint has_class = program.type != NULL
     cdef Evaluation evaluation = Evaluation(document, evaluator.id, has_class, False, evaluator.steps_left)
-    cdef bint fits = not has_class or type_fits(&evaluation, program.type, document)
-    cdef bint matches = condition_holds(&evaluation, program.condition)
+    cdef bint fits = not has_class or value_fits(&evaluation, program.type, &document)
+    cdef bint matches = program.condition.type == 0 or condition_holds(&evaluation, program.condition)
     evaluator.steps_left = evaluation.steps_left
     evaluator.is_undecided |= evaluation.is_undecided or not fits
     if matches and program.doubts_archived:

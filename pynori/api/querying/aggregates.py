@@ -1,7 +1,7 @@
 """Computes counts, sums, means and extremes in Python, over the objects of a selection or over groups of them.
 
-A `Tally` accumulates the values of one field, and an `Aggregate` picks its result from a tally. `grouped` keeps a tally
-for each group and aggregate.
+A `Tally` accumulates the values of one field, and an `Aggregate` picks its result from a tally. A `Grouping` keeps a
+tally for each group and aggregate. Where it can, `reports.py` has the database fill them instead.
 
 Most of the code handles lists. If a key of the grouping is a list, or leads through one, a document belongs to one
 group for each item. Keys and aggregates that lead through the same list must then use the same item:
@@ -15,13 +15,16 @@ from abc import abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Context, Decimal
 from itertools import product
-from typing import Any
+from typing import Any, ClassVar
 
 from pynori import limits
+from pynori.api.computed import Applied, Computed
 from pynori.api.mapping import shapes
 from pynori.api.querying.fields import Field, as_field, path_of
+from pynori.api.querying.functions import Column, ComputedPath, ComputedStep, Function, column_of
 from pynori.api.querying.ordering import rank_of
 from pynori.api.querying.paths import LISTS, FieldPath, Step, is_size_of, items_of, member_of
+from pynori.documents import scan_plans
 from pynori.errors import InvalidArgument
 
 _EXACT = Context(prec=limits.DECIMAL_SUM_DIGITS)
@@ -34,10 +37,11 @@ class Tally:
     singly.
     """
 
-    def __init__(self, path: FieldPath) -> None:
+    def __init__(self, path: Column) -> None:
         kind = next(iter(path.types)) if len(path.types) == 1 else Any
         self.total: Any = kind() if kind in (int, float, Decimal) else 0
         self.count = 0  # of the numbers
+        self.distinct_count = 0  # only for a CountDistinct
         self.least: Any = None
         self.greatest: Any = None
 
@@ -55,18 +59,21 @@ class Tally:
                     self.greatest = value
 
 
-def check_numeric(path: FieldPath) -> None:
+def check_numeric(path: Column) -> None:
     if shapes.sole(path.kind) not in (int, float, Decimal, Any):
         raise InvalidArgument(f"expected a numeric field, got '{path.title}'")
 
 
 class Aggregate:
-    """What `Selection.group_by` computes for each group: a `Count`, `Sum`, `Avg`, `Min` or `Max`."""
+    """What `Selection.group_by` computes for each group: a `Count`, `CountDistinct`, `Sum`, `Avg`, `Min` or `Max`.
 
-    _needs_numbers = False
+    The field may be computed, as in `Sum(P.lines.price * P.lines.quantity)`.
+    """
 
-    def __init__(self, field: Field) -> None:
-        self._field: Field | None = as_field(field)
+    _functions: ClassVar[tuple[scan_plans.Function, ...]] = ()  # of the engine, from which its result follows
+
+    def __init__(self, field: Computed) -> None:
+        self._field: Computed | None = field if isinstance(field, Applied | Function) else as_field(field)
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({'' if self._field is None else repr(self._field)})"
@@ -88,7 +95,7 @@ class Count(Aggregate):
 class Sum(Aggregate):
     """`Sum(P.total)` is the sum of a numeric field in a group, as `Selection.sum` computes it."""
 
-    _needs_numbers = True
+    _functions = ("sum",)
 
     def _result(self, count: int, tally: Tally) -> Any:
         return tally.total
@@ -97,7 +104,7 @@ class Sum(Aggregate):
 class Avg(Aggregate):
     """`Avg(P.total)` is the mean of a numeric field in a group, or `None` without values."""
 
-    _needs_numbers = True
+    _functions = ("sum", "numbers")
 
     def _result(self, count: int, tally: Tally) -> Any:
         return tally.total / tally.count if tally.count else None
@@ -106,6 +113,8 @@ class Avg(Aggregate):
 class Min(Aggregate):
     """`Min(P.total)` is the smallest value of a field in a group, or `None` without values."""
 
+    _functions = ("min",)
+
     def _result(self, count: int, tally: Tally) -> Any:
         return tally.least
 
@@ -113,74 +122,115 @@ class Min(Aggregate):
 class Max(Aggregate):
     """`Max(P.total)` is the largest value of a field in a group, or `None` without values."""
 
+    _functions = ("max",)
+
     def _result(self, count: int, tally: Tally) -> Any:
         return tally.greatest
 
 
-class _Group:
-    def __init__(self, paths: Mapping[str, FieldPath]) -> None:
+class CountDistinct(Aggregate):
+    """`CountDistinct(P.customer)` is the number of different values of a field in a group, apart from `None`."""
+
+    _functions = ("distinct",)
+
+    def _result(self, count: int, tally: Tally) -> Any:
+        return tally.distinct_count
+
+
+class _DistinctTally(Tally):
+    def __init__(self, path: Column) -> None:
+        super().__init__(path)
+        self._seen: set[Any] = {None}
+
+    def add(self, values: Iterable[Any]) -> None:
+        try:
+            self._seen.update(items_of(values))
+        except TypeError as error:
+            raise InvalidArgument(f"the values of CountDistinct must be hashable: {error}") from error
+        self.distinct_count = len(self._seen) - 1
+
+
+class Group:
+    def __init__(self, grouping: Grouping) -> None:
         self.count = 0
-        self.tallies = {name: Tally(path) for name, path in paths.items()}
+        self.tallies = {
+            name: _DistinctTally(column) if isinstance(grouping.aggregates[name], CountDistinct) else Tally(column)
+            for name, column in grouping.columns.items()
+        }
 
 
-def grouped(
-    records: Iterable[Any], root: FieldPath, fields: Sequence[Field], aggregates: Mapping[str, Aggregate]
-) -> list[dict[str, Any]]:
-    """Group some objects by `fields`, and return a row with the keys and aggregates of each group, sorted by
-    the keys.
-    """
-    keys = [path_of(field, root) for field in fields]
-    titles = [key.title for key in keys]
-    paths = _aggregated_paths(root, titles, aggregates)
-    groups: dict[tuple[Any, ...], _Group] = {}
-    nested_keys = {position: key.steps for position, key in enumerate(keys) if _is_nested(key)}
-    for record in records:
-        for key_values in _keys_of(record, keys, nested_keys):
-            group = groups.get(key_values) or groups.setdefault(key_values, _Group(paths))
-            group.count += 1
-            for name, path in paths.items():
-                is_nested = _is_nested(path)
-                group.tallies[name].add(
-                    _values_in_group(record, path.steps, nested_keys, key_values)
-                    if is_nested
-                    else path.values_of(record)
-                )
-    rows = []
-    for key_values in sorted(groups, key=rank_of):
-        group = groups[key_values]
-        row = dict(zip(titles, key_values, strict=True))
-        for name, aggregate in aggregates.items():
-            row[name] = aggregate._result(group.count, group.tallies.get(name) or Tally(root))
-        rows.append(row)
-    return rows
+Groups = dict[tuple[Any, ...], Group]  # by their keys
 
 
-def _aggregated_paths(root: FieldPath, titles: list[str], aggregates: Mapping[str, Aggregate]) -> dict[str, FieldPath]:
-    """Validate the aggregates of a grouping, and return the field of each by its name. A Count has none."""
-    if not titles:
-        raise InvalidArgument("group_by() expects at least one field")
-    paths = {}
-    for name, aggregate in aggregates.items():
+class Grouping:
+    """The keys and aggregates of one call. `named` has the aggregates and the computed keys. Raises InvalidArgument."""
+
+    def __init__(self, root: FieldPath, fields: Sequence[Field], named: Mapping[str, Aggregate | Computed]) -> None:
+        if any(isinstance(field, Applied | Function) for field in fields):
+            raise InvalidArgument("a computed key needs a name, as in group_by(month=pynori.Month(P.placed))")
+        self._root = root
+        self.keys: list[Column] = [path_of(field, root) for field in fields]
+        self._titles = [key.title for key in self.keys]
+        self.aggregates: dict[str, Aggregate] = {}
+        self.columns: dict[str, Column] = {}  # of the aggregates; a Count has none
+        for name, value in named.items():
+            if name in self._titles:
+                raise InvalidArgument(f"an aggregate must not have the name of a key, got '{name}'")
+            if isinstance(value, Applied | Function):
+                self.keys.append(column_of(value, root))
+                self._titles.append(name)
+            else:
+                self._add_aggregate(name, value)
+
+    def _add_aggregate(self, name: str, aggregate: object) -> None:
         if not isinstance(aggregate, Aggregate):
             raise InvalidArgument(f"{name} must be an aggregate such as pynori.Sum(P.price), got {aggregate!r:.60}")
-        if name in titles:
-            raise InvalidArgument(f"an aggregate must not have the name of a key, got '{name}'")
+        self.aggregates[name] = aggregate
         if aggregate._field is not None:
-            paths[name] = path_of(aggregate._field, root)
-            if aggregate._needs_numbers:
-                check_numeric(paths[name])
-    return paths
+            self.columns[name] = column_of(aggregate._field, self._root)
+            if "sum" in aggregate._functions:
+                check_numeric(self.columns[name])
+
+    def groups_of(self, records: Iterable[Any]) -> Groups:
+        """Group some objects. Without keys, there is always one group."""
+        keys = self.keys
+        groups: Groups = {} if keys else {(): Group(self)}
+        nested_keys = {position: key.steps for position, key in enumerate(keys) if _is_nested(key)}
+        for record in records:
+            for key_values in _keys_of(record, keys, nested_keys) if keys else [()]:
+                group = groups.get(key_values) or groups.setdefault(key_values, Group(self))
+                group.count += 1
+                for name, column in self.columns.items():
+                    is_nested = keys and _is_nested(column)
+                    group.tallies[name].add(
+                        _values_in_group(record, column.steps, nested_keys, key_values)
+                        if is_nested or isinstance(column, ComputedPath)
+                        else column.values_of(record)
+                    )
+        return groups
+
+    def rows_of(self, groups: Groups) -> list[dict[str, Any]]:
+        """Return a row with the keys and aggregates of each group, sorted by the keys."""
+        rows = []
+        no_tally = Tally(self._root)
+        for key_values in sorted(groups, key=rank_of):
+            group = groups[key_values]
+            row = dict(zip(self._titles, key_values, strict=True))
+            for name, aggregate in self.aggregates.items():
+                row[name] = aggregate._result(group.count, group.tallies.get(name, no_tally))
+            rows.append(row)
+        return rows
 
 
-def _is_nested(path: FieldPath) -> bool:
-    return "." in path.title
+def _is_nested(column: Column) -> bool:
+    return isinstance(column, ComputedPath) or "." in column.title
 
 
-def _keys_of(record: Any, keys: Sequence[FieldPath], nested: NestedKeys) -> Iterable[tuple[Any, ...]]:
+def _keys_of(record: Any, keys: Sequence[Column], nested: NestedKeys) -> Iterable[tuple[Any, ...]]:
     """Return the key of each group that an object belongs to. A list gives one group for each distinct item."""
     choices = [_combinations(record, nested)]
     for position, key in enumerate(keys):
-        if position not in nested:
+        if position not in nested and isinstance(key, FieldPath):
             choices.append([{position: value} for value in items_of(key.values_of(record))])
     try:
         return dict.fromkeys(tuple(values[position] for position in range(len(keys))) for values in _crossed(choices))
@@ -239,6 +289,8 @@ def _member(holder: Any, step: Step) -> Any:
 
     Such a name would hide the lists on its way, so keys and aggregates could not be matched by item.
     """
+    if isinstance(step, ComputedStep):
+        return step.compute(holder)
     first, dot, _ = step.name.partition(".")
     is_nested = dot and isinstance(holder, dict) and isinstance(holder.get(first.removesuffix("[]")), dict | list)
     if is_nested and step.name not in holder:

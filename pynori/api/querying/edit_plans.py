@@ -55,7 +55,7 @@ _FILTER_SIZE_BYTES_MAX: Final = 4_096
 # ---- fields
 
 
-def _declared_field(path: FieldPath) -> FieldShape:
+def declared_field(path: FieldPath) -> FieldShape:
     """Return the field at the end of a path. For a class, each step must be a field that the class itself declares."""
     if path.is_id or path.may_be_size or path.reading is not Reading.PLAIN:
         raise NeedsClient
@@ -79,10 +79,10 @@ def _item_kind(kind: Any) -> Any:
 
 
 def _single_field(path: FieldPath) -> FieldShape:
-    """As `_declared_field`, for a path that must not lead through a list."""
+    """As `declared_field`, for a path that must not lead through a list."""
     if path.is_fanned_out:
         raise NeedsClient
-    return _declared_field(path)
+    return declared_field(path)
 
 
 def _field(path: FieldPath, reading: str) -> Tree:
@@ -125,7 +125,7 @@ def condition_tree(condition: Condition) -> Tree:
     if not isinstance(condition, FieldTest | AnyItem):
         raise NeedsClient
     path = condition.path
-    _declared_field(path)
+    declared_field(path)
     if (step_count := _steps_to_list(path)) is not None:
         return _tree_through_list(condition, step_count)
     if isinstance(condition, AnyItem):

@@ -14,12 +14,14 @@ from pynori.api.options import Options
 from pynori.api.querying.rql import ALWAYS, Clause
 from pynori.api.results import Answer
 from pynori.documents.edits import FilterPlan
+from pynori.documents.scan_plans import REPORT_FUNCTION
 
 EVERYTHING: Final = 2**31 - 1  # The page size that means no limit.
 ALIAS: Final = "pynori_document"  # In `select`, a quoted name needs this alias before it, or it would be a string.
 SELECT_IDS: Final = " select id()"
 FILTER_FUNCTION: Final = "pynori.holds"  # queries/match/field_filter.py
 _FILTER: Final = f" filter {FILTER_FUNCTION}($plan)"
+_REPORT: Final = f" select {REPORT_FUNCTION}($report)"
 
 
 class Lookup(msgspec.Struct, frozen=True):
@@ -29,15 +31,19 @@ class Lookup(msgspec.Struct, frozen=True):
     take: int = EVERYTHING
     skip: int = 0
     filter: FilterPlan | None = None
+    report: str = ""  # the JSON of a `ScanPlan`, whose groups are then the results
 
     def request(self, collection: str, options: Options, checks_values: bool) -> tuple[str, Query]:
         """Return the text of the query, and its request."""
         filter_clause = "" if self.filter is None else _FILTER
+        results = _REPORT if self.report else self.results
         values = self.clause.values
-        text, names = _query_text(collection, self.clause.text, len(values), self.order + filter_clause + self.results)
+        text, names = _query_text(collection, self.clause.text, len(values), self.order + filter_clause + results)
         parameters = dict(zip(names, values))  # noqa: B905 (the keyword doubles its time)
         if self.filter is not None:
             parameters["plan"] = msgspec.json.encode(self.filter).decode()
+        if self.report:
+            parameters["report"] = self.report
         build = queries.request if checks_values else queries.unchecked_request
         return text, build(text, parameters, options, None if self.take == EVERYTHING else self.take, self.skip)
 

@@ -26,6 +26,7 @@ import msgspec
 
 from pynori import limits
 from pynori.api import queries
+from pynori.api.computed import Computed
 from pynori.api.connected import running_transactions
 from pynori.api.document import Document
 from pynori.api.documents import Documents
@@ -34,7 +35,7 @@ from pynori.api.mapping import shapes
 from pynori.api.names import folded, quoted
 from pynori.api.query_guards import QueryGuards
 from pynori.api.querying import bounds, ordering, writing
-from pynori.api.querying.aggregates import Aggregate, Tally, check_numeric, grouped
+from pynori.api.querying.aggregates import Aggregate, Avg, Grouping, Max, Min, Sum
 from pynori.api.querying.assignments import Assignments
 from pynori.api.querying.conditions import AllOf, Among, Condition, Not, Rql, as_condition, without_rql
 from pynori.api.querying.editing import ConditionalEdit
@@ -48,6 +49,7 @@ from pynori.api.querying.nearest import nearest_rows, vector_path
 from pynori.api.querying.order_guard import refuse_doubtful_order
 from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.paths import FieldPath, Reading
+from pynori.api.querying.reports import scanned_groups
 from pynori.api.querying.rows import Row, read_records
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped
 from pynori.api.records import Stored, metadata_of
@@ -59,6 +61,7 @@ from pynori.errors import ConcurrencyError, InvalidArgument, InvalidQuery, Pynor
 
 T = TypeVar("T")
 Result = TypeVar("Result")
+_RESULT = "result"  # the name of the only aggregate of a grouping without keys
 _fits = attrgetter("fits")
 
 
@@ -414,24 +417,23 @@ class Selection(Generic[T]):
 
     # ---- aggregates
 
-    def sum(self, field: Field) -> Any:
+    def sum(self, field: Computed) -> Any:
         """Return the sum of a numeric field, or 0 without values. The sum of integers or `Decimal`s is exact."""
-        return self._totals(self._path(field))[0]
+        return self._sum_or_mean(Sum(field))
 
-    def avg(self, field: Field) -> Any:
+    def avg(self, field: Computed) -> Any:
         """Return the mean of a numeric field, or `None` without values."""
-        total, count = self._totals(self._path(field))
-        return total / count if count else None
+        return self._sum_or_mean(Avg(field))
 
-    def min(self, field: Field) -> Any:
+    def min(self, field: Computed) -> Any:
         """Return the smallest value of a field, or `None` without values."""
-        return self._extremes(self._path(field), is_greatest=False).least
+        return self._extreme(Min(field))
 
-    def max(self, field: Field) -> Any:
+    def max(self, field: Computed) -> Any:
         """Return the largest value of a field, or `None` without values."""
-        return self._extremes(self._path(field), is_greatest=True).greatest
+        return self._extreme(Max(field))
 
-    def group_by(self, /, *fields: Field, **aggregates: Aggregate) -> list[dict[str, Any]]:
+    def group_by(self, /, *fields: Field, **aggregates: Aggregate | Computed) -> list[dict[str, Any]]:
         """Return a dict for each combination of values of these fields, with its aggregates, ordered by the values.
 
         Example: `orders.where().group_by(P.city, orders=pynori.Count(), revenue=pynori.Sum(P.total))`.
@@ -440,38 +442,55 @@ class Selection(Generic[T]):
         item, and other fields of the same list are taken from the group's items: `group_by(P.lines.sku,
         sold=pynori.Sum(P.lines.quantity))`.
 
-        This reads every match; a grouping in RQL is kept up to date by an index.
-        """
-        root = self._documents.root
-        return self._aggregate(self._matching(), lambda records: grouped(records, root, fields, aggregates))
+        A computed key is given by name, and comes after the other keys: `group_by(month=pynori.Month(P.placed),
+        revenue=pynori.Sum(P.total))`.
 
-    def _aggregate(self, matching: Matching[T], aggregate: Callable[[Iterator[Any]], Result]) -> Result:
-        """Compute a result from the objects of the matches within `limit` and `offset`."""
-        find_rows = partial(self._rows, matching)
-        return self._summarize(matching, find_rows, lambda rows: aggregate(row.record for row in rows))
+        This scans the documents at each call, in the database where that is possible.
+        """
+        grouping = Grouping(self._documents.root, fields, aggregates)
+        if not grouping.keys:
+            raise InvalidArgument("group_by() expects at least one field")
+        return self._aggregate(self._matching(), grouping)
+
+    def _aggregate(self, matching: Matching[T], grouping: Grouping) -> list[dict[str, Any]]:
+        """Return the rows of a grouping of the matches within `limit` and `offset`."""
+        may_scan = not self._query.is_paged and not self._summary_needs_versions()
+        groups = scanned_groups(matching, grouping) if may_scan else None
+        if groups is None:
+            find_rows = partial(self._rows, matching)
+            groups = self._summarize(matching, find_rows, lambda rows: grouping.groups_of(row.record for row in rows))
+        return grouping.rows_of(groups)
 
     def _rows(self, matching: Matching[T]) -> Iterable[Row[T]]:
         """Iterate over the matches within `limit` and `offset`, in any order."""
         return self._page(matching) if self._query.is_paged else matching.stream()
 
-    def _totals(self, path: FieldPath) -> tuple[Any, int]:
-        """Return the sum of a numeric field, and the number of its values."""
-        check_numeric(path)
+    def _sum_or_mean(self, aggregate: Sum | Avg) -> Any:
+        grouping = Grouping(self._documents.root, (), {_RESULT: aggregate})
+        path = grouping.columns[_RESULT]
         matching = self._matching()
         may_use_index = not self._query.is_paged and not self._summary_needs_versions()
-        if may_use_index and (totals := matching.at_one_moment(partial(_indexed_totals, matching, path))):
-            return totals
-        tally = self._aggregate(matching, partial(_tallied, path))
-        return tally.total, tally.count
+        if (
+            may_use_index
+            and isinstance(path, FieldPath)
+            and (totals := matching.at_one_moment(partial(_indexed_totals, matching, path)))
+        ):
+            total, count = totals
+            return total if isinstance(aggregate, Sum) else total / count
+        return self._aggregate(matching, grouping)[0][_RESULT]
 
-    def _extremes(self, path: FieldPath, is_greatest: bool) -> Tally:
-        """Return a tally that has a field's greatest or least value. Where possible, only one document is read."""
-        is_irregular = path.is_list or path.is_fanned_out or path.is_untyped
+    def _extreme(self, aggregate: Min | Max) -> Any:
+        """Return a field's least or greatest value. Where possible, only one document is read."""
+        grouping = Grouping(self._documents.root, (), {_RESULT: aggregate})
+        path = grouping.columns[_RESULT]
+        is_irregular = not isinstance(path, FieldPath) or path.is_list or path.is_fanned_out or path.is_untyped
         if self._query.is_paged or is_irregular or self._summary_needs_versions():
-            return self._aggregate(self._matching(), partial(_tallied, path))
+            return self._aggregate(self._matching(), grouping)[0][_RESULT]
+        assert isinstance(path, FieldPath)
         matching = self._matching(Not(Among(path, [None])))
-        rows = matching.at_one_moment(partial(ordering.page, matching, [SortKey(path, is_greatest)], 0, 1))
-        return _tallied(path, (row.record for row in rows))
+        key = SortKey(path, isinstance(aggregate, Max))
+        rows = matching.at_one_moment(partial(ordering.page, matching, [key], 0, 1))
+        return grouping.rows_of(grouping.groups_of(row.record for row in rows))[0][_RESULT]
 
     def nearest(self, to: Any, k: int = 10, *, field: Field | None = None) -> list[Match[T]]:
         """Return the `k` nearest neighbours among the matching documents. See `Collection.nearest`."""
@@ -693,13 +712,6 @@ def _projected(matching: Matching[Any], rows: list[Row[Any]], select: str) -> An
                 changed.append(key)
         rows = list(matching.loaded(changed))
     raise ConcurrencyError(f"other writes changed a selected document in each of {limits.UPDATE_TRIES_MAX} attempts")
-
-
-def _tallied(path: FieldPath, records: Iterable[Any]) -> Tally:
-    tally = Tally(path)
-    for record in records:
-        tally.add(path.values_of(record))
-    return tally
 
 
 def _indexed_totals(matching: Matching[Any], path: FieldPath) -> tuple[Any, int] | None:

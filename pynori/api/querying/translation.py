@@ -32,6 +32,7 @@ from pynori.api.values import moment_of, to_json
 from pynori.errors import InvalidQuery, UnknownFieldWarning
 from pynori.rql import ast, format_query, parse
 from pynori.rql.ast import And, Between, Call, Comparison, Expression, In, Literal, Not, Or, Parameter, Path
+from pynori.rql.reports import is_report
 
 ORDERS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _PACKAGE = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
@@ -89,7 +90,8 @@ def _translated(model: Model[Any], text: str) -> Translated:
         return Translated(None, text, [], [])
     names = _Names(model, query)
     renamed = names.renamed()
-    tests = [] if renamed.where is None or renamed.group_by else list(_tests_in(renamed.where, is_exact=False))
+    tests_groups = renamed.group_by and not is_report(renamed)
+    tests = [] if renamed.where is None or tests_groups else list(_tests_in(renamed.where, is_exact=False))
     gaps = [Gap(test, is_exact, *gap) for test, is_exact, path in tests for gap in names.gaps(path)]
     return Translated(renamed, text if renamed == query else format_query(renamed), gaps, names.unknown)
 
@@ -127,6 +129,7 @@ class _Names:
         self.unknown: list[str] = []
         self._kind = model.kind
         self._query = query
+        self._is_report = is_report(query)
         selected = query.select.fields if query.select else ()
         # The names that the query itself defines. They are not fields of the class.
         self._query_aliases = {
@@ -171,11 +174,14 @@ class _Names:
         if isinstance(node, Path):
             return self._path(node)
         if isinstance(node, Comparison):
-            return replace(node, left=self._rename_paths(node.left))
+            right = self._rename_paths(node.right) if self._is_report else node.right
+            return replace(node, left=self._rename_paths(node.left), right=right)
         if not isinstance(node, Call):
             return ast.with_children(node, self._rename_paths)
         if node.name in ("counter", "counters", "timeseries", "id", "getMetadata"):
             return node
+        if self._is_report:
+            return ast.with_children(node, self._rename_paths)
         # Only a function's first argument is a field. Later names are options.
         arguments = [
             self._rename_paths(argument) if index == 0 or not isinstance(argument, Path) else argument

@@ -316,8 +316,7 @@ def test_results_are_json_and_mistakes_have_a_message(memory: pynori.Database) -
     assert json.loads(json.dumps(products.query(), indent=1))[0]["name"] == "Tea"
     with pytest.raises(TypeError, match="not JSON serializable"):
         json.dumps({1})
-    with pytest.raises(errors.InvalidQuery, match=r"needs a group by.*count\(\) in Python"):
-        products.query("select count()")
+    assert products.query("select count()")[0]["Count"] == 1
     with pytest.raises(errors.InvalidArgument, match="Did you mean 'price'"):
         products.update("missing", prise=1)
     with pytest.raises(errors.DocumentDoesNotFit, match="price"):

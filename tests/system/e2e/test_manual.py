@@ -17,7 +17,7 @@ DEFAULT_URL = "http://127.0.0.1:8080"
 EXAMPLE = re.compile(r"```(sh|rql)\n(.*?)```|`(from (?:[A-Z@]|index )[^`]+)`", re.DOTALL)
 SAMPLE_PAGES = (
     "documents", "queries", "analyzers", "csharp", "javascript", "clients", "attachments", "counters", "expiration",
-    "time-series", "revisions", "concepts", "modelling",
+    "time-series", "revisions", "concepts", "modelling", "reports",
 )  # fmt: skip
 SERVE = re.compile(r"^pynori serve --url (\S+)", re.MULTILINE)
 # This precedes the commands of a page. It stops at the first error, ends background servers on exit, and defines

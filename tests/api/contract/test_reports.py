@@ -1,0 +1,43 @@
+"""Reports give the same results wherever the documents are, and leave no index."""
+
+import random
+from dataclasses import dataclass
+from datetime import date
+from decimal import Decimal
+
+import pynori
+from pynori.api.querying.aggregates import Grouping
+from tests.queries.reports import CUSTOMERS, RandomReport, random_orders
+
+
+@dataclass
+class Sale:
+    day: date
+    total: Decimal
+    codes: list[int]
+
+
+def test_reports(db: pynori.Database, monkeypatch) -> None:
+    rng = random.Random(7)
+    orders = random_orders(rng, 60)
+    db.collection("Orders").put_many(orders)
+    for id, customer in CUSTOMERS.items():
+        db.put(id, customer)
+    for _ in range(12):
+        report = RandomReport(rng)
+        report.check((row.values() for row in db.query(report.rql)), report.in_python(orders), is_exact=False)
+
+    monkeypatch.delattr(Grouping, "groups_of")  # The client must read no objects.
+    sales = db.collection(Sale)
+    P = sales.fields
+    for count in range(1, 7):  # A cached response must not hide a write to any shard.
+        sales.put(Sale(date(2024, count % 2 + 1, count), Decimal("0.10"), list(range(count, count + 1_100))))
+        assert sales.where().sum(P.total) == Decimal("0.10") * count
+    months = sales.where().group_by(
+        month=pynori.Month(P.day), revenue=pynori.Sum(P.total), last=pynori.Max(P.day), n=pynori.CountDistinct(P.codes)
+    )
+    assert months == [
+        {"month": 1, "revenue": Decimal("0.30"), "last": date(2024, 1, 6), "n": 1_104},
+        {"month": 2, "revenue": Decimal("0.30"), "last": date(2024, 2, 5), "n": 1_104},
+    ]
+    assert not db.indexes()

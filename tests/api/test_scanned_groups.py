@@ -1,0 +1,224 @@
+"""A grouping that the database computes by a scan has the values, types and digits that the objects give."""
+
+import enum
+import random
+from dataclasses import dataclass, field
+from datetime import date, datetime
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+
+import msgspec
+import pydantic
+import pytest
+from typing_extensions import TypedDict
+
+import pynori
+from pynori import Avg, Count, CountDistinct, Day, Hour, Length, Max, Min, Month, Substring, Sum, Year, limits
+from pynori.api.querying import lookups, selection
+from pynori.errors import InvalidArgument
+
+
+class State(enum.Enum):
+    NEW = "new"
+    PAID = "paid"
+
+
+@dataclass
+class Line:
+    sku: str | None
+    price: Decimal
+    units: int = 1
+
+
+@dataclass
+class Order:
+    state: State
+    placed: datetime
+    due: date | None
+    token: UUID
+    total: Decimal | None
+    weight: float
+    extra: Any
+    lines: list[Line] | None
+    city: str = "Oslo"
+    tags: list[str] = field(default_factory=list)
+
+
+LineModel = pydantic.create_model("LineModel", sku=(str | None, ...), price=(Decimal, ...), units=(int, 1))
+KINDS = Order.__annotations__
+REQUIRED = {name: kind for name, kind in KINDS.items() if name not in ("city", "tags")}
+OrderModel = pydantic.create_model(
+    "OrderModel",
+    **{name: (kind, ...) for name, kind in (REQUIRED | {"lines": list[LineModel] | None}).items()},
+    city=(str, "Oslo"),
+    tags=(list[str], []),
+)
+OrderStruct = msgspec.defstruct("OrderStruct", [*REQUIRED.items(), ("city", str, "Oslo"), ("tags", list[str], [])])
+OrderDict = TypedDict("OrderDict", KINDS, total=False)
+
+
+def random_order(rng: random.Random, is_untidy: bool) -> dict[str, Any]:
+    def some_of(**fields: Any) -> dict[str, Any]:
+        return {name: value for name, value in fields.items() if rng.random() < 0.8}
+
+    lines = [
+        {"sku": rng.choice(["a", "b", None]), "price": Decimal(rng.randrange(1, 50) * 5).scaleb(-2)}
+        | some_of(units=rng.randrange(4))
+        for _ in range(rng.randrange(4))
+    ]
+    order = {
+        "state": rng.choice(["new", "paid"]),
+        "placed": rng.choice(["2024-01-31T23:30:00-02:00", "2024-02-01T00:10:00.500000Z", "2023-05-06T07:08:09"]),
+        "due": rng.choice(["2024-02-29", "2023-12-31", None]),
+        "token": str(UUID(int=rng.randrange(3))),
+        "total": rng.choice([None, 3, Decimal("0.10"), Decimal("1234567890123456.78")]),
+        "weight": rng.choice([2, 0.1, 1e-7, rng.random()]),
+        "extra": rng.choice([None, True, 2, 2.5, "x", [3, "y"], *[1, 2.0, 2**62, 2**70, [[1]], {}] * is_untidy]),
+        "lines": rng.choice([lines, lines, None]),
+    } | some_of(city=rng.choice(["Örebro", "oslo"]), tags=rng.choices("xy", k=rng.randrange(3)))
+    if is_untidy and rng.random() < 0.1:
+        order[rng.choice(list(order))] = rng.choice([None, "7", 7, []])
+    return order
+
+
+@pytest.fixture
+def scans(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
+    """Whether the database has computed each grouping."""
+    outcomes = []
+    scanned_groups = selection.scanned_groups
+
+    def noted(*arguments: Any) -> Any:
+        groups = scanned_groups(*arguments)
+        outcomes.append(groups is not None)
+        return groups
+
+    monkeypatch.setattr(selection, "scanned_groups", noted)
+    return outcomes
+
+
+def outcome(db: pynori.Database, takes_reports: bool, matches: Any, keys: list[Any], named: dict[str, Any]) -> Any:
+    db.backend.takes_reports = takes_reports
+    try:
+        rows = matches.group_by(*keys, **named)
+    except InvalidArgument as error:
+        return error.message
+    return [{name: (type(value), str(value)) for name, value in row.items()} for row in rows]
+
+
+@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("kind", [dict, Order, OrderModel, OrderStruct, OrderDict])
+def test_a_scan_gives_what_the_objects_give(memory, scans, kind, seed):
+    rng = random.Random(seed)
+    is_untidy = bool(seed % 2)
+    memory.collection("Orders").put_many([random_order(rng, is_untidy) for _ in range(8 if is_untidy else 30)])
+    orders = memory.collection("Orders") if kind is dict else memory.collection(kind, "Orders")
+    P = orders.fields
+    numbers = [P.total, P.weight, P.extra, P.lines.price, P.lines.units]
+    fields = [*numbers, P.state, P.placed, P.due, P.token, P.city, P.tags, P.lines.sku]
+    computed = [P.lines.price * P.lines.units, P.weight * 3 - 0.5, 1 - P.total, 7 / P.lines.units, P.lines.units + 1]
+    computed += [Year(P.placed) * 100 + Month(P.placed), Day(P.due), Hour(P.placed), Length(P.lines), Length(P.city)]
+    conditions = [(), (), (P.weight < 1,), (P.lines.sku == "a",)]
+    for _ in range(60):
+        keys = rng.sample(fields, rng.randrange(3))
+        named = {"key": rng.choice([*computed, Substring(P.city, 0, 2)])} if len(keys) < rng.randint(1, 2) else {}
+        named["count"] = Count()
+        named["first"] = rng.choice([Sum, Avg])(rng.choice(numbers + computed))
+        named["second"] = rng.choice([Min, Max, CountDistinct])(rng.choice(fields + computed))
+        question = orders.where(*rng.choice(conditions)), keys, named
+        assert outcome(memory, True, *question) == outcome(memory, False, *question), question
+    assert is_untidy or sum(scans) > 30
+
+
+@pytest.mark.parametrize("odd", [{"units": "2"}, {"sku": 5}, {"price": None}, {"@class": "Other"}, None])
+def test_a_document_that_may_not_fit_its_class_is_left_to_the_client(memory, scans, odd):
+    line = {"sku": "a"} if odd is None else {"sku": "a", "price": 1} | odd
+    memory.collection("Orders").put(random_order(random.Random(0), False) | {"lines": [line]})
+    orders = memory.collection(Order)
+    assert len(orders.where().group_by(orders.fields.token)) == 1
+    assert scans == [False]
+
+
+def test_an_expired_document_is_in_no_group(memory):
+    rows = memory.collection("Rows")
+    rows.put({"n": 1}, ttl=3_600)
+    rows.put({"n": 2, "@metadata": {"@expires": "2001-01-01T00:00:00.0000000Z"}})
+    assert rows.where().group_by(rows.fields.n) == [{"n": 1}]
+
+
+def test_a_few_candidates_of_an_index_are_read_instead(memory, scans):
+    rows = memory.collection("Rows")
+    rows.put_many([{"n": number} for number in range(200)])
+    n = rows.fields.n
+    assert [rows.where(n < end).sum(n * 2) for end in (0, 3, 100)] == [0, 6, 9_900]
+    assert scans == [False, False, True]
+
+
+def test_groups_beyond_the_budget_of_the_database_are_computed_by_the_client(memory, scans, monkeypatch):
+    monkeypatch.setattr(limits, "REPORT_SIZE_BYTES_MAX", 10)
+    rows = memory.collection("Rows")
+    rows.put({"n": 1})
+    assert (rows.where().group_by(rows.fields.n), scans) == ([{"n": 1}], [False])
+
+
+def test_a_server_that_does_not_know_reports_is_asked_once(url, monkeypatch):
+    monkeypatch.setattr(lookups, "_REPORT", " select pynori.report_of_a_later_version($report)")
+    with pynori.open(url) as db:
+        rows = db.collection("Rows")
+        rows.put({"at": "2024-05-01"})
+        assert rows.where().group_by(month=Month(rows.fields.at), n=Count()) == [{"month": 5, "n": 1}]
+        assert not db.backend.takes_reports
+
+
+def test_a_transaction_runs_again_only_if_its_report_has_changed(url):
+    with pynori.open(url) as db, pynori.open(url) as other:
+        n = db.collection("Rows").fields.n
+
+        def greatest_seen(read: Any, written: int) -> list[int]:
+            seen = []
+
+            def work(session: pynori.Session) -> None:
+                seen.append(read(session))
+                if len(seen) == 1:
+                    other.collection("Rows").put({"n": written})
+                session.put({"seen": seen[-1]}, id=f"notes/{written}")
+
+            db.transaction(work)
+            return seen
+
+        def by_fields(session: pynori.Session) -> int:
+            return session.where("Rows").max(n)
+
+        def by_rql(session: pynori.Session) -> int:
+            return session.query("Rows", "select max(n) as n")[0]["n"]
+
+        assert [greatest_seen(by_fields, 5), greatest_seen(by_fields, 1)] == [[None, 5], [5]]
+        assert [greatest_seen(by_rql, 7), greatest_seen(by_rql, 2)] == [[5, 7], [7]]
+
+
+def test_rql_takes_the_names_and_defaults_of_a_class(memory):
+    class Item(msgspec.Struct, rename="pascal"):
+        price: int
+        units: int
+        city: str = "Oslo"
+
+    memory.collection("Items").put({"Price": 3, "Units": 2})
+    text = "group by units where price > units and city = 'Oslo' select sum(price * units) as sold"
+    assert [row["sold"] for row in memory.collection(Item).query(text)] == [6]
+
+
+def test_wrong_expressions_are_refused(memory):
+    rows = memory.collection("Rows")
+    rows.put({"n": 1, "lines": [{"n": 2}]})
+    P = rows.fields
+    refusals = {
+        "needs a name": lambda: rows.where().group_by(Month(P.n)),
+        "cannot be computed from 1": lambda: rows.where().group_by(month=Month(P.n)),
+        "the same list": lambda: rows.where().sum(P.n * P.lines.n),
+        "numeric": lambda: rows.where().sum(Substring(P.n, 1)),
+        "hashable": lambda: rows.where().group_by(P.n, lines=CountDistinct(P.lines)),
+        "from 0": lambda: Substring(P.n, -1),
+    }
+    for message, call in refusals.items():
+        with pytest.raises(InvalidArgument, match=message):
+            call()
