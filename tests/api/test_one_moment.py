@@ -69,8 +69,9 @@ def writing(request, db):
     return lambda write: writing_before_each_request(db, write)
 
 
-def open_accounts(db, count):
+def open_accounts(db, count, takes_reports=False):
     """Return a collection of accounts, and a writer that moves amounts between them."""
+    db.connected.backend.takes_reports = takes_reports  # Without them, a sum needs several requests.
     accounts = db.collection("Accounts")
     with db.batch() as batch:
         for number in range(count):
@@ -145,8 +146,9 @@ def test_a_selection_does_not_see_part_of_a_transaction(db, writing):
             assert [box["lead"] for box in boxes.where().order_by(-F.lead).limit(2)] == [True, False]
 
 
-def test_sums_over_several_pages_add_up(db, writing):
-    accounts, transfer = open_accounts(db, MANY)
+@pytest.mark.parametrize("takes_reports", [False, True])
+def test_sums_over_several_pages_add_up(db, writing, takes_reports):
+    accounts, transfer = open_accounts(db, MANY, takes_reports)
     F = accounts.fields
     with writing(transfer):
         groups = accounts.where().group_by(F.group, total=pynori.Sum(F.balance), count=pynori.Count())
@@ -349,9 +351,11 @@ def test_abandoned_snapshots_are_bounded_and_released(db, monkeypatch):
     wait_until(holds_another)
 
 
-def test_sums_add_up_with_asyncio(url):
+@pytest.mark.parametrize("takes_reports", [False, True])
+def test_sums_add_up_with_asyncio(url, takes_reports):
     async def add_up():
         async with pynori.aopen(url) as database:
+            database.sync.connected.backend.takes_reports = takes_reports
             accounts = database.collection("Accounts")
             return await accounts.where().sum(accounts.fields.balance)
 

@@ -22,7 +22,7 @@ from pynori.api import edits
 from pynori.api.computed import Applied
 from pynori.api.edit_types import NeedsClient
 from pynori.api.mapping import shapes
-from pynori.api.querying.aggregates import Group, Grouping, Groups
+from pynori.api.querying.aggregates import Count, Group, Grouping, Groups
 from pynori.api.querying.edit_plans import declared_field
 from pynori.api.querying.fields import Field
 from pynori.api.querying.functions import Column, ComputedPath, Function, Length, Substring, TimePart
@@ -96,7 +96,9 @@ class _Report:
         holders: dict[Tree, Tree] = {}
         plan.keys = [self._column(key, plan.loops, holders) for key in grouping.keys]
         self._key_readers = [_reader_of(_kind_of(key)) for key in grouping.keys]
-        self._count_position = plan.column_for("numbers", ONE)
+        # A needless count would make a transaction conflict with every new document.
+        has_count = any(isinstance(aggregate, Count) for aggregate in grouping.aggregates.values())
+        self._count_position = plan.column_for("numbers", ONE) if has_count else None
         self._members: list[tuple[str, str, int, Callable[[Any], Any]]] = []  # tally, attribute, position, reader
         for name, column in grouping.columns.items():
             loops = list(plan.loops)
@@ -124,7 +126,8 @@ class _Report:
             if key in groups:  # It is stored in two forms, such as 1 and 1.0.
                 raise NeedsClient
             group = groups[key] = Group(self._grouping)
-            group.count = values[self._count_position]
+            if self._count_position is not None:
+                group.count = values[self._count_position]
             for name, attribute, position, read in self._members:
                 setattr(group.tallies[name], attribute, read(values[position]))
         return groups
