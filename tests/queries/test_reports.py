@@ -154,6 +154,16 @@ def test_a_query_of_ravendb_is_not_a_report(text):
     assert not is_report(parse(f"from Orders {text}"))
 
 
+def test_a_path_into_the_whole_key_names_a_key(desk):
+    async def test(desk: Desk) -> None:
+        await store(desk, [{"a": number % 2, "b": number} for number in range(4)])
+        for path in ("k.a", "k.odd"):
+            text = f"from Orders group by a as odd, b where {path} = 1 order by k.b desc select key() as k, max(b)"
+            assert await rows(desk, text) == [[{"odd": 1, "b": 3}, 3], [{"odd": 1, "b": 1}, 1]]
+
+    desk(test)
+
+
 def test_sums_keep_all_digits(desk):
     async def test(desk: Desk) -> None:
         await store(desk, [{"n": n} for n in [10**37 - 1] * 40 + [Decimal("0.1")] * 3 + [10**60, Decimal("1e-50")]])
@@ -252,6 +262,7 @@ def test_wrong_reports_are_refused(desk):
         "select a + 1": "only in a report",
         "group by a where b > 1 select sum(b), avg(b)": "the field or its aggregate",
         "group by a where b > 1 select avg(b) as b": "the field or its aggregate",
+        "group by a where Count > 1 select count() as n, avg(b)": "the field or its aggregate",
         "group by a where b > 1 or count() > 1": "neither a key",
         "group by a[], b[] select avg(c)": "only one array",
         "group by substring(a, -1)": "non-negative",

@@ -118,10 +118,19 @@ class _Compiler(Scope):
             if (name := self._name_of(field)) in report.columns:
                 raise InvalidQuery(f"two expressions of select have the name '{name}'. Rename one of them with `as`.")
             report.columns[name] = self._column(field.expression)
-        self._named |= {name: tree for name, tree in report.columns.items() if not isinstance(tree, dict)}
+        for name, tree in report.columns.items():
+            self._named |= self._members_of_key(name) if isinstance(tree, dict) else {name: tree}
         self._add_conditions(report)
         report.order = [(self.value(order.exact_path or order.expression), order) for order in query.order_by]
         return report
+
+    def _members_of_key(self, name: str) -> dict[str, Tree]:
+        """Return the paths into `key() as name`. A key has its own name there, and its alias."""
+        return {
+            f"{name}.{self._name_of(field)}": ("column", position)
+            for position, key in enumerate(self._keys)
+            for field in (key, SelectField(key.expression))
+        }
 
     def _column(self, node: Expression) -> Tree:
         if is_call(node, "key") and len(self._keys) > 1:
@@ -173,8 +182,8 @@ class _Compiler(Scope):
         self._plan.where = "and", *of_rows
 
     def _ambiguous_names(self, group_names: set[str]) -> set[str]:
-        """Return the fields whose names also stand for an aggregate of them. In any grouping, those of sums do."""
-        names = set()
+        """Return the fields whose names also stand for an aggregate. In any grouping, `Count` and those of sums do."""
+        names = {COUNT_FIELD, "count"} - self._named.keys() if self._keys else set()
         calls = (node for field in self._selected for node in walk(field.expression) if _is_aggregate(node))
         for call in calls:
             for argument in children(self._without_alias(call)):
