@@ -205,6 +205,8 @@ def test_rql_takes_the_names_and_defaults_of_a_class(memory):
     memory.collection("Items").put({"Price": 3, "Units": 2})
     text = "group by units where price > units and city = 'Oslo' select sum(price * units) as sold"
     assert [row["sold"] for row in memory.collection(Item).query(text)] == [6]
+    text = "group by units * 2 as units where max(price) > 1 select units, max(price) as price"
+    assert list(map(dict, memory.collection(Item).query(text))) == [{"units": 4, "price": 3}]
 
 
 def test_wrong_expressions_are_refused(memory):

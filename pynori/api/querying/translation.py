@@ -18,6 +18,7 @@ import os
 import sys
 import warnings
 from collections.abc import Callable, Iterator, Mapping
+from copy import copy
 from dataclasses import replace
 from functools import lru_cache
 from typing import Any, NamedTuple
@@ -32,6 +33,7 @@ from pynori.api.values import moment_of, to_json
 from pynori.errors import InvalidQuery, UnknownFieldWarning
 from pynori.rql import ast, format_query, parse
 from pynori.rql.ast import And, Between, Call, Comparison, Expression, In, Literal, Not, Or, Parameter, Path
+from pynori.rql.functions import REPORT_AGGREGATES
 from pynori.rql.reports import is_report
 
 ORDERS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
@@ -132,18 +134,26 @@ class _Names:
         self._is_report = is_report(query)
         selected = query.select.fields if query.select else ()
         # The names that the query itself defines. They are not fields of the class.
-        self._query_aliases = {
-            query.source.alias,
-            *(clause.alias for clause in query.loads),
-            *(clause.alias for clause in query.group_by),
-        }
+        self._document_aliases = {query.source.alias, *(clause.alias for clause in query.loads)}
+        self._key_aliases = {clause.alias for clause in query.group_by}
+        self._query_aliases = self._document_aliases | self._key_aliases
         self._query_aliases |= {clause.alias for clause in selected if query.group_by}
+
+    def _knowing_only(self, aliases: set[str | None]) -> _Names:
+        """Return the names for a part of a report that cannot refer to results, as in `max(price) as price`."""
+        if not self._is_report:
+            return self
+        names = copy(self)
+        names._query_aliases = aliases
+        return names
 
     def renamed(self) -> ast.Query:
         """Return the query with stored names in place of attribute names."""
         query, select = self._query, self._query.select
+        in_keys = self._knowing_only(self._document_aliases)
+        in_select = self._knowing_only(self._document_aliases | self._key_aliases)
         if select is not None:
-            select = replace(select, fields=tuple(map(self._rename_selected, select.fields)))
+            select = replace(select, fields=tuple(map(in_select._rename_selected, select.fields)))
         return replace(
             query,
             select=select,
@@ -154,7 +164,7 @@ class _Names:
                 replace(clause, expression=self._rename_paths(clause.expression)) for clause in query.order_by
             ),
             group_by=tuple(
-                replace(clause, expression=self._rename_paths(clause.expression)) for clause in query.group_by
+                replace(clause, expression=in_keys._rename_paths(clause.expression)) for clause in query.group_by
             ),
         )
 
@@ -181,7 +191,8 @@ class _Names:
         if node.name in ("counter", "counters", "timeseries", "id", "getMetadata"):
             return node
         if self._is_report:
-            return ast.with_children(node, self._rename_paths)
+            names = self._knowing_only(self._document_aliases) if node.name.lower() in REPORT_AGGREGATES else self
+            return ast.with_children(node, names._rename_paths)
         # Only a function's first argument is a field. Later names are options.
         arguments = [
             self._rename_paths(argument) if index == 0 or not isinstance(argument, Path) else argument
