@@ -19,6 +19,7 @@ A loop takes anything but an array for its only item.
 
 from __future__ import annotations
 
+import math
 from decimal import Decimal
 from typing import Any, Final, Literal
 
@@ -73,6 +74,8 @@ def packed(value: Any) -> Any:
     """Return a value of a group in a form whose JSON keeps its type and its digits."""
     if type(value) is Decimal:
         return "decimal", str(value)
+    if type(value) is float and not math.isfinite(value):
+        return "float", str(value)
     if type(value) is list:
         return "list", list(map(packed, value))
     if type(value) is dict:
@@ -85,6 +88,8 @@ def unpacked(sent: Any) -> Any:
     if type(sent) is not list:
         return sent
     kind, content = sent
+    if kind == "float":
+        return float(content)
     if kind == "list":
         return list(map(unpacked, content))
     if kind == "dict":

@@ -95,11 +95,15 @@ def _tests_documents(query: Query, summed: list[Expression]) -> bool:
     names = {path.without(alias).text for path in paths if path is not None}
     names |= {f"{field.alias}.{name}" for field in fields if is_call(field.expression, "key") for name in names}
     names |= {"Count", "count", *(field.alias or "" for field in fields), *(key.alias or "" for key in query.group_by)}
-    for node in walk(query.where):
+    if any(isinstance(node, Comparison) and isinstance(node.right, Path) for node in walk(query.where)):
+        return True
+    return any(path.without(alias).text not in names for path in tested_paths(query.where))
+
+
+def tested_paths(condition: Expression) -> Iterator[Path]:
+    """Yield the fields that a condition tests as an index can: not in a computed value, nor against another field."""
+    for node in walk(condition):
         if isinstance(node, Comparison) and isinstance(node.right, Path):
-            return True
+            continue
         if isinstance(node, Comparison | Between | In) or any(is_call(node, name) for name in _FIELD_TESTS):
-            tested = children(node)[:1]
-            if any(isinstance(path, Path) and path.without(alias).text not in names for path in tested):
-                return True
-    return False
+            yield from (path for path in children(node)[:1] if isinstance(path, Path))

@@ -148,6 +148,9 @@ class RandomReport:
         group_by = "group by " + ", ".join(key.rql for key in self._keys) if self._keys else ""
         select = ", ".join(f"{term.rql} as c{position}" for position, term in enumerate(self._columns))
         where = f"{self._where.rql} and count() >= {self._count_min}"
+        for term in (TOTAL, BIG, UNITS):  # By itself, a summed field would be ambiguous.
+            if self._keys and f"sum({term.rql})" in select:
+                where = where.replace(f"{term.rql} >", f"{term.rql} + 0 >")
         return f"from Orders as o {group_by} where {where} load o.customer as c select {select}"
 
     @property

@@ -94,7 +94,9 @@ def test_the_engine_and_python_agree_on_odd_values(desk, seed):
     def value(depth: int) -> str:
         if depth == 0 or rng.random() < 0.4:
             return rng.choice(ODD_PATHS)
-        return rng.choice(ODD_FORMS).format(value(depth - 1), value(depth - 1))
+        form = rng.choice(ODD_FORMS)
+        operands = value(depth - 1), value(depth - 1)
+        return form.format(*("x[].a" if operand == "x.a" else operand for operand in operands))  # That needs [].
 
     async def test(desk: Desk) -> None:
         await store(desk, [{name: rng.choice(ODD_VALUES) for name in "xy" if rng.random() < 0.95} for _ in range(150)])
@@ -127,7 +129,7 @@ def test_a_report_finds_what_an_index_finds(desk):
         # An index would compare the spelling of the numbers with such bounds.
         by_value = await rows(desk, "from Orders where total between 20 and 90 select count()")
         assert await rows(desk, "from Orders where total between '20' and '90' select count()") == by_value
-        for keys in ("state", "lines[].sku", "ship.city, at.Year", "1"):
+        for keys in ("state", "lines[].sku", "ship.city, at.Year"):
             text = f"from Orders group by {keys} select key(), count(), sum(lines[].units)"
             indexed = await desk.results(text)
             scanned = await desk.results(f"{text} filter countDistinct(id()) > 0")
@@ -160,6 +162,50 @@ def test_a_path_into_the_whole_key_names_a_key(desk):
         for path in ("k.a", "k.odd"):
             text = f"from Orders group by a as odd, b where {path} = 1 order by k.b desc select key() as k, max(b)"
             assert await rows(desk, text) == [[{"odd": 1, "b": 3}, 3], [{"odd": 1, "b": 1}, 1]]
+
+    desk(test)
+
+
+def test_a_name_means_the_same_with_and_without_keys(desk):
+    answers = {
+        "where s > 100 select sum(v) as s": [[130]],
+        "where s > 130 select sum(v) as s": [],
+        "where o.v + 0 > 60 select sum(v)": [[70]],
+        "where o.v > 60 select min(v) as v": [[70]],
+    }
+
+    async def test(desk: Desk) -> None:
+        await store(desk, [{"k": 1, "v": 60}, {"k": 1, "v": 70}])
+        for text, answer in answers.items():
+            for keys in ("", "group by k + 0", "group by k as k"):
+                assert await rows(desk, f"from Orders as o {keys} {text} filter k = 1 and max(v) > 0") == answer
+
+    desk(test)
+
+
+def test_a_path_without_brackets_takes_the_item_of_its_group(desk):
+    async def test(desk: Desk) -> None:
+        lines = [{"s": "a", "q": 1, "u": 5}, {"s": "b", "q": 2, "u": 7}, {"s": "a", "q": 3, "u": 10}]
+        await store(desk, [{"L": lines[:2], "n": [1, 2]}, {"L": lines[2:], "n": 7}])
+        for grouping in ("n[] select key(), sum(n) as t", "L[].s, L.q select key(), count()"):
+            indexed = await desk.results(f"from Orders group by {grouping}")
+            scanned = await desk.results(f"from Orders group by {grouping} filter countDistinct(id()) > 0")
+            assert sorted(map(repr, scanned)) == sorted(map(repr, indexed))
+        text = "from Orders group by L[].s select key(), sum(L.q), sum(L.q * L.u), max(L.Count)"
+        assert await rows(desk, text) == [["a", 4, 35, 2], ["b", 2, 14, 2]]
+        assert await rows(desk, f"{text} where L.u = 7") == [["b", 2, 14, 2]]
+        assert await rows(desk, "from Orders select sum(L.q), sum(L.q * L[].u)") == [[6, 49]]
+        for value in ("L.q * L.u", "L.q * 1", "floor(L.q)", "coalesce(L.q, 0)"):
+            assert "[].q" in (await desk.ask(f"from Orders select sum({value})", 400))["Message"]
+
+    desk(test)
+
+
+def test_a_quotient_may_exceed_a_double(desk):
+    async def test(desk: Desk) -> None:
+        await store(desk, [{"n": 1e308}])
+        text = "from Orders select sum(n / 0.1), sum(n * n / (n * n))"
+        assert await rows(desk, text) == [[Decimal("1e309"), 1]]
 
     desk(test)
 
@@ -264,6 +310,13 @@ def test_wrong_reports_are_refused(desk):
         "group by a where b > 1 select avg(b) as b": "the field or its aggregate",
         "group by a where Count > 1 select count() as n, avg(b)": "the field or its aggregate",
         "group by a where b > 1 or count() > 1": "neither a key",
+        "where b > 1 select max(b) as b": "the field or its aggregate",
+        "where Count > 1 select count()": "the field or its aggregate",
+        "group by floor(a) as a where a > 1": "the field or its aggregate",
+        "as o group by o.a where o.b > 1 select sum(o.b), max(o.b)": "d.b + 0",
+        "as o group by o.a where o.n > 1 select count() as n, max(o.b)": "d.n + 0",
+        "group by a, b where k.c = 1 select key() as k, max(b)": "not a single key",
+        "group by 1 select max(a)": "a constant or a position",
         "group by a[], b[] select avg(c)": "only one array",
         "group by substring(a, -1)": "non-negative",
         "where search(a, 'x') select count()": "cannot test",

@@ -736,7 +736,7 @@ def _indexed_totals(matching: Matching[Any], path: FieldPath) -> tuple[Any, int]
         Lookup(matching.upper, results=f" select facet(sum({name}), min({name}), max({name}))")
     ).results
     values = msgspec.json.decode(facets[0])["Values"]
-    if not values or values[0].get("Min") is None:
+    if not values or any(values[0].get(total) is None for total in ("Sum", "Min", "Max")):  # An overflow is null.
         return None
     is_exact = kind is float or max(-values[0]["Min"], values[0]["Max"]) * count < bounds.EXACT_NUMBER_MAX
     return (kind(values[0]["Sum"]), count) if is_exact else None

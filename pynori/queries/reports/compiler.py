@@ -13,6 +13,7 @@ from pynori.documents.scan_plans import ONE, REPORT_FUNCTION, ScanPlan, Tree
 from pynori.errors import InvalidQuery
 from pynori.indexes.auto import COUNT_FIELD
 from pynori.queries.reports.expressions import RowScope, Scope, check_argument_count
+from pynori.queries.reports.names import Names, is_aggregate
 from pynori.queries.values import Values
 from pynori.rql.ast import (
     And,
@@ -25,7 +26,6 @@ from pynori.rql.ast import (
     SelectField,
     SourceKind,
     as_path,
-    children,
     is_call,
     walk,
     with_children,
@@ -104,6 +104,8 @@ class _Compiler(Scope):
                 raise InvalidQuery("the keys of a report can take the items of only one array, and of arrays within it")
 
     def _key_tree(self, node: Expression) -> Tree:
+        if isinstance(node, Path) and node.text.isdecimal():
+            raise InvalidQuery("a report cannot group by a constant or a position. Write the key, or omit `group by`.")
         if not is_call(node, "array"):
             return self._rows.value(node)
         if len(node.arguments) != 1 or (path := as_path(node.arguments[0])) is None:
@@ -161,36 +163,15 @@ class _Compiler(Scope):
     def _add_conditions(self, report: Report) -> None:
         """Give each part of `where` and `filter` to the groups if it uses an aggregate, and otherwise to the rows."""
         query = self._query
-        keys = {("column", position): tree for position, tree in enumerate(self._plan.keys)}
-        read_names = {path.text for key in self._keys for path in _bare_paths(self._without_alias(key.expression))}
-        key_names = {name: keys[tree] for name, tree in self._named.items() if tree in keys and name not in read_names}
-        rows = RowScope(query, self.values, self._plan.loops, key_names)
-        group_names = {name for name, tree in self._named.items() if tree not in keys and self._keys} - read_names
-        ambiguous_names = self._ambiguous_names(group_names) - read_names
+        names = Names(query, self._selected, self._named, self._plan.keys)
+        rows = RowScope(query, self.values, self._plan.loops, names.of_keys)
         of_rows = []
         for part in (*_parts_of(query.where), *_parts_of(query.filter)):
-            names = {path.text for path in _bare_paths(part)}
-            if ambiguous := names & ambiguous_names:
-                raise InvalidQuery(
-                    f"in a condition, '{min(ambiguous)}' may mean the field or its aggregate. Write the aggregate, "
-                    f"or name the field by the alias of the collection, as in `from ... as d where d.{min(ambiguous)}`."
-                )
-            if has_aggregate(part) or names & group_names or any(is_call(node, "key") for node in walk(part)):
+            if names.tests_groups(part):
                 report.having.append(self.condition(part))
             else:
                 of_rows.append(rows.condition(part))
         self._plan.where = "and", *of_rows
-
-    def _ambiguous_names(self, group_names: set[str]) -> set[str]:
-        """Return the fields whose names also stand for an aggregate. In any grouping, `Count` and those of sums do."""
-        names = {COUNT_FIELD, "count"} - self._named.keys() if self._keys else set()
-        calls = (node for field in self._selected for node in walk(field.expression) if _is_aggregate(node))
-        for call in calls:
-            for argument in children(self._without_alias(call)):
-                names |= {path.text for path in _bare_paths(argument)} & group_names
-                if is_call(call, "sum") and isinstance(argument, Path) and self._keys:
-                    names.add(argument.text)
-        return names
 
     def _for_any(self, operands: Sequence[Expression], test: Callable[..., Tree]) -> Tree:
         return test(*map(self.value, operands))
@@ -200,7 +181,7 @@ class _Compiler(Scope):
     def _field(self, node: Expression) -> Tree | None:
         if isinstance(node, Path) and node.text in self._named:
             return self._named[node.text]
-        if isinstance(node, Call) and _is_aggregate(node):
+        if isinstance(node, Call) and is_aggregate(node):
             return self._aggregate(node)
         if is_call(node, "key"):
             if len(self._keys) != 1:
@@ -237,10 +218,6 @@ class _Compiler(Scope):
         return "column", column_for("sum" if name == "sum" else "distinct", tree)
 
 
-def _is_aggregate(node: Expression) -> bool:
-    return isinstance(node, Call) and node.name.lower() in REPORT_AGGREGATES
-
-
 def _slot_read_by(stored: Tree) -> int:
     while stored[0] not in ("slot", "constant"):
         stored = stored[1]
@@ -256,12 +233,3 @@ def _parts_of(condition: Expression | None) -> Iterator[Expression]:
         yield from (replace(condition, arguments=(part,)) for part in _parts_of(condition.arguments[0]))
     elif condition is not None:
         yield condition
-
-
-def _bare_paths(node: Expression) -> Iterator[Path]:
-    """Yield the paths of an expression that are outside its aggregates."""
-    if isinstance(node, Path):
-        yield node
-    elif not _is_aggregate(node):
-        for child in children(node):
-            yield from _bare_paths(child)

@@ -2,11 +2,12 @@
 
 It takes the documents that the engine leaves undecided, and all expressions over finished groups. Those have two more
 operators: `["column", position]` and `["mean", sum, count]`. A tree becomes a function of the *slots*, the first of
-which is the document or the group.
+which is the document or the group. Each enclosing loop adds two: its array, and its present item.
 """
 
 from __future__ import annotations
 
+import math
 import operator
 from collections.abc import Callable, Iterator, Sequence
 from decimal import ROUND_FLOOR, Context, Decimal
@@ -14,6 +15,7 @@ from functools import partial
 from typing import Any, Final
 
 from pynori.documents.scan_plans import Tree
+from pynori.errors import InvalidQuery
 from pynori.queries.reports.values import (
     EXACT,
     MISSING,
@@ -33,25 +35,30 @@ Slots = tuple[Any, ...]
 Evaluate = Callable[[Slots], Any]
 Load = Callable[[str], Any]
 _MEAN: Final = Context(prec=28, traps=[])
+_QUOTIENT: Final = Context(prec=17, traps=[])  # beyond the range of a double
+_OF_SINGLE_VALUES: Final = ("+", "-", "*", "/", "coalesce", "part", "substring", "floor")
 
 
 class _Instant(int):
     """The ticks of a timestamp, which do not compare with numbers."""
 
 
-def evaluator_of(tree: Tree, load: Load = lambda id: MISSING) -> Evaluate:
-    """Return the function for a value or a condition."""
+def evaluator_of(tree: Tree, load: Load = lambda id: MISSING, is_single: bool = False) -> Evaluate:
+    """Return the function for a value or a condition. With `is_single`, a path must not collect an array's items."""
     name, *operands = tree
     if name == "constant":
         constant = from_json(operands[0])
         return lambda slots: constant
     if name == "slot":
-        return operator.itemgetter(operands[0])
+        return operator.itemgetter(2 * operands[0])
     if name == "column":
         return lambda slots: slots[0][operands[0]]
     if name == "id":
         return lambda slots: slots[0]["@metadata"]["@id"]
-    parts = [evaluator_of(operand, load) for operand in operands if isinstance(operand, tuple)]
+    takes_singles = name in _OF_SINGLE_VALUES
+    parts = [evaluator_of(operand, load, takes_singles) for operand in operands if isinstance(operand, tuple)]
+    if name == "member":
+        return lambda slots: _member(parts[0](slots), operands[1], slots, is_single)
     if name in ("and", "or"):
         combine = all if name == "and" else any
         return lambda slots: combine(part(slots) for part in parts)
@@ -60,6 +67,14 @@ def evaluator_of(tree: Tree, load: Load = lambda id: MISSING) -> Evaluate:
     function = partial(_loaded, load) if name == "load" else _FUNCTIONS[name]
     options = operands[len(parts) :]
     return lambda slots: function(*[part(slots) for part in parts], *options)
+
+
+def key_evaluator_of(tree: Tree, load: Load) -> Evaluate:
+    """Return the function for a key. As in an index, a key without `[]` is all of an array, whatever the others are."""
+    if tree[0] != "member":
+        return evaluator_of(tree, load)
+    holder_of = evaluator_of(tree[1], load)
+    return lambda slots: _member(holder_of(slots), tree[2])
 
 
 def input_evaluator_of(tree: Tree, load: Load) -> Callable[[Slots], list[Any]]:
@@ -78,8 +93,9 @@ def rows_of(loops: Sequence[Evaluate], slots: Slots) -> Iterator[Slots]:
         yield slots
         return
     jobs.check()
-    for item in jobs.checked(_items_of(loops[0](slots))):
-        yield from rows_of(loops[1:], (*slots, item))
+    items = _items_of(loops[0](slots))
+    for item in jobs.checked(items):
+        yield from rows_of(loops[1:], (*slots, items, item))
 
 
 def _items_of(value: Any) -> list[Any]:
@@ -93,15 +109,26 @@ def _is_present(value: Any) -> bool:
 # ---- stored values
 
 
-def _member(holder: Any, path: str) -> Any:
+def _member(holder: Any, path: str, slots: Slots = (), is_single: bool = False) -> Any:
     names = path.split(".")
     while names and holder is not MISSING:
         if type(holder) is list and computed_name(names[0]) != "Length":
-            members = (_member(item, ".".join(names)) for item in jobs.checked(holder))
-            return [item for member in members if member is not MISSING for item in _items_of(member)]
+            return _member_of_items(holder, ".".join(names), slots, is_single)
         holder, name_count = _step(holder, names)
         del names[:name_count]
     return holder
+
+
+def _member_of_items(items: list[Any], path: str, slots: Slots, is_single: bool) -> Any:
+    """Follow a path from the present item if an enclosing loop has the array, and otherwise from all items."""
+    for looped, item in zip(slots[1::2], slots[2::2], strict=True):
+        if looped is items:
+            return _member(item, path, slots, is_single)
+    members = (_member(item, path, slots) for item in jobs.checked(items))
+    values = [value for member in members if member is not MISSING for value in _items_of(member)]
+    if values and is_single:
+        raise InvalidQuery(f"an operand reads '{path}' from an array. Write [] after the array, as in `...[].{path}`.")
+    return MISSING if is_single else values
 
 
 def _step(holder: Any, names: list[str]) -> tuple[Any, int]:
@@ -135,9 +162,12 @@ def _calculate(function: Callable[[Any, Any], Decimal], first: Any, second: Any)
 
 
 def _divide(first: Any, second: Any) -> Decimal | None:
-    if type(first) not in NUMBERS or type(second) not in NUMBERS or not float(second):
+    if type(first) not in NUMBERS or type(second) not in NUMBERS or not second:
         return None
-    return decimal_of(repr(float(first) / float(second)))
+    divisor = float(second)
+    if divisor and math.isfinite(divisor) and math.isfinite(quotient := float(first) / divisor):
+        return decimal_of(repr(quotient))
+    return bounded(_QUOTIENT.divide(first, second))
 
 
 def _part(value: Any, position: int) -> int | None:
@@ -166,7 +196,6 @@ def _is_among(value: Any, *options: Any) -> bool:
 
 
 _FUNCTIONS: Final[dict[str, Callable[..., Any]]] = {
-    "member": _member,
     "at": lambda items, position: items[position] if type(items) is list and position < len(items) else MISSING,
     "entries": _entries,
     "metadata": lambda holder: _member(holder, "@metadata"),

@@ -211,8 +211,10 @@ class RowScope(Scope):
         return "slot", 1 + position_in(self.loops, items)
 
     def _single(self, node: Expression) -> Tree:
-        """Return the tree of a value. A field that has an array gives each of its items."""
+        """Return the tree of a value. A field that has an array gives each of its items, or that of the group."""
         tree = self.value(node)
+        if ("entries", tree) in self.loops[: self._outer_count]:
+            return self._item_of(("entries", tree))
         return self._item_of(tree) if tree[0] in _STORED else tree
 
     def _for_any(self, operands: Sequence[Expression], test: Callable[..., Tree]) -> Tree:

@@ -17,7 +17,7 @@ from pynori.documents.scan_plans import ScanPlan
 from pynori.errors import InvalidQuery
 from pynori.limits import GIL_STEP_ITEMS, ID_SIZE_BYTES_MAX, MIB, REPORT_THREADS_MAX
 from pynori.queries import memory
-from pynori.queries.reports.evaluation import evaluator_of, input_evaluator_of, rows_of
+from pynori.queries.reports.evaluation import evaluator_of, input_evaluator_of, key_evaluator_of, rows_of
 from pynori.queries.reports.groups import Budget, Group, GroupTable
 from pynori.queries.reports.values import MISSING, from_json, normalized
 from pynori.runtime.scheduling import jobs
@@ -118,7 +118,7 @@ def _fold_in_python(documents: DocumentSnapshot, plan: ScanPlan, ids: Iterator[s
 
     loops = [evaluator_of(tree, load) for tree in plan.loops]
     holds = evaluator_of(plan.where, load)
-    keys = [evaluator_of(tree, load) for tree in plan.keys]
+    keys = [key_evaluator_of(tree, load) for tree in plan.keys]
     inputs = [input_evaluator_of(tree, load) for tree, _ in plan.inputs]
     count = 0
     for id in ids:

@@ -1,5 +1,6 @@
 """Reports give the same results wherever the documents are, and leave no index."""
 
+import math
 import random
 from dataclasses import dataclass
 from datetime import date
@@ -41,3 +42,16 @@ def test_reports(db: pynori.Database, monkeypatch) -> None:
         {"month": 2, "revenue": Decimal("0.30"), "last": date(2024, 2, 5), "n": 1_104},
     ]
     assert not db.indexes()
+
+
+@dataclass
+class Reading:
+    value: float
+
+
+def test_a_sum_of_floats_overflows_to_infinity(db: pynori.Database) -> None:
+    readings = db.collection(Reading)
+    value = readings.fields.value
+    readings.put_many([Reading(1e308), Reading(1e308)])
+    assert readings.where().sum(value) == readings.where().avg(value) == math.inf
+    assert readings.where().sum(value * -1) == -math.inf
