@@ -110,7 +110,7 @@ def check_scan(
         raise InvalidArgument(f"skip and limit must not be negative, got {skip} and {limit}")
     if prefix is not None or start_after:
         if collection is not None:
-            raise InvalidArgument("a scan takes either a prefix or a collection, got both")
+            raise InvalidArgument("a scan takes either a prefix (with start_after) or a collection, got both")
         if newest_first:
             raise InvalidArgument("a scan takes either a prefix or newest_first, got both")
 

@@ -374,6 +374,7 @@ def test_a_majority_on_directories_that_were_left_behind_waits_for_the_latest_on
     for node in moved:
         node.start()
     assert documents_of(database.through(lagging)).keys() == {"things/1", "things/2"}
+    wait_until(lambda: requests.get(f"{lagging.url}/kv/key", timeout=60).text == "value")
 
 
 def test_an_only_voter_on_old_files_repeats_no_change_vector(own_cluster):
@@ -396,6 +397,11 @@ def test_an_only_voter_on_old_files_repeats_no_change_vector(own_cluster):
 
     restore(first, image)
     assert write_under_id(single) not in used_ids
-    wait_until(lambda: "older than the removal of the other voters" in health_of(first))
-    recover(shrunk, "A")
+
+    def serves_or_asks_for_a_recovery():  # It needs none if the former voters still had their logs.
+        if "older than the removal of the other voters" in health_of(first):
+            recover(shrunk, "A")
+        return shrunk.load("things/1")
+
+    wait_until(serves_or_asks_for_a_recovery, ignore=(Refused,))
     assert write_under_id(shrunk) not in used_ids

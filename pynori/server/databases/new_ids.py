@@ -47,7 +47,7 @@ async def reopen_with_new_id(
     assert path is not None
     copy = path.with_name(f".renewing-{path.name}")
     await asyncio.to_thread(shutil.rmtree, copy, ignore_errors=True)
-    await asyncio.to_thread(_require_space_for_copy, old.name, path)
+    await asyncio.to_thread(require_space_for_copy, old.name, path)
     try:
         fill = partial(fill_from, old, shared_etag, is_fed, check_running)
         new = await Database.create(copy, old.name, old.options, clock=clock, rand=rand, fill=fill)
@@ -64,7 +64,7 @@ async def reopen_with_new_id(
     return await Database.open(path, old.name, old.options, clock=clock)
 
 
-def _require_space_for_copy(name: str, path: Path) -> None:
+def require_space_for_copy(name: str, path: Path) -> None:
     """Raise DiskFull unless the data file fits once more. The copy would fill the disk for all databases. Blocks."""
     needed = sum(file.stat().st_size for file in path.glob("data.pynori")) + limits.DISK_RESERVE_BYTES
     free = disk_usage(path.parent).free

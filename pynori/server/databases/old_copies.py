@@ -198,7 +198,7 @@ class OldCopies:
                 database = await self._take_new_id(database, database.last_etag, indexes)
                 reason = f"was started from an old copy: {reader} has read later changes of it"
                 _warn(database, f"{reason}. It has the new id {database.id}")
-            elif self._may_repeat_etags(database, record):
+            elif await self._may_repeat_etags(database, path, record):
                 database = await self._take_new_id(database, database.last_etag, indexes)
                 _warn(database, f"continues from files that may lack its last writes. It has the new id {database.id}")
             if self.is_forgetful_only_voter(database.name):
@@ -219,18 +219,29 @@ class OldCopies:
         if not state.records.has(name):
             return False
         record = state.records.shared(name)
-        if not state.driver.guard.may_have_applied(record["Etag"]) or group_id(record) in self._renewed:
+        sequence = sequence_of(record)
+        if sequence is None or group_id(record) in self._renewed:
             return False
-        voters = state.records.voters(name)
-        return voters is not None and voters.tags == [state.node_tag]
+        return state.driver.guard.may_have_applied(sequence.epoch) and self._is_only_voter(name)
 
-    def _may_repeat_etags(self, database: Database, record: Record) -> bool:
+    def _is_only_voter(self, name: str) -> bool:
+        voters = self._state.records.voters(name)
+        return voters is not None and voters.tags == [self._state.node_tag]
+
+    async def _may_repeat_etags(self, database: Database, path: Path, record: Record) -> bool:
         sequence = sequence_of(record)
         if sequence is None or len(counts_of(database.change_vector)) >= limits.INSTANCE_IDS_MAX:
             return False
         if is_survivor(database, sequence):
             return True
-        return is_of_sequence(database, sequence) and self.is_forgetful_only_voter(database.name)
+        if self._state.driver.is_alone or not is_of_sequence(database, sequence):
+            return False
+        if self.is_forgetful_only_voter(database.name):
+            return True
+        if group_id(record) in self._marked or not self._is_only_voter(database.name):
+            return False
+        mark = await asyncio.to_thread(read_mark, path)  # It outlasts a run in which the database was not opened.
+        return mark.origin is Origin.COPIED
 
     def _has_kept_files(self, database: Database, record: Record) -> bool:
         """Return whether a new instance was added to its group, and yet has files with a history."""

@@ -29,7 +29,8 @@ def problems_of_logs(host: Host, table: GroupTable, state: ClusterState) -> list
         )
     own_ids = [state.driver.node_id]
     for number, entry in table.entries.items():
-        if entry.get("joined") == own_ids and number not in table.unsettled and len(host.voters_of(number)) > 1:
+        is_only_voter = entry.get("joined") == own_ids and number not in table.unsettled
+        if is_only_voter and number not in by_group and len(host.voters_of(number)) > 1:
             text = "this node's log is older than the removal of the other voters, so the database has no majority"
             advice = "Start the node on its latest directory, or run: pynori database recover"
             by_group[number] = Problem("strong-logs", text, advice, severity=Severity.CRITICAL)

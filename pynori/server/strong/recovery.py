@@ -20,10 +20,11 @@ from pynori import limits
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import strong
 from pynori.cluster.state import ClusterState
-from pynori.errors import InvalidArgument, OperationFailed, PynoriError, RequestTimeout, Unavailable
+from pynori.errors import DiskFull, InvalidArgument, OperationFailed, PynoriError, RequestTimeout, Unavailable
 from pynori.runtime.reporting import log
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
+from pynori.server.databases.new_ids import require_space_for_copy
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.strong.instance import StrongInstance
 from pynori.server.parts.strong.standing import comparable_vector, is_of_sequence, source_name
@@ -77,6 +78,7 @@ class StrongRecovery(Service):
                 raise InvalidArgument(f"database '{opened.name}' is not strong, so it needs no majority")
             sequence = opened.strong.sequence
             loss = await self._check_survivor(opened, opened.strong, force)
+            await _check_space(opened)
         if is_dry_run:
             return loss
         await state.driver.propose("strong.freeze", {"name": name, "epoch": sequence.epoch, "node": state.node_tag})
@@ -123,6 +125,8 @@ class StrongRecovery(Service):
             raise OperationFailed(f"database '{name}' has its majority, so there is nothing to recover")
         own_reach = instance.reach if own_vector else -1
         ahead = sorted(other for other, report in survey.reports.items() if report.reach > own_reach)
+        closed = (other for other, report in survey.reports.items() if report.reach < 0)
+        ahead += [other for other in closed if not survey.has_all(tag, survey.vector(other) or "")]
         if ahead and not force:
             raise OperationFailed(
                 f"node {', '.join(ahead)} has later commits of database '{name}' than node {tag}. "
@@ -196,6 +200,16 @@ class StrongRecovery(Service):
                 await follower.catch_up()
         finally:
             await follower.close()
+
+
+async def _check_space(opened: OpenDatabase) -> None:
+    """Raise OperationFailed if the survivor could not take its new id, while the recovery can still be refused."""
+    if opened.database.directory is None:
+        return
+    try:
+        await asyncio.to_thread(require_space_for_copy, opened.name, opened.database.directory)
+    except DiskFull as error:
+        raise OperationFailed(f"the survivor needs free disk space of the size of database '{opened.name}'") from error
 
 
 def _has_complete_copy(instance: StrongInstance) -> bool:
