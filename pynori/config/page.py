@@ -155,6 +155,8 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("QUERY_SORT_VALUES_MAX", "values for a custom sorter", "Index the sort key."),
         Limit("QUERY_TEXT_PART_SIZE_BYTES_MAX", "a prefix, suffix or pattern of strings", "Compare it in a `filter`."),
         Limit("QUERY_DISTINCT_MAX", "distinct results", "Narrow the query."),
+        Limit("REPORT_SIZE_BYTES_MAX", "groups and distinct values of one report", "Group by fewer keys."),
+        Limit("RQL_OPERATORS_MAX", "arithmetic operators of one query", "Run several queries."),
         Limit("QUERY_FACETS_MAX", "facets", "Run several queries."),
         Limit("QUERY_CSV_COLUMNS_MAX", "columns of a CSV stream", "Choose columns with `select` or `field=`."),
         Limit("QUERY_FACET_VALUES_MAX", "terms of one facet", "Set a page size in the facet's options."),
