@@ -233,7 +233,8 @@ class BulkPut:
         begun. One that is certainly not stored loses a new id again, which a later put would take for a given one.
         """
         model = self._documents.model
-        rows = [row for row in zip(receivers, transaction.commands, strict=False) if row[0] is not None]
+        pairs = zip(receivers, transaction.commands, strict=False)
+        rows = [(receiver, command) for receiver, command in pairs if receiver is not None]
         stored_before = len(self.ids)
         with self._about_next(len(transaction.commands)), next_transaction():
             try:

@@ -1,7 +1,7 @@
 """Keeps a write that its caller has abandoned from overtaking a later one. DESIGN.md states the invariant.
 
 A *leftover* is what still runs of an abandoned write. Each backend has one `WriteOrder`, which holds its leftovers.
-Every public method that writes is decorated with `ordered`, and so waits for them before it reads or locks anything.
+A public method that writes is decorated with `ordered`, and so waits for them before it reads or locks anything.
 The two methods `put` call `admit` themselves: they nest no write, and the decorator would slow them by up to a fifth.
 """
 

@@ -197,7 +197,8 @@ class Grouping:
         groups: Groups = {} if keys else {(): Group(self)}
         nested_keys = {position: key.steps for position, key in enumerate(keys) if _is_nested(key)}
         for record in records:
-            for key_values in _keys_of(record, keys, nested_keys) if keys else [()]:
+            group_keys = _keys_of(record, keys, nested_keys) if keys else [()]
+            for key_values in group_keys:
                 group = groups.get(key_values) or groups.setdefault(key_values, Group(self))
                 group.count += 1
                 for name, column in self.columns.items():

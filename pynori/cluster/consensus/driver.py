@@ -687,7 +687,7 @@ class Driver:
         if guard.floor is not None:
             # As a candidate of an earlier term it would vote for itself where it may have voted for another.
             self._skip_to_term(guard.floor.term)
-        is_unconfirmed = guard.floor is None or bool(guard.witnesses)  # They are not voters.
+        is_unconfirmed = guard.floor is None or bool(guard.awaited_ids)  # No other voter has confirmed it.
         if has_ended and is_unconfirmed and not node.leader:
             self._skip_to_term(node.term + UNCONFIRMED_TERMS)
         if has_ended:
@@ -703,7 +703,7 @@ class Driver:
         """End the recovery guard, whatever this node may have forgotten. Return whether the guard was active."""
         if not self.guard.is_active:
             return False
-        is_unconfirmed = self.guard.is_silent or bool(self.guard.witnesses)
+        is_unconfirmed = self.guard.is_silent or bool(self.guard.awaited_ids)
         self.guard.end()
         if is_unconfirmed and not self._node.leader:
             self._skip_to_term(self._node.term + UNCONFIRMED_TERMS)

@@ -72,7 +72,7 @@ class VoteGuard:
         self.stage = Stage.OFF
         self.cause = Cause.NONE  # It stays when the guard ends.
         self.floor: Floor | None = None
-        self.witnesses: Set[int] = frozenset()  # of an only voter: the nodes whose reports it needs
+        self.awaited_ids: Set[int] = frozenset()  # of an only voter: the nodes whose reports it needs
         self.on_silence_end: Callable[[], None] = lambda: None  # The node is about to make promises again.
         self.trusts_reports = True  # False if most voters are known to have forgotten their promises
         self._log = log
@@ -199,7 +199,7 @@ class VoteGuard:
 
         Old files may lack voters that joined later, so every voter counts that any node has named.
         """
-        other_voters = set(voters).union(self.witnesses, *self._voters.values()) - {own_id}
+        other_voters = set(voters).union(self.awaited_ids, *self._voters.values()) - {own_id}
         if not other_voters <= self._reports.keys():
             return
         floor = _NO_PROMISES

@@ -39,7 +39,7 @@ class Timeline(msgspec.Struct, frozen=True):
         return self.milestones[-1] if self.milestones else 0
 
     def lacks(self, milestone: int) -> bool:
-        """Return whether a milestone is later than this timeline, or belongs to another. None lacks 0."""
+        """Return whether a milestone is later than this timeline, or belongs to another. For 0, return False."""
         return milestone > 0 and index_of(milestone) >= self.first_index and milestone not in self.milestones
 
 

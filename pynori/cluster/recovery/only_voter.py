@@ -95,14 +95,14 @@ class OnlyVoterCheck:
         if len(driver.membership.voters) != 1 or not self._timeline.lacks(self._missed):
             self._missed = 0
             self._informant_id = 0
-        has_led_on_old_files = driver.guard.is_active and driver.is_leader and bool(self._witnesses())
+        has_led_on_old_files = driver.guard.is_active and driver.is_leader and bool(self._awaited_ids())
         if has_led_on_old_files and not self._is_outgrown:
             self._become_outgrown()
         elif self._is_behind and driver.guard.is_active:
             driver.begin_guard_for_old_files()
         elif self._is_behind and not self._is_outgrown and driver.leader_id in (0, driver.node_id):
             self._become_outgrown()
-        driver.guard.witnesses = self._witnesses()
+        driver.guard.awaited_ids = self._awaited_ids()
         if self._timeline.last and not self._missed and self._high_water is not None:
             self._high_water.note(self._timeline.last)
         if self._was_refusing != bool(self.refusal):
@@ -113,7 +113,7 @@ class OnlyVoterCheck:
         """Drop what was heard in the cluster that this node is leaving."""
         self._missed = 0
 
-    def _witnesses(self) -> set[int]:
+    def _awaited_ids(self) -> set[int]:
         """Return whom the guard of an only voter waits for, so that it does not confirm its own files.
 
         Its watchers may have been down since the image was made, so their word is not enough for old files.
@@ -121,12 +121,12 @@ class OnlyVoterCheck:
         driver = self._node.driver
         if not driver.is_only_voter or not (self._timeline.last or self._missed):
             return set()
-        witnesses = set(driver.membership.members())
+        awaited_ids = set(driver.membership.members())
         if self._informant_id:
-            witnesses.add(self._informant_id)
+            awaited_ids.add(self._informant_id)
         elif driver.guard.cause is Cause.OLD_FILES:
-            witnesses.add(_OPERATOR)
-        return witnesses
+            awaited_ids.add(_OPERATOR)
+        return awaited_ids
 
     def _become_outgrown(self) -> None:
         self._outgrown_id = self._node.driver.node_id
@@ -225,7 +225,7 @@ class OnlyVoterCheck:
             )
             return [Problem("old-copy", self.refusal, advice, severity=Severity.CRITICAL)]
         guard = self._node.driver.guard
-        if guard.active_cause is Cause.OLD_FILES and self._witnesses():
+        if guard.active_cause is Cause.OLD_FILES and self._awaited_ids():
             text = "the only member runs on files that were moved, copied or rolled back, so the cluster has no leader"
             advice = (
                 "If they are the files of its last run, run: pynori cluster resume-voting. "
