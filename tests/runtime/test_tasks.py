@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 import pytest
 
 from pynori.runtime.reporting import log
+from pynori.runtime.scheduling import jobs
 from pynori.runtime.scheduling.tasks import Tasks, cancel_with_arguments
 from pynori.runtime.system.rand import SeededRand, SystemRand, base64_id, guid
 from pynori.runtime.time.clock import ManualClock, wire_time
@@ -76,3 +77,21 @@ def test_a_task_that_is_cancelled_before_it_begins_closes_its_arguments() -> Non
         assert {inspect.getcoroutinestate(work) for work in (inner, outer)} == {inspect.CORO_CLOSED}
 
     asyncio.run(main())
+
+
+def test_a_task_outlives_the_job_whose_step_has_started_it():
+    checked = []
+
+    async def check():
+        jobs.check()
+        checked.append(True)
+
+    async def main():
+        tasks = Tasks()
+        job = jobs.Job()
+        job.step(lambda: tasks.start("check", check()))
+        job.cancel(RuntimeError("the job has ended"))
+        await tasks.finish()
+
+    asyncio.run(main())
+    assert checked

@@ -16,7 +16,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, wait
-from contextvars import ContextVar
+from contextvars import Context, ContextVar, copy_context
 from typing import Final, Protocol, TypeVar
 
 from pynori.runtime.scheduling.query_memory import Account
@@ -147,6 +147,13 @@ class Job:
 def current() -> Job | None:
     """The job whose step this thread runs."""
     return _current.get()
+
+
+def context_without_job() -> Context:
+    """Return a copy of the present context, for work that must not end with the job that happens to start it."""
+    context = copy_context()
+    context.run(_current.set, None)
+    return context
 
 
 def check() -> None:

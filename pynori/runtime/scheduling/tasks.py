@@ -11,6 +11,7 @@ from collections.abc import Coroutine
 from typing import Any
 
 from pynori.runtime.reporting import log
+from pynori.runtime.scheduling.jobs import context_without_job
 
 
 class Tasks:
@@ -25,7 +26,7 @@ class Tasks:
 
     def start(self, name: str, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run `coroutine` on the running loop. Log lines call it `name`."""
-        task = asyncio.get_running_loop().create_task(coroutine, name=name)
+        task = asyncio.get_running_loop().create_task(coroutine, name=name, context=context_without_job())
         self._running[task] = None
         task.add_done_callback(self._finished)
         return task
