@@ -26,6 +26,14 @@ class AsyncIteration(AsyncGenerator[T, None]):
         self._items = items
         self._failure: type[BaseException] | None = None
 
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        """Pass for the generator, since frameworks recognise streams by `inspect.isasyncgen`."""
+        return type(self._items)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(object.__getattribute__(self, "_items"), name)
+
     async def __anext__(self) -> T:
         if self._failure is not None:
             raise incomplete_error(self._failure)

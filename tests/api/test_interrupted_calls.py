@@ -1,6 +1,7 @@
 """Calls that Ctrl-C interrupts, or that wait for their own source."""
 
 import asyncio
+import inspect
 from contextlib import aclosing
 
 import pytest
@@ -79,6 +80,8 @@ def test_a_cancelled_iteration_does_not_look_complete(db):
         await notes.attachments("notes/1").put("text", b"content")
         for source in (database.scan(), notes, notes.where(), notes.attachments("notes/1").stream("text")):
             async with aclosing(aiter(source)) as items:
+                assert inspect.isasyncgen(items)
+                assert not items.ag_running
                 asyncio.current_task().cancel()  # It takes effect where the step first waits.
                 with pytest.raises(asyncio.CancelledError):
                     await anext(items)
