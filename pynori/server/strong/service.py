@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 _LOOK_S: Final = 0.25
 _RETRY_S: Final = 2.0  # after the logs could not be opened, or a group could not be freed
 _HAND_OVER_POLL_S: Final = 0.01
+_UNCONFIRMED: Final = "this node has yet to confirm their voters with a majority of its cluster"
 
 
 class StrongService(Service):
@@ -90,7 +91,25 @@ class StrongService(Service):
     def problems(self) -> list[Problem]:
         if self._failure is not None:
             return [self._failure]
-        return [] if self.host is None else problems_of_logs(self.host, self.table, self._state)
+        if self.host is not None:
+            return problems_of_logs(self.host, self.table, self._state)
+        if self.table.entries and self._state.driver.is_cut_off:
+            text = f"the logs of the strong databases are not open: {_UNCONFIRMED}"
+            advice = "Start or reconnect most members of the cluster. If they are lost, run: pynori cluster reform"
+            return [Problem("strong-logs", text, advice)]
+        return []
+
+    def absent_tags(self) -> list[str]:
+        """Return the nodes whose logs cannot be reached from here. Without the cluster, closed ones stay closed."""
+        state = self._state
+        away = state.away()
+        if not state.driver.is_cut_off:
+            return away
+        nodes = topology.nodes(state.topology)
+        if self.hosting is None:
+            return list(nodes)
+        is_linked = self.hosting.links.connected() | {self.hosting.node_id: True}
+        return [tag for tag, node in nodes.items() if tag in away or not is_linked.get(node["id"])]
 
     def register_copies(self, fetch_copy: Callable[[str], None]) -> None:
         self._fetch_copy = fetch_copy
@@ -172,22 +191,26 @@ class StrongService(Service):
         return any(entry["founded"] <= floor_index for entry in self.table.entries.values())
 
     async def _catch_up(self) -> bool:
-        """Learn of all groups that need a guard, if the cluster's state may be old. Return whether that is done."""
-        driver = self._state.driver
-        if driver.guard.cause is Cause.NONE:
-            return True
-        self.sequences.obstacle = "this node's files may be an old copy, and it has not caught up with its cluster yet"
-        try:
-            if self._forgotten_groups() and self._around.directory is not None:
-                from pynori.server.keyvalue.recovery import note_old_copy
+        """Learn all that the cluster has decided about the groups, and return whether that is done.
 
-                await asyncio.to_thread(note_old_copy, self._around.directory)
-            await driver.read_barrier()
+        Logs never open without this. Their own voters may be a majority that was replaced while this node was down.
+        """
+        self.sequences.obstacle = _UNCONFIRMED
+        try:
+            await self._note_old_files()
+            await self._state.driver.read_barrier()
+            await self._note_old_files()  # The other nodes may only now have revealed them.
         except (PynoriError, OSError):
             return False
         self._guarded_groups |= self._forgotten_groups()
         self._around.earlier_groups.update(self._guarded_groups)
         return True
+
+    async def _note_old_files(self) -> None:
+        if self._forgotten_groups() and self._around.directory is not None:
+            from pynori.server.keyvalue.recovery import note_old_copy
+
+            await asyncio.to_thread(note_old_copy, self._around.directory)
 
     async def _close_if_outdated(self) -> None:
         if self._node_id != self._state.driver.node_id:

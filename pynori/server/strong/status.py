@@ -149,7 +149,7 @@ class ConsistencyStatus(Service):
         """Return whether a majority confirms a leader. That voters run is not enough, since their logs may be lost."""
         if sequence is None or voters is None:
             return False
-        away = self._state.away()
+        away = self._service.absent_tags()
         if self._service.host is None:  # This node can neither vote nor ask.
             return voters.has_majority_without([*away, self._state.node_tag])
         if not voters.has_majority_without(away):
@@ -175,11 +175,11 @@ class ConsistencyStatus(Service):
         """
         if not self._state.driver.is_cut_off:
             return True
-        away = self._state.away()
+        away = self._service.absent_tags()
         return all(voters.has_majority_without(away) for _, voters in self._strong_databases())
 
     def problems(self) -> list[Problem]:
-        away = self._state.away()
+        away = self._service.absent_tags()
         now_ms = self._clock.monotonic_ms()
         table = self._service.table
         self._unsettled_since_ms = {number: self._unsettled_since_ms.get(number, now_ms) for number in table.unsettled}
@@ -201,7 +201,7 @@ class ConsistencyStatus(Service):
             name: GaugeMetricFamily(f"pynori_strong_{name}", sentence, labels=["database"])
             for name, sentence in _GAUGES.items()
         }
-        away = self._state.away()
+        away = self._service.absent_tags()
         for opened, voters in self._strong_databases():
             with suppress(PynoriError):  # A database reports its own failure.
                 report = _report_of(opened)
@@ -220,7 +220,7 @@ def _problem_of(voters: strong.Voters, away: list[str], is_overdue: bool) -> Pro
     if not voters.has_majority_without(away):
         absent = ", ".join(tag for tag in voters.tags if tag in away)
         text = f"it is strong, and refuses requests because it has no majority without node {absent}"
-        return Problem("strong-majority", text, "Start or reconnect those nodes.")
+        return Problem("strong-majority", text, "Start or reconnect those nodes. If they run, see their /health.")
     if absent := ", ".join(tag for tag in voters.joining if is_overdue or tag in away):
         needed = f"{voters.quorum} of the nodes {', '.join(voters.tags)}"
         text = f"node {absent} has not become a voter. Until it has, the database needs {needed}"
