@@ -20,7 +20,7 @@ from tests.sharding.databases import Db
 from tests.sharding.test_tasks import replicate
 from tests.sharding.test_transfer import OpenInsert, dump, load
 from tests.strong.clusters import STRONG, strong_database
-from tests.strong.conversions import assert_members_equal, convert
+from tests.strong.conversions import assert_members_equal, convert, wait_for_members
 from tests.waiting import wait_until
 
 
@@ -107,6 +107,22 @@ def test_a_conflict_with_an_external_source_is_resolved_on_all_members(cluster):
         source.store({"things/1": {"n": 2}})
         replicate(source, database)
         wait_until(lambda: b'"n":3' in database.through(cluster.nodes[2]).send("GET", "/docs", id="things/1").body)
+        assert_members_equal(database)
+
+
+def test_an_only_instance_becomes_strong_with_its_conflicts_and_passes_them_on(cluster):
+    with cluster.database() as database, cluster.database() as source:
+        database.store({"things/1": {"n": 1}})
+        source.store({"things/1": {"n": 2}})
+        replicate(source, database)
+        wait_until(lambda: database.send("GET", "/docs", id="things/1").status == 409)
+        convert(database, "Strong")
+        database.server.ask("PUT", "/admin/databases/node", name=database.name, node="B")
+        added = database.through(cluster.nodes[1])
+        wait_for_members(database, 2)
+        wait_until(lambda: added.send("GET", "/docs", id="things/1").status == 409)
+        added.store({"things/1": {"n": 3}})
+        assert database.load("things/1")["n"] == 3
         assert_members_equal(database)
 
 

@@ -176,7 +176,7 @@ class Conversion:
             raise Unavailable(f"replication is paused. Run: {format_group_command('resume-replication', self._name)}")
         progress = msgspec.convert(await self._ask_all(step), dict[str, Progress])
         for tag, instance in sorted(progress.items()):
-            if instance.conflict_count:
+            if instance.conflict_count and len(progress) > 1:  # An only instance is copied with them.
                 raise Unavailable(f"node {tag} has documents in conflict. Resolve them.")
             if not instance.is_complete or (tag not in self._group.members and not self._group.is_drained(tag)):
                 raise Unavailable(f"node {tag} is not a member with all documents yet")
