@@ -32,7 +32,10 @@ class AsyncIteration(AsyncGenerator[T, None]):
         return type(self._items)
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(object.__getattribute__(self, "_items"), name)
+        """Forward what only a real generator has, such as `ag_running`."""
+        if name == "_items":
+            raise AttributeError(name)
+        return getattr(self._items, name)
 
     async def __anext__(self) -> T:
         if self._failure is not None:

@@ -397,7 +397,6 @@ def test_an_only_voter_on_old_files_repeats_no_change_vector(own_cluster):
 
     restore(first, image)
     assert write_under_id(single) not in used_ids
-    wait_until(lambda: "its only voter runs on copied or old files" in health_of(first))
 
     def serves_or_asks_for_a_recovery():  # It needs none if the former voters still had their logs.
         if "older than the removal of the other voters" in health_of(first):

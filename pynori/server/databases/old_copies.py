@@ -167,7 +167,10 @@ class OldCopies:
         may_be_move = recovery.origin is Origin.COPIED and not recovery.incarnations.superseded_count
         severity = Severity.HINT if may_be_move else Severity.ERROR
         text = "its only voter runs on copied or old files, so it lacks any writes that are later than those"
-        advice = "If you have a later directory, start the node on that. Otherwise a restart ends this alert."
+        advice = (
+            "If you have a later directory, export what was written here since the start, and use that one. "
+            "This alert also appears once after such a switch. A restart ends it."
+        )
         records = self._state.records
         names = [name for name in records.names() if records.group_id(name) in self._renewed]
         return [Problem("old-copy", text, advice, severity=severity, database=name) for name in names]

@@ -60,6 +60,7 @@ class StrongService(Service):
         self._around.earlier_groups.update(self.table.entries)
         self._node_id = state.driver.node_id
         self._guarded_groups: set[int] = set()  # see `_forgotten_groups`
+        self._has_caught_up = False  # with the cluster, since this node has started or joined
         self._vanished: Hosting | None = None  # whose files are gone
         self._fetch_copy: Callable[[str], None] = lambda name: None
         self._disk_space: Callable[[], DiskSpace | None] = lambda: None
@@ -93,14 +94,15 @@ class StrongService(Service):
             return [self._failure]
         if self.host is not None:
             return problems_of_logs(self.host, self.table, self._state)
-        if self.table.entries and self._state.driver.is_cut_off:
+        driver = self._state.driver
+        if self.table.entries and driver.is_cut_off and driver.failure is None:
             text = f"the logs of the strong databases are not open: {_UNCONFIRMED}"
             advice = "Start or reconnect most members of the cluster. If they are lost, run: pynori cluster reform"
             return [Problem("strong-logs", text, advice)]
         return []
 
     def absent_tags(self) -> list[str]:
-        """Return the nodes whose logs cannot be reached from here. Without the cluster, closed ones stay closed."""
+        """Return the nodes that are away. Without the cluster's majority, add those whose logs cannot open."""
         state = self._state
         away = state.away()
         if not state.driver.is_cut_off:
@@ -195,13 +197,19 @@ class StrongService(Service):
 
         Logs never open without this. Their own voters may be a majority that was replaced while this node was down.
         """
+        if self._has_caught_up and self._state.driver.guard.cause is Cause.NONE:
+            return True
         self.sequences.obstacle = _UNCONFIRMED
         try:
             await self._note_old_files()
             await self._state.driver.read_barrier()
             await self._note_old_files()  # The other nodes may only now have revealed them.
-        except (PynoriError, OSError):
+        except OSError as error:
+            self._note_failure(error)
             return False
+        except PynoriError:
+            return False
+        self._has_caught_up = True
         self._guarded_groups |= self._forgotten_groups()
         self._around.earlier_groups.update(self._guarded_groups)
         return True
@@ -217,6 +225,7 @@ class StrongService(Service):
             self._node_id = self._state.driver.node_id
             self._around.earlier_groups.clear()
             self._guarded_groups.clear()
+            self._has_caught_up = False
             await self._close_hosting("this node has changed its cluster")
         if self.hosting is not None and (reason := self._reason_to_reopen(self.hosting)):
             log.warn("replication", f"the logs of the strong databases are opened again, because {reason}")
@@ -236,14 +245,17 @@ class StrongService(Service):
         try:
             self.hosting = await Hosting.open(self._around, self._may_be_snapshot())
         except (PynoriError, EngineError, OSError) as error:
-            self.sequences.obstacle = str(error)
-            text = f"the logs of this node's strong databases cannot be opened: {error}"
-            self._failure = Problem("strong-logs", text, severity=Severity.CRITICAL)
-            log.error("replication", text)
+            self._note_failure(error)
             return
         self._failure = None
         self.sequences.use_engine(self.hosting.host.engine)
         self._tasks.start("files of the strong databases' logs", self._watch_files(self.hosting))
+
+    def _note_failure(self, error: Exception) -> None:
+        self.sequences.obstacle = str(error)
+        text = f"the logs of this node's strong databases cannot be opened: {error}"
+        self._failure = Problem("strong-logs", text, severity=Severity.CRITICAL)
+        log.error("replication", text)
 
     async def _watch_files(self, hosting: Hosting) -> None:
         """Tell a host of its free space, and act on the loss of its files, for as long as it is open."""

@@ -183,6 +183,8 @@ class ConsistencyStatus(Service):
         now_ms = self._clock.monotonic_ms()
         table = self._service.table
         self._unsettled_since_ms = {number: self._unsettled_since_ms.get(number, now_ms) for number in table.unsettled}
+        if self._state.node_tag in away:  # The service reports why this node's logs are closed.
+            return []
         if not away and not table.unsettled:
             return []
         overdue_names = {
