@@ -204,10 +204,10 @@ class StrongService(Service):
             await self._note_old_files()
             await self._state.driver.read_barrier()
             await self._note_old_files()  # The other nodes may only now have revealed them.
+        except PynoriError:  # first, since a timeout is an OSError too
+            return False
         except OSError as error:
             self._note_failure(error)
-            return False
-        except PynoriError:
             return False
         self._has_caught_up = True
         self._guarded_groups |= self._forgotten_groups()
