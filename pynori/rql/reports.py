@@ -40,9 +40,7 @@ def is_report(query: Query) -> bool:
     roots = [*keys, *selected, *clauses, *(order.expression for order in query.order_by)]
     calls = [call for root in roots for call in _calls_in(root)]
     summed = [argument for call in calls if call.name == "sum" for argument in call.arguments]
-    if any(map(_is_extension, calls)) or any(_is_loaded(node, query) for node in (*keys, *summed)):
-        return True
-    return _tests_documents(query, summed)
+    return any(map(_is_extension, calls)) or _tests_documents(query, summed)
 
 
 def plan_argument(query: Query) -> Expression | None:
@@ -70,19 +68,6 @@ def _calls_in(node: Expression) -> Iterator[Call]:
 def _is_extension(call: Call) -> bool:
     name = call.name.lower()
     return name in OPERATORS or name in REPORT_VALUES or (name in REPORT_AGGREGATES and name not in _OF_INDEXES)
-
-
-def _is_loaded(node: Expression, query: Query) -> bool:
-    """Return whether a path begins at the alias of a `load`, unless a `load` begins at a field of that name."""
-    if not isinstance(node, Path) or len(node.parts) < 2:
-        return False
-    name = node.parts[0].removesuffix("[]")
-    for load in query.loads:
-        if isinstance(load.path, Path) and load.path.without(query.source.alias).parts[0].removesuffix("[]") == name:
-            return False
-        if load.alias == name:
-            return True
-    return False
 
 
 def _tests_documents(query: Query, summed: list[Expression]) -> bool:

@@ -146,6 +146,8 @@ def test_a_report_finds_what_an_index_finds(desk):
         "group by a, b where k.a = 1 select key() as k",
         "group by array(a) where a = 1 filter b = 2",
         "group by a load a as c select c.name",
+        "group by A.City load C as A",
+        "group by a load a as c select sum(c.n)",
         "group by c.id load c.id as c select c.name",
         "group by a where b > 1 select { total: sum(x => x.b) }",
         "select facet(a, avg(b), sum(b))",
@@ -154,6 +156,17 @@ def test_a_report_finds_what_an_index_finds(desk):
 )
 def test_a_query_of_ravendb_is_not_a_report(text):
     assert not is_report(parse(f"from Orders {text}"))
+
+
+def test_the_alias_of_a_load_does_not_hide_a_field_from_a_grouping(desk):
+    async def test(desk: Desk) -> None:
+        await store(desk, [{"A": {"City": "Ulm", "n": 1}, "C": "customers/0"}])
+        await store(desk, [{"City": "Rome", "n": 7}], "Customers")
+        text = "from Orders group by {} load C as A select count(), sum(A.n) as total, key() as k"
+        assert await rows(desk, text.format("A.City, C")) == [[1, 1, {"A.City": "Ulm", "C": "customers/0"}]]
+        assert await rows(desk, text.format("coalesce(A.City, '')")) == [[1, 7, "Rome"]]
+
+    desk(test)
 
 
 def test_a_path_into_the_whole_key_names_a_key(desk):
