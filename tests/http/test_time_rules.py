@@ -122,6 +122,9 @@ def test_indexes_leave_out_archived_documents(run, open_api) -> None:
             assert (await metadata(api, "a"))["@flags"] == "Archived"
             await api.json("PUT", f"{DB}/attachments?id=a&name=x", b"1", 201)
             assert await sums(api) == [3, 2, 2, 2, 2, 2, 3, 1]
+            for flags in ("", "?nativeStages=false"):
+                report = {"Query": "from Notes group by n select count(), max(n)"}
+                assert (await api.json("POST", f"{DB}/queries{flags}", report))["Results"][0]["Count"] == 2
             await api.json("PATCH", f"{DB}/docs?id=a", {"Patch": {"Script": "archived.unarchive(this)"}})
             assert await sums(api) == [3, 3, 3, 3, 3, 3, 3, 0]
 

@@ -94,6 +94,9 @@ cdef void range_read(Reader* reader) noexcept nogil:
 cdef void document_read(Reader* reader, const Item* item) noexcept nogil:
     cdef Evaluator* evaluator = &reader.evaluator
     cdef size_t size_before = reader.rows.size
+    if item.header.flags & ITEM_ARCHIVED and not evaluator.program.is_python:  # as an automatic index does
+        reader.step_count += STEPS_PER_DOCUMENT + item.body_size // TEXT_BYTES_PER_STEP
+        return
     if evaluator.scratch.taken_bytes:
         arena_reset(&evaluator.scratch)
     reader.etag = item.etag

@@ -55,7 +55,8 @@ def scan_groups(context: QueryContext, plan: ScanPlan, are_partial: bool = False
             return None
     else:
         if not context.options.native_stages:
-            undecided_ids = (head.id for head in iter(documents.of_collection(collection).next_head, None))
+            heads = jobs.checked(iter(documents.of_collection(collection).next_head, None))
+            undecided_ids = (head.id for head in heads if "Archived" not in head.flags)
         context.python_stage_count += _fold_in_python(documents, plan, undecided_ids, table) > 0
     groups = _groups_of(scan, plan, budget, are_partial or bool(table))
     if not table:
