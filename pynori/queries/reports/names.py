@@ -23,29 +23,47 @@ class Names:
     def __init__(
         self, query: Query, selected: Sequence[SelectField], named: Mapping[str, Tree], keys: Sequence[Tree]
     ) -> None:
+        self._query = query
         self._alias = query.source.alias
+        self._selected = selected
         self._named = named
-        key_nodes = [key.expression for key in query.group_by]
-        calls = [node for field in selected for node in walk(field.expression) if is_aggregate(node)]
-        key_fields = self._fields_in(key_nodes)
-        read_fields = key_fields | self._fields_in(calls)
-        given = {field.alias for field in selected if field.alias} | {key.alias for key in query.group_by if key.alias}
-        given -= {name for name in given if _is_own_key(name, named, key_nodes, self._alias)}
-        if keys:
-            given |= named.keys() - read_fields
-        row_trees = {("column", position): tree for position, tree in enumerate(keys)}
-        self.of_keys = {name: row_trees[named[name]] for name in given if named.get(name) in row_trees}
-        self._of_results = given - self.of_keys.keys()
-        document_roots = {name.split(".")[0].removesuffix("[]") for name in read_fields}
-        self._given_roots = given - document_roots - {self._alias, *(load.alias for load in query.loads)}
-        implied = {COUNT_FIELD} & named.keys()
-        self._of_index: set[str] = set()
-        if keys:
-            summed = [as_path(argument) for call in calls if is_call(call, "sum") for argument in children(call)]
-            implied = {COUNT_FIELD, "count", *self._fields_in(filter(None, summed))} - key_fields
-            totals = {field.alias for field in selected if field.alias and _is_total(field.expression)}
-            self._of_index = (implied | totals | self.of_keys.keys()) - key_fields
-        self._ambiguous = (given & read_fields) | (implied - given)
+        self._aggregates = [node for field in selected for node in walk(field.expression) if is_aggregate(node)]
+        self._key_fields = self._fields_in(key.expression for key in query.group_by)
+        self._read_fields = self._key_fields | self._fields_in(self._aggregates)
+        self._given = self._given_names()
+        self._implied = self._implied_names()
+        # A condition on a key can test the documents, and then needs the key's tree for a document.
+        self.of_keys = {
+            name: tree for name in self._given for position, tree in enumerate(keys) if self._is_key(name, position)
+        }
+
+    def _given_names(self) -> set[str]:
+        """Return the names that mean a key or a result, because the query says so."""
+        keys = self._query.group_by
+        aliases = {field.alias for field in self._selected} | {key.alias for key in keys}
+        names = {alias for alias in aliases if alias and not self._is_own_key(alias)}
+        if keys:  # such as `Count`, and the paths into `key() as k`
+            names |= self._named.keys() - self._read_fields
+        return names
+
+    def _implied_names(self) -> set[str]:
+        """Return the names that may stand for a count or a sum without `as`."""
+        if not self._query.group_by:
+            return {COUNT_FIELD} & self._named.keys()
+        sums = [call for call in self._aggregates if is_call(call, "sum")]
+        summed = [path for call in sums for path in map(as_path, children(call)) if path is not None]
+        return {COUNT_FIELD, "count", *self._fields_in(summed)} - self._key_fields
+
+    def _is_key(self, name: str, position: int) -> bool:
+        return self._named.get(name) == ("column", position)
+
+    def _is_own_key(self, name: str) -> bool:
+        """Return whether a name is given to the key that is the field of that name: `group by a select key() as a`."""
+        return any(
+            key.expression.without(self._alias).text == name and self._is_key(name, position)
+            for position, key in enumerate(self._query.group_by)
+            if isinstance(key.expression, Path)
+        )
 
     def _fields_in(self, nodes: Iterable[Expression]) -> set[str]:
         return {path.without(self._alias).text for node in nodes for path in walk(node) if isinstance(path, Path)}
@@ -55,20 +73,44 @@ class Names:
         paths = list(_bare_paths(condition))
         tested = set(tested_paths(condition))
         for path in paths:
-            self._check(path, path in tested)
-        uses_result = any(path.text in self._of_results for path in paths)
+            self._refuse_ambiguous(path, path in tested)
+            self._refuse_part_of_result(path)
+        uses_result = any(path.text in self._given and path.text not in self.of_keys for path in paths)
         return uses_result or has_aggregate(condition) or any(is_call(node, "key") for node in walk(condition))
 
-    def _check(self, path: Path, is_tested: bool) -> None:
+    def _refuse_ambiguous(self, path: Path, is_tested: bool) -> None:
+        """Raise InvalidQuery if a path has two meanings. `is_tested` says that an index could test it as it stands."""
         name = path.without(self._alias).text
-        if path.text in self._ambiguous or (name != path.text and is_tested and name in self._of_index):
-            field = f"d.{name} + 0" if name in self._of_index else f"d.{name}"
+        is_in_index = self._is_in_indexed_groups(name)
+        # An index ignores the alias of the collection, so there `o.Freight` means the sum too.
+        is_alias_ignored = name != path.text and is_tested and is_in_index
+        if is_alias_ignored or self._has_two_meanings(path.text):
+            field = f"d.{name} + 0" if is_in_index else f"d.{name}"
             raise InvalidQuery(
                 f"in a condition, '{path.text}' may mean the field or its aggregate or key. For groups, write that "
                 f"expression or give it another name. For documents, write `from ... as d where {field} ...`."
             )
+
+    def _has_two_meanings(self, name: str) -> bool:
+        if name in self._given:
+            return name in self._read_fields
+        return name in self._implied
+
+    def _is_in_indexed_groups(self, name: str) -> bool:
+        """Return whether a grouping with an index would take a name for something else than the field of that name."""
+        if not self._query.group_by or name in self._key_fields:
+            return False
+        names_total = any(field.alias == name and _is_total(field.expression) for field in self._selected)
+        return names_total or name in self._implied or name in self.of_keys
+
+    def _refuse_part_of_result(self, path: Path) -> None:
+        """Raise InvalidQuery for a path that begins at a given name, but does not lead to one key or result."""
         root = path.parts[0].removesuffix("[]")
-        if root in self._given_roots and path.text not in self._named:
+        if root not in self._given or path.text in self._named:
+            return
+        field_roots = {name.split(".")[0].removesuffix("[]") for name in self._read_fields}
+        document_aliases = {self._alias, *(load.alias for load in self._query.loads)}
+        if root not in field_roots | document_aliases:
             raise InvalidQuery(f"'{path.text}' is not a single key or result, although '{root}' names one")
 
 
@@ -78,14 +120,6 @@ def is_aggregate(node: Expression) -> bool:
 
 def _is_total(node: Expression) -> bool:
     return is_call(node, "count") or is_call(node, "sum")
-
-
-def _is_own_key(name: str, named: Mapping[str, Tree], keys: Sequence[Expression], alias: str | None) -> bool:
-    """Return whether a name stands for a key that is the field of that name, as in `group by a select key() as a`."""
-    return any(
-        isinstance(key, Path) and key.without(alias).text == name and named.get(name) == ("column", position)
-        for position, key in enumerate(keys)
-    )
 
 
 def _bare_paths(node: Expression) -> Iterator[Path]:
