@@ -4,15 +4,20 @@
 
 Pynori uses a folder. Times are medians, and CPU time includes PostgreSQL's server. No product keeps anything
 between runs but its cached pages. All must give the same results.
+
+The export makes a pandas frame of the ids and four fields. PostgreSQL's goes by COPY through Arrow's CSV reader.
 """
 
 from __future__ import annotations
 
 import argparse
 import math
+import os
 import random
+import subprocess
 import tempfile
 import time
+import tracemalloc
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -26,6 +31,8 @@ from typing import Any
 import duckdb
 import msgspec
 import psycopg
+import pyarrow as pa
+from pyarrow import csv
 
 import pynori
 from bench.headline.measuring import processor_seconds
@@ -79,6 +86,12 @@ QUESTIONS = {
         "select tier, avg(total) from orders left join customers c on c.id = customer group by 1 order by 1",
     ),
 }
+EXPORT = (
+    "from Orders select customer, placed, total, ship.city as city",
+    "copy (select id, body->>'customer' customer, body->>'placed' placed, body->>'total' total, "
+    "body->'ship'->>'city' city from orders) to stdout (format csv, header)",
+    "select id, customer, placed, total, ship.city from orders",
+)
 
 
 @dataclass
@@ -143,22 +156,31 @@ def load(table: str, order_count: int, db: pynori.Database, postgres: Any, duck:
     duck.execute(f"create table {table} as from read_json(?)", [str(path)])
 
 
-def measure(ask: Callable[[], Any], server_pid: int | None, round_count: int) -> tuple[float, float, list[Any]]:
-    """Return the CPU time, the elapsed time and the values of the results."""
+def measure(ask: Callable[[], Any], server_pid: int | None, round_count: int) -> tuple[float, float, Any]:
+    """Return the CPU time, the elapsed time and the last result."""
 
     def cpu_s() -> float:
-        return time.process_time() + (0 if server_pid is None else processor_seconds(server_pid))
+        times = os.times()
+        client_s = time.process_time() + times.children_user + times.children_system
+        return client_s + (0 if server_pid is None else processor_seconds(server_pid))
 
     cpu_ms = []
     elapsed_ms = []
     for _ in range(round_count):
         cpu_before_s = cpu_s()
         began_s = time.perf_counter()
-        rows = list(ask())
+        result = ask()
         elapsed_ms.append((time.perf_counter() - began_s) * 1_000)
         cpu_ms.append((cpu_s() - cpu_before_s) * 1_000)
-    values = [value for row in rows for value in (row.values() if isinstance(row, dict) else row)]
-    return median(cpu_ms), median(elapsed_ms), values
+    return median(cpu_ms), median(elapsed_ms), result
+
+
+def values_in(rows: list[Any]) -> list[Any]:
+    return [value for row in rows for value in (row.values() if isinstance(row, dict) else row)]
+
+
+def print_figures(name: str, figures: list[tuple[float, float, Any]]) -> None:
+    print(f"{name:20}" + "".join(f"{cpu:9.1f} /{elapsed:7.1f}" for cpu, elapsed, _ in figures), flush=True)
 
 
 def by_city(orders: Any) -> list[dict[str, Any]]:
@@ -168,7 +190,7 @@ def by_city(orders: Any) -> list[dict[str, Any]]:
 
 def questions_for(db: pynori.Database) -> Iterator[tuple[str, Callable[[], Any], str, str]]:
     for name, (rql, for_postgres, for_duck) in QUESTIONS.items():
-        yield name, partial(db.query, rql), for_postgres, for_duck
+        yield name, lambda rql=rql: list(db.query(rql)), for_postgres, for_duck
     for name, orders in (("dicts", db.collection("Orders")), ("objects", db.collection(Order, "Orders"))):
         yield (
             f"group_by, {name}",
@@ -182,6 +204,42 @@ def fetch(connection: Any, sql: str) -> list[Any]:
     return connection.execute(sql).fetchall()
 
 
+def copy_to_frame(url: str, sql: str) -> Any:
+    """Copy through psql, because psycopg would make an object for each row."""
+    psql = Path(os.environ["POSTGRESQL_BIN"], "psql")
+    with subprocess.Popen([psql, "--no-psqlrc", "--command", sql, url], stdout=subprocess.PIPE) as process:
+        return csv.read_csv(process.stdout).to_pandas()
+
+
+def compare_exports(db: pynori.Database, server_pid: int, url: str, duck: Any, round_count: int) -> None:
+    rql, for_postgres, for_duck = EXPORT
+
+    def export() -> Any:
+        return db.query(rql).to_pandas()
+
+    memory_ratio = memory_ratio_of(export)
+    figures = [
+        measure(export, None, round_count),
+        measure(partial(copy_to_frame, url, for_postgres), server_pid, round_count),
+        measure(lambda: pa.table(duck.sql(for_duck)).to_pandas(), None, round_count),
+    ]
+    ours, *others = (pa.table(frame).sort_by("id") for _, _, frame in figures)
+    if any(other.cast(ours.schema) != ours for other in others):
+        raise SystemExit("the exported frames differ")
+    print_figures("export", figures)
+    print(f"Python and Arrow allocate at most {memory_ratio:.2f} times the size of Pynori's frame.")
+
+
+def memory_ratio_of(export: Callable[[], Any]) -> float:
+    """Return the peak of allocated memory per byte of the frame. Arrow must not have held other tables before."""
+    export()  # for the imports
+    tracemalloc.start()
+    frame = export()
+    _, peak_bytes = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    return (peak_bytes + pa.default_memory_pool().max_memory()) / frame.memory_usage(deep=True).sum()
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--documents", type=int, default=100_000)
@@ -193,7 +251,8 @@ def main() -> None:
         db = stack.enter_context(pynori.open(folder / "db"))
         server = PostgreSql(**SETTINGS, work_mem="256MB", max_parallel_workers_per_gather=arguments.postgres_workers)
         stack.callback(server.remove)
-        postgres = stack.enter_context(psycopg.connect(server.new_database().url, autocommit=True)).cursor()
+        url = server.new_database().url
+        postgres = stack.enter_context(psycopg.connect(url, autocommit=True)).cursor()
         duck = stack.enter_context(duckdb.connect())
         for table in ("customers", "orders"):
             load(table, arguments.documents, db, postgres, duck, folder / "documents.json")
@@ -204,10 +263,11 @@ def main() -> None:
                 measure(partial(fetch, postgres, for_postgres), server.process.pid, arguments.rounds),
                 measure(partial(fetch, duck, for_duck), None, arguments.rounds),
             ]
-            for ours, *others in zip(*(values for _, _, values in figures), strict=True):
+            for ours, *others in zip(*(values_in(rows) for _, _, rows in figures), strict=True):
                 if not all(ours == other if isinstance(ours, str) else math.isclose(ours, other) for other in others):
                     raise SystemExit(f"the results of '{name}' differ: {ours} and {others}")
-            print(f"{name:20}" + "".join(f"{cpu:9.1f} /{elapsed:7.1f}" for cpu, elapsed, _ in figures), flush=True)
+            print_figures(name, figures)
+        compare_exports(db, server.process.pid, url, duck, arguments.rounds)
 
 
 if __name__ == "__main__":

@@ -74,9 +74,13 @@ def frame_of(table: Any) -> Any:
 
 def shows_as_json(values: list[Any]) -> bool:
     """Return whether a column with these values would hold them as JSON strings."""
-    return (
-        any(not isinstance(value, str | NoneType) for value in values) and _array(values, 0).type == pa.large_string()
-    )
+    has_other_types = any(not isinstance(value, str | NoneType) for value in values)
+    return has_other_types and array_from(values).type == pa.large_string()
+
+
+def array_from(values: list[Any]) -> Any:
+    """Return the column for decoded JSON values that have no annotation."""
+    return _array(values, 0)
 
 
 def _table_by_sampled_schema(documents: Sequence[msgspec.Raw], kind: Any) -> Any:
@@ -151,7 +155,7 @@ def _array(values: list[Any], depth: int, kind: Any = Any) -> Any:
     if not value_types:
         return pa.nulls(len(values))
     if value_types == {str}:
-        return _texts(values)
+        return with_times(pa.array(values, pa.large_string()))
     if Decimal in value_types:  # These were decoded exactly only because a field beside them is a Decimal.
         return _array([float(value) if type(value) is Decimal else value for value in values], depth)
     if frozenset(value_types) in PLAIN_TYPES:
@@ -213,19 +217,22 @@ def _as_declared(values: list[Any], kinds: set[type], kind: Any) -> Any:
     return None
 
 
-def _texts(values: list[Any]) -> Any:
-    """Return an array for strings: of dates or timestamps if all of them are such, and otherwise of strings."""
-    texts = pa.array(values, pa.large_string())
-    first_match = DATE.fullmatch(next(value for value in values if value is not None))
+def with_times(texts: Any) -> Any:
+    """Convert an array with at least one string to dates or timestamps, if all its strings are such."""
+    from pyarrow import compute
+
+    first = texts[compute.index(texts.is_valid(), True).as_py()]
+    first_match = DATE.fullmatch(first.as_py())
     if first_match is None:
         return texts
     if not first_match[1]:  # The first string has no time of day.
         with contextlib.suppress(pa.ArrowInvalid):
             return texts.cast(pa.date32())
         return texts
-    from pyarrow import compute
-
     zone = "UTC" if first_match[2] else None
+    with contextlib.suppress(pa.ArrowInvalid):
+        first.cast(pa.timestamp("us", zone))  # A cast of all takes long to fail.
+        return texts.cast(pa.timestamp("us", zone))
     # .NET writes seven decimal places, but the seventh is mostly 0. Drop it, so that microseconds are enough.
     with contextlib.suppress(pa.ArrowInvalid):
         return compute.replace_substring_regex(texts, r"(\.\d{6})0+($|\D)", r"\1\2").cast(pa.timestamp("us", zone))

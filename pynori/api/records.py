@@ -7,9 +7,11 @@ stand for both.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, runtime_checkable
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, cast, runtime_checkable
 
 import msgspec
+
+from pynori.documents.wire import COLUMNAR_MARKS
 
 if TYPE_CHECKING:
     from pynori_core.documents import CommandResult, StoredDocument, StreamItem
@@ -53,12 +55,19 @@ class Answer(msgspec.Struct, rename="pascal"):
     scanned_results: int | None = None  # only with a `filter`
 
 
-Response = bytes | Answer  # It is JSON, unless the engine has run the query in this process.
+Response = bytes | Answer  # It is JSON or columnar, unless the engine has run the query in this process.
 _decode_answer = msgspec.json.Decoder(Answer).decode
 
 
 def read_answer(response: Response) -> Answer:
-    return response if isinstance(response, Answer) else _decode_answer(response)
+    if isinstance(response, Answer):
+        return response
+    if not response.startswith(COLUMNAR_MARKS):
+        return _decode_answer(response)
+    from pynori.api.column_rows import ColumnRows  # slow to import
+
+    rows = ColumnRows(response)
+    return Answer(cast("list[msgspec.Raw]", rows), {}, len(rows), rows.head.index_name)
 
 
 class ReceivedDocument(msgspec.Struct, frozen=True, array_like=True):

@@ -6,7 +6,7 @@ the table's columns, only when they are first used.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, get_args, overload
 
@@ -245,8 +245,13 @@ class Results(Generic[T]):
     def to_arrow(self) -> Any:
         """Return the results as a `pyarrow.Table`. Requires `pynori[tables]`."""
         from pynori.api.arrow import table_of
+        from pynori.api.column_rows import ColumnRows
+        from pynori.api.column_tables import table_of_columns
 
-        return table_of(self._answer.results, self._row_kind)
+        rows: Sequence[msgspec.Raw] = self._answer.results
+        if isinstance(rows, ColumnRows) and rows and not self._are_parts_typed:
+            return table_of_columns(rows)
+        return table_of(rows, self._row_kind)
 
     def to_pandas(self) -> pandas.DataFrame:
         """Return the results as a `pandas.DataFrame`. Requires pandas and `pynori[tables]`."""
@@ -270,9 +275,13 @@ class Results(Generic[T]):
         """The class that describes the rows of a table. It is Any for projections, unless `of` has given them a
         class.
         """
-        first = metadata_of(self._answer.results[0]) if self else None
-        is_whole = first is None or (first.id and not first.is_projection) or self._rows.read_part == self._rows.read
+        first = next(map(metadata_of, self._answer.results[:1]), None)
+        is_whole = first is None or (first.id and not first.is_projection) or self._are_parts_typed
         return self._kind if is_whole else Any
+
+    @property
+    def _are_parts_typed(self) -> bool:
+        return self._kind is not Any and self._rows.read_part == self._rows.read
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         return self._table.__arrow_c_stream__(requested_schema)

@@ -19,6 +19,7 @@ import msgspec
 
 from pynori import limits
 from pynori.api.backend import Amounts, Backend, BulkTransaction, Command, Edited, Load, Query, Question, Transaction
+from pynori.api.column_offers import body_with_offer
 from pynori.api.connected import running_transactions
 from pynori.api.database import Database
 from pynori.api.document import WRITE_ID, Document
@@ -161,7 +162,7 @@ class ServerBackend(Backend):
 
     def _call_for(self, question: Question) -> Call:
         if not isinstance(question, Load):
-            return Call("POST", f"{self._root}/queries", question.body, self.timeout_ms)
+            return Call("POST", f"{self._root}/queries", body_with_offer(question), self.timeout_ms)
         ids = question.ids
         try:
             includes = ""
@@ -211,7 +212,7 @@ class ServerBackend(Backend):
         return self._confirming if is_latest or running_transactions.get() else None
 
     def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[bytes, str]:
-        call = Call("POST", f"{self._root}/queries", query.body, self.timeout_ms, tells_stamp=True)
+        call = Call("POST", f"{self._root}/queries", body_with_offer(query), self.timeout_ms, tells_stamp=True)
         confirming = self._confirming_for(is_latest)
         try:
             reply = self.router.send(call, fields=confirming)[0] if is_latest or confirming else self._cache.read(call)

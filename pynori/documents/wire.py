@@ -126,6 +126,11 @@ def covers(counts: Counts, others: Counts) -> bool:
     return all(counts.get(id, 0) >= number for id, number in others.items())
 
 
+# With this end of its body, a query may get a response that begins with one of these marks (`column_batches.py`).
+OFFERS_COLUMNS = b',"AcceptsColumns":1}'
+COLUMNAR_MARKS = (b"columns1", b"sharded1")
+
+
 class QueryBody(msgspec.Struct, rename="pascal", gc=False, omit_defaults=True):
     """The body of `POST /queries`, with the types that clients send. Any other body is read by `from_body`."""
 

@@ -26,6 +26,7 @@ import msgspec
 from pynori import limits
 from pynori.api.backend import Amounts, Backend, Command, Edited, Operations, Query, Question, Transaction
 from pynori.api.cancellation import on_cancel
+from pynori.api.column_offers import body_with_offer
 from pynori.api.document import Document
 from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, ReceivedResult, Response, Stored, Written
@@ -467,7 +468,7 @@ class Joined(Backend):
 
     def _for_holder(self, question: Question) -> Question:
         """Return a question in the form that the holder takes. Another process takes a query as JSON."""
-        return Query(question.body) if isinstance(question, Query) and self._held is None else question
+        return Query(body_with_offer(question)) if isinstance(question, Query) and self._held is None else question
 
     def ask(self, questions: Sequence[Question]) -> list[Response]:
         return list(self._query("ask", list(map(self._for_holder, questions))))

@@ -21,9 +21,11 @@ from pynori_core.plans import Call, Finished
 from pynori import limits
 from pynori.api.backend import Query
 from pynori.api.cancellation import CANCELLED, on_cancel
+from pynori.api.column_offers import body_with_offer
 from pynori.api.inline import inline_read, require_thread
 from pynori.api.records import Answer, Response, read_answer
 from pynori.documents.database import Database
+from pynori.documents.wire import OFFERS_COLUMNS
 from pynori.embed.definitions import FolderDefinitions
 from pynori.embed.parts import CLOSED, EmbeddedParts
 from pynori.errors import DatabaseClosed, InvalidQuery, OperationCanceled
@@ -151,7 +153,7 @@ class EmbeddedQueries(Part):
             budget.charge_request()
         outcome = self._pipelines.try_run_directly(query, NO_FLAGS)
         if not isinstance(outcome, Finished):
-            return self._finish(outcome, query.body, read_response)
+            return self._finish(outcome, body_with_offer(query), read_response)
         answer = _answer_of(outcome)
         if budget is not None:
             size_bytes = len(outcome.body) or sum(map(len, answer.results))
@@ -167,6 +169,10 @@ class EmbeddedQueries(Part):
     def _finish(self, call: Call | None, body: bytes, read: Read) -> tuple[bytes, int]:
         """Run a query that the engine could not answer at once."""
         require_thread()
+        if body.endswith(OFFERS_COLUMNS):
+            from pynori.queries.exports import read_columns_or_json  # slow to import
+
+            read = partial(read_columns_or_json, self._database)
         planned = None
         try:
             if call is not None:

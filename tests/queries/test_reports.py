@@ -223,6 +223,25 @@ def test_a_quotient_may_exceed_a_double(desk):
     desk(test)
 
 
+def test_more_referenced_documents_than_a_scan_keeps(desk):
+    async def test(desk: Desk) -> None:
+        for number in range(10):
+            await store(desk, {f"big/{number}": {"n": number, "text": "x" * 2_000_000}}, "Big")
+        await store(desk, [{"to": f"big/{number % 11}"} for number in range(22)])
+        assert await rows(desk, "from Orders load to as b select sum(b.n), countDistinct(b.n)") == [[90, 10]]
+
+    desk(test)
+
+
+def test_the_top_of_many_groups(desk):
+    async def test(desk: Desk) -> None:
+        await store(desk, [{"k": number % 2_500, "n": number % 1_000} for number in range(5_000)])
+        text = "from Orders group by k order by avg(n) desc select k, avg(n) limit 2"
+        assert await rows(desk, text) == [[499, 749], [999, 749]]
+
+    desk(test)
+
+
 def test_sums_keep_all_digits(desk):
     async def test(desk: Desk) -> None:
         await store(desk, [{"n": n} for n in [10**37 - 1] * 40 + [Decimal("0.1")] * 3 + [10**60, Decimal("1e-50")]])

@@ -1,5 +1,6 @@
-"""Scans a collection without an index, and folds its rows into groups."""
+"""Scans a collection without an index, and folds its rows into groups or writes them as columns."""
 
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from pynori_core.documents import DocumentSnapshot
@@ -32,3 +33,20 @@ class Scan:
 
     def distinct_values(self, start: int, count: int) -> list[tuple[int, int, Any]]:
         """Return some of the kept values, each after the number of its group and that of its aggregate."""
+
+class ColumnScan:
+    """Reads fields of all documents of a collection. It belongs to one thread at a time.
+
+    A field is its path, which is empty for the id, and whether a missing value is omitted instead of null. Where a path
+    is not plain in a document, `cut` gets the document's JSON and the field's position, and returns the value's JSON.
+    """
+
+    def __init__(
+        self,
+        snapshot: DocumentSnapshot,
+        collection: str,
+        fields: Sequence[tuple[Sequence[str], bool]],
+        cut: Callable[[bytes, int], bytes | None],
+    ) -> None: ...
+    def next_batch(self, size_bytes: int) -> list[bytes]:
+        """Return the buffers of a batch of about this size, none of them compressed, or nothing at the end."""

@@ -1,10 +1,10 @@
 """Evaluates the nodes of a program for one document. Whatever is rare is left undecided."""
 
 from libc.math cimport floor, isfinite
-from libc.stdint cimport int64_t, uint8_t, uint32_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memchr, memcmp, memcpy, strlen
 
-from pynori_core.base cimport E_NOT_FOUND, OK, Arena, Output, arena_take, output_clear
+from pynori_core.base cimport E_NOT_FOUND, OK, Arena, Output, arena_take, hash64, output_clear
 from pynori_core.conditions cimport TEXT_BYTES_PER_STEP
 from pynori_core.documents cimport ID_KEY_SIZE_MAX, ID_SIZE_MAX, Item, Snapshot, Text, identifier_key, snapshot_find
 from pynori_core.encoding cimport (
@@ -31,6 +31,8 @@ cdef struct Evaluator:
     Output number_text
     const uint8_t* loaded_id           # where the id of `loaded` is stored; NULL before this document's first load
     BlittableValue loaded
+    HashTable kept                     # the bodies of loaded documents by their ids as written, while the arena lasts
+    Arena kept_arena
 
 
 cdef inline bint may_continue(Evaluator* evaluator) noexcept nogil:
@@ -160,22 +162,45 @@ cdef void body_copy(Evaluator* evaluator, const Item* item, BlittableValue* root
         evaluator.is_undecided |= blittable_root(copy, item.body_size, root) != OK
 
 
-cdef void document_load(Evaluator* evaluator, const BlittableValue* id, BlittableValue* document) noexcept nogil:
+cdef void body_keep(Evaluator* evaluator, Text id, uint64_t hash, const Item* item) noexcept nogil:
+    """Keep a copy of a loaded body if there is room, since finding it takes longer than all else in a report."""
+    cdef uint8_t* copy = <uint8_t*>arena_take(&evaluator.kept_arena, item.body_size, 1)
+    if copy == NULL:
+        return
+    cdef Entry* entry = entry_for(&evaluator.kept, &evaluator.kept_arena, id.data, id.size, hash)
+    if entry != NULL:
+        memcpy(copy, item.body, item.body_size)
+        (<Text*>(entry + 1))[0] = Text(copy, item.body_size)
+
+
+cdef void document_find(Evaluator* evaluator, Text id, BlittableValue* document) noexcept nogil:
     cdef uint8_t key[ID_KEY_SIZE_MAX]
+    cdef Item item
+    cdef const Text* body
+    cdef uint64_t hash = hash64(id.data, id.size, evaluator.program.seed)
+    cdef Entry* entry = bucket_for(&evaluator.kept, id.data, id.size, hash).entry if evaluator.kept.count else NULL
+    if entry != NULL:
+        body = <const Text*>(entry + 1)
+        evaluator.is_undecided |= blittable_root(body.data, body.size, document) != OK
+        return
+    cdef int code = snapshot_find(evaluator.snapshot, key, identifier_key(id.data, id.size, key), &item)
+    if code == OK:
+        body_copy(evaluator, &item, document)
+        body_keep(evaluator, id, hash, &item)
+    elif code != E_NOT_FOUND:
+        evaluator.is_undecided = True
+
+
+cdef void document_load(Evaluator* evaluator, const BlittableValue* id, BlittableValue* document) noexcept nogil:
     cdef const uint8_t* text = NULL
     cdef size_t size = 0
-    cdef Item item
     blittable_string(id, &text, &size)
     if id.type != BLITTABLE_STRING or not 0 < size <= ID_SIZE_MAX or not may_continue(evaluator):
         return
     if text == evaluator.loaded_id:
         document[0] = evaluator.loaded
         return
-    cdef int code = snapshot_find(evaluator.snapshot, key, identifier_key(text, size, key), &item)
-    if code == OK:
-        body_copy(evaluator, &item, document)
-    elif code != E_NOT_FOUND:
-        evaluator.is_undecided = True
+    document_find(evaluator, Text(text, size), document)
     evaluator.steps_left -= LOAD_STEPS
     evaluator.loaded_id = text
     evaluator.loaded = document[0]

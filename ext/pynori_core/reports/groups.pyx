@@ -2,33 +2,18 @@
 
 from libc.math cimport fabs, floor, isfinite
 from libc.stdint cimport SIZE_MAX, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free, realloc
-from libc.string cimport memcmp, memcpy, memset
+from libc.string cimport memcpy
 
 from pynori_core.base cimport (
     OK, Arena, Output, arena_init, arena_release, arena_take, hash64, output_append, output_clear, output_init,
     output_release,
 )
+from pynori_core.trees cimport prefetch
 
 cdef enum:
-    BUCKETS_MIN = 64
+    ROWS_AHEAD = 32                    # of the fold, for which it asks the processor to fetch the groups
+    CACHED_GROUPS_MAX = 2048           # So few stay in its caches anyway.
     TERMS_TRIED_MAX = 16
-
-cdef struct Entry:                     # Its states and then its key follow it.
-    uint64_t last_etag                 # of the last document that has reached the group
-    uint32_t number
-    uint32_t key_size
-
-cdef struct Bucket:
-    uint64_t hash
-    Entry* entry
-
-cdef struct HashTable:
-    Bucket* buckets                    # at most half of them are used
-    Entry** entries                    # by their numbers
-    size_t bucket_count
-    size_t count
-    size_t key_offset                  # within an entry
 
 cdef struct State:
     Cell cell                          # is missing until the first value
@@ -55,64 +40,13 @@ cdef void groups_init(Groups* groups, const Program* program) noexcept nogil:
 cdef void groups_release(Groups* groups) noexcept nogil:
     arena_release(&groups.arena)
     output_release(&groups.distinct_key)
-    free(groups.by_key.buckets)
-    free(groups.by_key.entries)
-    free(groups.distinct.buckets)
-    free(groups.distinct.entries)
+    table_release(&groups.by_key)
+    table_release(&groups.distinct)
 
 
 cdef size_t groups_size(const Groups* groups) noexcept nogil:
     cdef size_t bucket_count = groups.by_key.bucket_count + groups.distinct.bucket_count
     return groups.arena.taken_bytes + bucket_count * (sizeof(Bucket) + sizeof(Entry*) // 2)
-
-
-# ---- hash tables
-
-cdef bint table_grow(HashTable* table) noexcept nogil:
-    cdef size_t count = max(<size_t>BUCKETS_MIN, 2 * table.bucket_count)
-    cdef size_t index, position
-    cdef Entry** entries = <Entry**>realloc(table.entries, count // 2 * sizeof(Entry*))
-    if entries == NULL:
-        return False
-    table.entries = entries
-    cdef Bucket* buckets = <Bucket*>calloc(count, sizeof(Bucket))
-    if buckets == NULL:
-        return False
-    for index in range(table.bucket_count):
-        if table.buckets[index].entry != NULL:
-            position = table.buckets[index].hash & (count - 1)
-            while buckets[position].entry != NULL:
-                position = (position + 1) & (count - 1)
-            buckets[position] = table.buckets[index]
-    free(table.buckets)
-    table.buckets = buckets
-    table.bucket_count = count
-    return True
-
-
-cdef Entry* entry_for(HashTable* table, Arena* arena, const uint8_t* key, size_t size, uint64_t hash) noexcept nogil:
-    """Find the entry of a key, or add one."""
-    if 2 * table.count == table.bucket_count and not table_grow(table):
-        return NULL
-    cdef size_t position = hash & (table.bucket_count - 1)
-    cdef Entry* entry
-    while table.buckets[position].entry != NULL:
-        entry = table.buckets[position].entry
-        if table.buckets[position].hash == hash and entry.key_size == size \
-                and not memcmp(<uint8_t*>entry + table.key_offset, key, size):
-            return entry
-        position = (position + 1) & (table.bucket_count - 1)
-    entry = <Entry*>arena_take(arena, table.key_offset + size, 8)
-    if entry == NULL:
-        return NULL
-    memset(entry, 0, table.key_offset)
-    memcpy(<uint8_t*>entry + table.key_offset, key, size)
-    entry.number = <uint32_t>table.count
-    entry.key_size = <uint32_t>size
-    table.buckets[position] = Bucket(hash, entry)
-    table.entries[table.count] = entry
-    table.count += 1
-    return entry
 
 
 # ---- aggregates
@@ -126,7 +60,10 @@ cdef bint rows_fold(Groups* groups, const Output* rows) noexcept nogil:
     cdef Cell cell
     cdef uint32_t index
     cdef bint counts
+    cdef const uint8_t* fetched_end = here
     while <size_t>(here - rows.data) < rows.size:
+        if here >= fetched_end and groups.by_key.count > CACHED_GROUPS_MAX:
+            fetched_end = groups_fetch(&groups.by_key, here, rows.data + rows.size)
         memcpy(&head, here, sizeof(RowHead))
         group = entry_for(&groups.by_key, &groups.arena, here + sizeof(RowHead), head.key_size, head.key_hash)
         if group == NULL:
@@ -143,6 +80,28 @@ cdef bint rows_fold(Groups* groups, const Output* rows) noexcept nogil:
             here += 1
         group.last_etag = head.etag
     return True
+
+
+cdef const uint8_t* groups_fetch(const HashTable* table, const uint8_t* here, const uint8_t* end) noexcept nogil:
+    """Fetch the groups of the next rows, so that their cache misses overlap. Return the end of those rows."""
+    cdef const Bucket* buckets[ROWS_AHEAD]
+    cdef const uint8_t* entry
+    cdef RowHead head
+    cdef int count = 0
+    cdef int index
+    while count < ROWS_AHEAD and here < end:
+        memcpy(&head, here, sizeof(RowHead))
+        buckets[count] = &table.buckets[head.key_hash & (table.bucket_count - 1)]
+        prefetch(buckets[count])
+        here += head.size
+        count += 1
+    for index in range(count):
+        entry = <const uint8_t*>buckets[index].entry
+        if entry != NULL:
+            prefetch(entry)
+            prefetch(entry + table.key_offset // 2)
+            prefetch(entry + table.key_offset)
+    return here
 
 
 cdef inline bint cell_fold(Groups* groups, Entry* group, const Aggregate* aggregate, const Cell* cell) noexcept nogil:

@@ -27,6 +27,7 @@ cdef enum:
 cdef struct RowHead:
     uint64_t etag                      # of its document
     uint64_t key_hash
+    uint32_t size                      # of the whole row
     uint32_t key_size
     uint32_t list_slot                 # in a field expression, the slot that has an item of a list, or 0
 
@@ -53,6 +54,8 @@ cdef void reader_init(Reader* reader, const Program* program, Text collection) n
     reader.evaluator.program = program
     reader.evaluator.snapshot = &reader.view
     arena_init(&reader.evaluator.scratch, BUFFER_SIZE_BYTES_MAX)
+    arena_init(&reader.evaluator.kept_arena, BUFFER_SIZE_BYTES_MAX)
+    reader.evaluator.kept.key_offset = sizeof(Entry) + sizeof(Text)
     output_init(&reader.evaluator.number_text, 0)
     output_init(&reader.rows, BUFFER_SIZE_BYTES_MAX)
     output_init(&reader.undecided_ids, 0)
@@ -60,6 +63,8 @@ cdef void reader_init(Reader* reader, const Program* program, Text collection) n
 
 cdef void reader_release(Reader* reader) noexcept nogil:
     arena_release(&reader.evaluator.scratch)
+    arena_release(&reader.evaluator.kept_arena)
+    table_release(&reader.evaluator.kept)
     output_release(&reader.evaluator.number_text)
     output_release(&reader.rows)
     output_release(&reader.undecided_ids)
@@ -162,7 +167,7 @@ cdef void row_write(Reader* reader, uint32_t list_slot) noexcept nogil:
     cdef const Program* program = evaluator.program
     cdef Output* rows = &reader.rows
     cdef size_t start = rows.size
-    cdef RowHead head = RowHead(reader.etag, 0, 0, list_slot)
+    cdef RowHead head = RowHead(reader.etag, 0, 0, 0, list_slot)
     cdef const Node* key = program.keys
     cdef Cell cell
     cdef uint32_t index
@@ -181,10 +186,11 @@ cdef void row_write(Reader* reader, uint32_t list_slot) noexcept nogil:
         return
     head.key_size = <uint32_t>(rows.size - start - sizeof(RowHead))
     head.key_hash = hash64(rows.data + start + sizeof(RowHead), head.key_size, program.seed)
-    memcpy(rows.data + start, &head, sizeof(RowHead))
     for index in range(program.input_count):
         input_write(reader, program.inputs[index].node, program.inputs[index].reads_times)
         output_byte(rows, <uint8_t>MISSING)
+    head.size = <uint32_t>(rows.size - start)
+    memcpy(rows.data + start, &head, sizeof(RowHead))
 
 
 cdef void input_write(Reader* reader, const Node* node, bint reads_times) noexcept nogil:

@@ -17,7 +17,7 @@ from pynori.http.core.response import JSON, JSON_LINES, Answer, Response, etag_f
 from pynori.http.handlers import queries
 from pynori.http.handlers.queries import CSV, CSV_FIELDS, NO_CACHE
 from pynori.http.handlers.spooled_tables import SpooledTable
-from pynori.http.sharding import aggregates, by_query, exploring, held_moments, listings
+from pynori.http.sharding import aggregates, by_query, columnar, exploring, held_moments, listings
 from pynori.http.sharding import query_responses as responses
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.http.sharding.query_parts import QueryParts
@@ -42,6 +42,10 @@ async def _query_of(request: Request, **changes: Any) -> QueryRequest:
 
 async def run_held_query(orchestrator: Orchestrator) -> Answer:
     return await run_query(orchestrator, moment_id=orchestrator.request.required("id"))
+
+
+async def run_posted_query(orchestrator: Orchestrator) -> Answer:
+    return await columnar.respond_in_columns(orchestrator) or await run_query(orchestrator)
 
 
 async def run_query(orchestrator: Orchestrator, **changes: Any) -> Answer:
@@ -162,7 +166,7 @@ RULES: Rules = {
     "DELETE /queries": own(by_query.delete, "each shard"),
     "GET /queries": _QUERY,
     "PATCH /queries": own(by_query.patch, "each shard"),
-    "POST /queries": _QUERY,
+    "POST /queries": own(run_posted_query, "each shard"),
     "POST /queries/check": HERE,
     "POST /queries/page": own(exploring.page, "each shard"),
     "POST /queries/preview": own(exploring.preview, "each shard"),

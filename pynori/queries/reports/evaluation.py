@@ -69,6 +69,16 @@ def evaluator_of(tree: Tree, load: Load = lambda id: MISSING, is_single: bool = 
     return lambda slots: function(*[part(slots) for part in parts], *options)
 
 
+def values_in_groups(tree: Tree, groups: Sequence[Sequence[Any]]) -> Iterator[Any]:
+    """Yield a tree's value for each group. An aggregate needs fewer calls than by `evaluator_of`."""
+    name, *operands = tree
+    if name == "column":
+        return map(operator.itemgetter(*operands), groups)
+    if name == "mean":
+        return map(_FUNCTIONS[name], *(values_in_groups(operand, groups) for operand in operands))
+    return map(evaluator_of(tree), zip(groups))
+
+
 def key_evaluator_of(tree: Tree, load: Load) -> Evaluate:
     """Return the function for a key. As in an index, a key without `[]` is all of an array, whatever the others are."""
     if tree[0] != "member":

@@ -11,10 +11,10 @@ from pynori.limits import GIL_STEP_ITEMS
 from pynori.queries.match.found import Found
 from pynori.queries.match.rows import Row
 from pynori.queries.reports.compiler import Report, compile_report
-from pynori.queries.reports.evaluation import Evaluate, evaluator_of
+from pynori.queries.reports.evaluation import Evaluate, evaluator_of, values_in_groups
 from pynori.queries.reports.groups import Group, empty_group
 from pynori.queries.reports.scanning import scan_groups
-from pynori.queries.reports.values import normalized, rank_of, to_json
+from pynori.queries.reports.values import NUMBERS, normalized, rank_of, to_json
 from pynori.rql.ast import Order, Path
 from pynori.runtime.scheduling import gil, jobs
 from pynori.text.filters import lower
@@ -49,7 +49,7 @@ def run_report(context: QueryContext, find_groups: FindGroups | None) -> Found:
     for holds in map(evaluator_of, report.having):
         groups = [group for group in jobs.checked(groups) if holds((group,))]
     page = context.plan.page
-    on_page = _first(groups, _sort_keys(report), page.skip + page.take)[page.skip :]
+    on_page = _first(groups, report, page.skip + page.take)[page.skip :]
     return Found(len(groups), (Row(context.documents, "", json=json) for json in _results(report, on_page)))
 
 
@@ -95,19 +95,29 @@ def _rank_reader(tree: Tree, order: Order) -> Callable[[Group], tuple[Any, ...]]
     return read
 
 
-def _first(groups: list[Group], keys: list[SortKey], count: int) -> list[Group]:
+def _first(groups: list[Group], report: Report, count: int) -> list[Group]:
     """Return the first groups in an order. Only those that the first key does not rule out are sorted."""
     if count == 0:
         return []
+    keys = _sort_keys(report)
     if count < len(groups) and count <= GIL_STEP_ITEMS:
         read_rank, descends = keys[0]
-        ranks = list(map(read_rank, jobs.checked(groups)))
+        ranks = _leading_numbers(groups, report) or list(map(read_rank, jobs.checked(groups)))
         last = (heapq.nlargest if descends else heapq.nsmallest)(count, jobs.checked(ranks))[-1]
         pairs = zip(groups, ranks, strict=True)
         groups = [group for group, rank in pairs if (rank >= last if descends else rank <= last)]
     for key in reversed(keys):
         groups = _sorted(groups, *key)
     return groups[:count]
+
+
+def _leading_numbers(groups: list[Group], report: Report) -> list[Any] | None:
+    """Return the values of the first key of `order by` if all are numbers, which need no ranks."""
+    if not report.order:
+        return None
+    tree, _ = report.order[0]
+    values = list(jobs.checked(values_in_groups(tree, groups)))
+    return values if set(map(type, values)).issubset(NUMBERS) else None
 
 
 def _sorted(groups: list[Group], read_rank: Callable[[Group], Any], descends: bool) -> list[Group]:

@@ -16,6 +16,7 @@ import socket
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
+from io import BytesIO
 
 import httptools
 import msgspec
@@ -183,7 +184,9 @@ class Connection(WaitingSocket):
         """Return all that `pieces` would yield."""
         response = self._answer
         if not (response.has_ended and response.keeps_alive) or _MARK_NAME in response.fields:
-            return b"".join(self.pieces())
+            received = BytesIO()  # unlike a join, it does not need the memory twice
+            received.writelines(self.pieces())
+            return received.getvalue()
         body = b"".join(response.pieces)
         response.pieces.clear()
         self.is_reusable = True
