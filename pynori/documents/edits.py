@@ -11,6 +11,8 @@ plan are trees of JSON arrays, for `pynori_core.conditions`:
   the fields of the condition are those of one item of a list.
 - A *number* is a constant, a field, or `[sign, number, number]` with "+", "-", "*" or "/". A constant or an operand
   may be `["decimal", digits]`. The operand `["stored", json]` of a comparison is read as its field is.
+- The condition `["compare", sign, value, value]` has "==", "<" or "<=". A *value* is like a number, but of any type,
+  and may also be "part", "length" or "substring" of a field, as in `scan_plans.py`.
 - An *assignment* is `["value", json]`, `["number", number]`, or `["fields", assignments]` for a nested object.
   `["absent"]` assigns nothing, and declines a document that has the field. `["items", condition, values]` removes the
   items of a list for which the condition holds, and appends the values.

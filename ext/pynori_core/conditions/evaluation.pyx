@@ -179,6 +179,8 @@ cdef bint condition_holds(Evaluation* evaluation, BlittableValue condition) noex
         return holds_for_an_item(evaluation, &condition)
     if is_word(name, b"id"):
         return id_is_among(evaluation, element_of(&condition, 1))
+    if is_word(name, b"compare"):
+        return comparison_holds(evaluation, &condition)
     if not (is_any or is_word(name, b"and")):
         return field_test_holds(evaluation, &condition)
     for index in range(1, blittable_count(&condition)):
@@ -354,3 +356,97 @@ cdef Scalar integers_apply(Evaluation* evaluation, uint8_t sign, int64_t first, 
     else:
         evaluation.is_undecided |= multiply_overflows(first, second, &result)
     return integer_scalar(result)
+
+
+# ---- comparisons of computed values
+
+cdef inline Scalar no_result() noexcept nogil:
+    """Return what stands for a value whose computation raises in Python. It is unrelated to every value."""
+    return Scalar(SCALAR_UNDECIDED, 0, 0, NULL, 0)
+
+
+cdef bint comparison_holds(Evaluation* evaluation, const BlittableValue* test) noexcept nogil:
+    cdef BlittableValue sign = element_of(test, 1)
+    cdef Scalar first = value_compute(evaluation, element_of(test, 2))
+    cdef Scalar second = value_compute(evaluation, element_of(test, 3))
+    cdef Comparison comparison = scalars_compare(evaluation, first, second)
+    if is_word(sign, b"=="):
+        return comparison == IS_EQUAL
+    if is_word(sign, b"<"):
+        return comparison == IS_LESS
+    if is_word(sign, b"<="):
+        return comparison == IS_LESS or (comparison == IS_EQUAL and first.kind != SCALAR_NONE)
+    return give_up(evaluation)
+
+
+cdef Scalar value_compute(Evaluation* evaluation, BlittableValue node) noexcept nogil:
+    cdef BlittableValue name = element_of(&node, 0)
+    if node.type != BLITTABLE_ARRAY or evaluation.is_undecided or is_word(name, b"decimal"):
+        return constant_of(evaluation, node)
+    if is_word(name, b"field"):
+        return field_convert(evaluation, &node, field_find(evaluation, &node))
+    if is_word(name, b"length") or is_word(name, b"substring") or is_word(name, b"part"):
+        return function_apply(evaluation, &node)
+    cdef Scalar first = value_compute(evaluation, element_of(&node, 1))
+    cdef Scalar second = value_compute(evaluation, element_of(&node, 2))
+    if first.kind == second.kind == SCALAR_STRING and is_word(name, b"+"):
+        give_up(evaluation)
+    if not (is_numeric(&first) and is_numeric(&second)):
+        return no_result()
+    if is_word(name, b"/") and second.integer == 0 and second.number == 0:
+        return no_result()
+    cdef Scalar result = operator_apply(evaluation, scalar_of(evaluation, name), first, second)
+    if not isfinite(result.number):
+        give_up(evaluation)
+    return result
+
+
+cdef Scalar function_apply(Evaluation* evaluation, const BlittableValue* call) noexcept nogil:
+    cdef BlittableValue name = element_of(call, 0)
+    cdef BlittableValue field = element_of(call, 1)
+    cdef BlittableValue stored = field_find(evaluation, &field)
+    if stored.type == BLITTABLE_ARRAY and is_word(name, b"length"):
+        return integer_scalar(blittable_count(&stored))
+    cdef Scalar value = scalar_of(evaluation, stored)
+    if value.kind != SCALAR_STRING:
+        return value if value.kind == SCALAR_NONE else no_result()
+    if is_word(name, b"length"):
+        return integer_scalar(character_count(&value))
+    cdef int64_t position = scalar_of(evaluation, element_of(call, 2)).integer
+    if is_word(name, b"substring"):
+        return substring_of(value, position, scalar_of(evaluation, element_of(call, 3)).integer)
+    cdef int part = written_part(&stored, position)
+    if part < 0:
+        give_up(evaluation)
+    return integer_scalar(part)
+
+
+cdef inline bint begins_character(uint8_t byte) noexcept nogil:
+    return byte & 0xC0 != 0x80
+
+
+cdef int64_t character_count(const Scalar* string) noexcept nogil:
+    cdef int64_t count = 0
+    cdef size_t offset
+    for offset in range(string.size):
+        count += begins_character(string.text[offset])
+    return count
+
+
+cdef size_t character_offset(const Scalar* string, int64_t position) noexcept nogil:
+    """Return where a character begins, or the size of a string that has too few."""
+    cdef int64_t count = 0
+    cdef size_t offset
+    for offset in range(string.size):
+        count += begins_character(string.text[offset])
+        if count > position:
+            return offset
+    return string.size
+
+
+cdef Scalar substring_of(Scalar string, int64_t start, int64_t count) noexcept nogil:
+    cdef size_t offset = character_offset(&string, start)
+    string.text += offset
+    string.size -= offset
+    string.size = character_offset(&string, count)
+    return string

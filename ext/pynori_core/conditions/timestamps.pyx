@@ -73,3 +73,16 @@ cdef int64_t exact_ticks(const BlittableValue* value) noexcept nogil:
             return -1
         end += 1
     return ticks if end > 20 else -1
+
+
+cdef int written_part(const BlittableValue* value, int64_t position) noexcept nogil:
+    """Return the year, month, day or hour of a timestamp in its own zone, for the positions 0 to 3, or else -1."""
+    cdef const uint8_t* text = NULL
+    cdef size_t size = 0
+    if not 0 <= position <= 3 or exact_ticks(value) < 0:
+        return -1
+    blittable_string(value, &text, &size)
+    if position == 0:
+        return digit_pair(text) * 100 + digit_pair(text + 2)
+    cdef size_t offset = 2 + 3 * position
+    return digit_pair(text + offset) if offset < size else 0
