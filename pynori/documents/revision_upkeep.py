@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import takewhile
 from typing import TypeVar
 
 import msgspec
@@ -323,12 +324,15 @@ def _add_revert(batch: Batch, snapshot: DocumentSnapshot, id: str, target: Strea
             batch.delete(id, present.change_vector)
         return
     batch.check(id, "" if present is None else present.change_vector)
-    if present is not None and present.collection != target.collection:
-        batch.delete(id)
-        present = None
     json = json_of(snapshot, target)
     members = members_of(json)
     metadata = members_of(members["@metadata"])
+    if present is not None and present.collection != target.collection:
+        if _is_deleted_after(snapshot, target):
+            batch.delete(id)
+            present = None
+        else:  # Its collection has been renamed. A deletion would take its time series.
+            metadata["@collection"] = msgspec.Raw(msgspec.json.encode(present.collection))
     metadata.pop("@timeseries-snapshot", None)
     counters = msgspec.json.decode(metadata.pop("@counters-snapshot", b"{}"), type=dict[str, int])
     extension_commands: list[ExtensionCommand] = []
@@ -346,6 +350,11 @@ def _add_revert(batch: Batch, snapshot: DocumentSnapshot, id: str, target: Strea
             command.add(batch)
     batch.flags = Flag.REVERTED | target.item_flags & Flag.ARCHIVED
     batch.put(target.id, msgspec.json.encode({**members, "@metadata": metadata}))
+
+
+def _is_deleted_after(snapshot: DocumentSnapshot, revision: StreamItem) -> bool:
+    later = takewhile(lambda head: head.name != revision.name, history(snapshot, revision.id))
+    return any(map(is_deletion, later))
 
 
 def _attachment_changes(id: str, present_json: bytes, wanted_json: bytes) -> list[ExtensionCommand]:

@@ -7,12 +7,16 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Awaitable, Callable
+from contextlib import closing
 from typing import Any
 
 import pytest
 
+from pynori.documents.counters import CounterAction, counter_command, counter_value
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.patch import PatchCommand, PatchScript
+from pynori.documents.series.commands import Entry, SeriesChange
+from pynori.documents.series.reads import Series
 from pynori.errors import ConcurrencyError, DocumentConflict, InvalidArgument
 
 Body = Callable[[Database, Database], Awaitable[None]]
@@ -139,5 +143,32 @@ def test_the_space_report_tells_of_versions() -> None:
         (users,) = a.space(collections=True).collections
         assert (users["name"], users["documents"], users["versions"]) == ("Users", 0, 2)
         assert "2 versions in conflict" in "\n".join(a.space(collections=True).lines())
+
+    with_two(body)
+
+
+def test_a_move_to_another_collection_keeps_concurrent_increments_and_entries() -> None:
+    async def add(database: Database, counter: str, times: range) -> None:
+        change = SeriesChange("users/1", "Heat")
+        change.append([Entry(time, (1,)) for time in times])
+        await database.extend(counter_command("users/1", [(CounterAction.INCREMENT, counter, 1)]), change.command())
+
+    async def body(a: Database, b: Database) -> None:
+        await b.put("users/1", b'{"@metadata":{"@collection":"Users"}}')
+        await add(b, "old", range(0, 3_000, 2))
+        await pull(a, b)
+        await add(b, "old", range(1, 3_000, 2))  # This splits the segments that the move writes again.
+        await add(b, "new", range(3_000, 3_010))
+        before = a.head("users/1")
+        assert before is not None
+        moved = b'{"@metadata":{"@collection":"People","@former-collections":["Users"]}}'
+        await a.put("users/1", moved, before.change_vector)
+        await pull(b, a)
+        await pull(a, b)
+        for database in (a, b):
+            assert database.collections() == {"People": 1}
+            with closing(database.snapshot()) as snapshot:
+                assert [counter_value(snapshot, "users/1", name) for name in ("old", "new")] == [2, 1]
+                assert sum(len(chunk.tags) for chunk in Series(snapshot, "users/1", "Heat").chunks()) == 3_010
 
     with_two(body)

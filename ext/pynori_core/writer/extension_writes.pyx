@@ -245,7 +245,7 @@ cdef int extension_accept(Writer* writer, Owner* owner, const Arrival* arrival, 
     if arrival.flags & EXTENSION_EXPIRED and arrival.body_size == 0 and here.body_size:
         code = owner_renewed(writer, owner, arrival)
         if code != E_NOT_FOUND:
-            return code if code != OK else extension_renew(writer, owner, arrival, &here)
+            return code if code != OK else extension_renew(writer, owner, &here, arrival.vector, arrival.vector_count)
     if order == VECTOR_CONFLICT:
         outcome.vector = seen
         outcome.vector_count = vector_merge(seen, count, VECTOR_ENTRIES_MAX - 1, arrival.vector, arrival.vector_count)
@@ -273,21 +273,23 @@ cdef int owner_renewed(Writer* writer, Owner* owner, const Arrival* expiry) noex
         VECTOR_OLDER, VECTOR_EQUAL) else OK
 
 
-cdef int extension_renew(Writer* writer, Owner* owner, const Arrival* expiry, const Item* here) noexcept nogil:
-    """Rewrite a row with a vector that covers its expiration, so that it replicates to where it was deleted."""
+cdef int extension_renew(Writer* writer, Owner* owner, const Item* here, const VectorEntry* seen,
+                         int seen_count) noexcept nogil:
+    """Rewrite a row with a new vector that also covers `seen`, such as its expiration, so that it replicates again."""
+    cdef uint8_t kind = here.header.kind
     cdef uint8_t key[ITEM_KEY_SIZE_MAX]
     cdef Subject subject
     cdef int count
     output_clear(&writer.kept)
     output_append(&writer.kept, here.body, here.body_size)
-    cdef int code = writer.kept.failure or extension_subject(writer, owner, expiry.kind, expiry.name, expiry.name_size,
-                                                             key, &subject)
+    cdef int code = writer.kept.failure or extension_subject(writer, owner, kind, here.name, here.name_size, key,
+                                                             &subject)
     if code != OK:
         return code
     subject.body, subject.body_size = writer.kept.data, writer.kept.size
     subject.last_modified = here.header.last_modified  # a concurrent write of the row is the later one
-    count = vector_own(writer, &subject, expiry.vector, expiry.vector_count)
-    return -count if count < 0 else extension_append(writer, owner, expiry.kind, &subject, count)
+    count = vector_own(writer, &subject, seen, seen_count)
+    return -count if count < 0 else extension_append(writer, owner, kind, &subject, count)
 
 
 cdef int arrival_order(const Arrival* arrival, const Item* here) noexcept nogil:

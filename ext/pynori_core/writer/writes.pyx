@@ -178,7 +178,8 @@ cdef int put(Writer* writer, const Command* command, Output* results, CommandFai
         if code != E_NOT_FOUND:
             return code
         code = OK
-    if code == OK and likely(not command.header.exact):
+    cdef bint moves = code == OK and is_move(writer, command, &subject, collection)
+    if code == OK and likely(not command.header.exact and not moves):
         code = check_collection(writer, command, &subject, collection, failure)
     if unlikely(code != OK):
         return code
@@ -193,6 +194,8 @@ cdef int put(Writer* writer, const Command* command, Output* results, CommandFai
         code = document_write(writer, &subject, collection, vector_count, origin_of(command))
     if code == OK:
         code = result_append(writer, command, &subject, collection, vector_count, results)
+    if code == OK and unlikely(moves):
+        code = extensions_move(writer, command)
     return code
 
 
