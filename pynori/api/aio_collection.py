@@ -140,6 +140,29 @@ class AsyncCollection(Generic[T]):
     ) -> list[Match[T]]:
         return await self._calls.read(self.sync.nearest, to, k, where=where, field=field)
 
+    @like(Collection.search)
+    async def search(
+        self,
+        text: str,
+        k: int = 10,
+        *,
+        field: Field | Sequence[Field],
+        language: str | None = None,
+        where: Condition | None = None,
+        vector_field: Field | None = None,
+        vector: Any = None,
+        vector_weight: float = 0.5,
+    ) -> list[Match[T]]:
+        return await self.where(*([] if where is None else [where])).search(
+            text,
+            k,
+            field=field,
+            language=language,
+            vector_field=vector_field,
+            vector=vector,
+            vector_weight=vector_weight,
+        )
+
     @like(Collection.put)
     async def put(
         self, value: T | Mapping[str, Any], *, id: Key | None = None, expected_change_vector: str | None = None,
@@ -195,6 +218,14 @@ class AsyncCollection(Generic[T]):
     @like(Collection.migrate)
     async def migrate(self, function: Callable[[Document], object], *, name: str | None = None) -> int:
         return await self._calls.run(partial(self.sync.migrate, function, name=name), "long write", in_thread=True)
+
+    @like(Collection.drop)
+    async def drop(self) -> int:
+        return await self._calls.run(self.sync.drop, "write", in_thread=True)
+
+    @like(Collection.rename)
+    async def rename(self, name: str) -> int:
+        return await self._calls.run(partial(self.sync.rename, name), "long write", in_thread=True)
 
     @like(Collection.duplicates)
     async def duplicates(self) -> list[Duplicates]:

@@ -6,7 +6,7 @@ method from the blocking one, and `like` copies only its docstring.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from typing import Any, Generic, NoReturn, TypeVar
 
 from pynori import limits
@@ -48,6 +48,7 @@ class AsyncSelection(_Async[Selection[T]]):
     min = awaited(Selection.min, "query")
     max = awaited(Selection.max, "query")
     group_by = awaited(Selection.group_by, "query")
+    distinct = awaited(Selection.distinct, "query")
     update = awaited(Selection.update, "write")
     delete = awaited(Selection.delete, "write")
 
@@ -97,9 +98,36 @@ class AsyncSelection(_Async[Selection[T]]):
     async def first(self) -> T | None:
         return await self._calls.query(self.sync.first)
 
+    @like(Selection.one)
+    async def one(self) -> T:
+        return await self._calls.query(self.sync.one)
+
     @like(Selection.nearest)
     async def nearest(self, to: Any, k: int = 10, *, field: Field | None = None) -> list[Match[T]]:
         return await self._calls.read(self.sync.nearest, to, k, field=field)
+
+    @like(Selection.search)
+    async def search(
+        self,
+        text: str,
+        k: int = 10,
+        *,
+        field: Field | Sequence[Field],
+        language: str | None = None,
+        vector_field: Field | None = None,
+        vector: Any = None,
+        vector_weight: float = 0.5,
+    ) -> list[Match[T]]:
+        return await self._calls(
+            self.sync.search,
+            text,
+            k,
+            field=field,
+            language=language,
+            vector_field=vector_field,
+            vector=vector,
+            vector_weight=vector_weight,
+        )
 
 
 class AsyncAttachments(_Async[Attachments]):

@@ -213,6 +213,43 @@ class Collection(Generic[T]):
         """
         return self.where(*([] if where is None else [where])).nearest(to, k, field=field)
 
+    def search(
+        self,
+        text: str,
+        k: int = 10,
+        *,
+        field: Field | Sequence[Field],
+        language: str | None = None,
+        where: Condition | None = None,
+        vector_field: Field | None = None,
+        vector: Any = None,
+        vector_weight: float = 0.5,
+    ) -> list[Match[T]]:
+        """Return the `k` best documents by a hybrid search, which fuses the ranks by words and by vectors.
+
+        Example: `notes.search("stalling engines", field=P.text, language="english")`.
+
+        Args:
+            text: The words to find. Quotes and wildcards have no meaning.
+            k: The number of results.
+            field: The field with the strings, or a list of such fields.
+            language: Match words by their stems in this language, such as `"german"`. Its first use creates an index.
+            where: A condition that the documents must match.
+            vector_field: The field with the vectors, or with strings for the embedding model. Default: the class's
+                `Vector` field, or else the first of `field`.
+            vector: The vector of `text`. By default, the embedding model computes it.
+            vector_weight: From 0 for words alone, which need no vectors, to 1 for vectors alone.
+        """
+        return self.where(*([] if where is None else [where])).search(
+            text,
+            k,
+            field=field,
+            language=language,
+            vector_field=vector_field,
+            vector=vector,
+            vector_weight=vector_weight,
+        )
+
     def watch(self, *, since: str | None = None, timeout: float | None = None) -> Watch[T]:
         """Return a change feed for this collection. The arguments are those of `Database.watch`."""
         return Watch(self._database, self.name, self.model, since, timeout)
@@ -549,6 +586,32 @@ class Collection(Generic[T]):
             raise InvalidArgument(f"a migration needs a name, got {name!r}. Pass name= or a named function.")
         return migrate(self.documents, function, name)
 
+    @ordered("_database")
+    def drop(self) -> int:
+        """Delete all documents of any class, and return their number. The unique fields and the schema go too.
+
+        Attachments, counters and time series go with their documents. Revisions are treated as in any delete. The call
+        is not atomic; repeat it if it is interrupted.
+        """
+        from pynori.api import renaming
+
+        return renaming.drop(self._database, self.name)
+
+    @ordered("_database")
+    def rename(self, name: str) -> int:
+        """Move all documents to a collection of another name, and return how many this call has moved.
+
+        They keep their ids, attachments, counters, time series and revisions. Unique fields and the schema follow them.
+        Each document moves atomically, but the collection does not; repeat the call if it is interrupted. This object
+        keeps the old name.
+
+        Raises:
+            AlreadyExists: The other collection has documents, and this rename has not begun earlier.
+        """
+        from pynori.api import renaming
+
+        return renaming.rename(self.documents, name)
+
     # ---- attachments, counters, time series and revisions
 
     def attachments(self, id: Key) -> Attachments:
@@ -655,8 +718,13 @@ class Collection(Generic[T]):
         if skip < 0 or limit < 0:
             raise InvalidArgument(f"skip and limit must not be negative, got {skip} and {limit}")
         for each in self.documents.ids_for(id):
-            found = map(ReceivedDocument.of, self._database.backend.operations.revisions(each, skip, limit))
-            if own := [one for one in found if folded(one.collection) == folded(self.name)]:
+            found = list(map(ReceivedDocument.of, self._database.backend.operations.revisions(each, skip, limit)))
+            names = {folded(self.name)}
+            if not all(map(self.documents.is_in_collection, found)):
+                from pynori.api.renaming import former_collections
+
+                names |= former_collections(self.documents, each)
+            if own := [one for one in found if folded(one.collection) in names]:
                 values = (None if "DeleteRevision" in one.flags else self.model.read(one) for one in own)
                 return [
                     Revision(value, one.change_vector, one.last_modified)

@@ -1,4 +1,4 @@
-"""Expressions for the new values of an update, such as `P.stock - 1`.
+"""Expressions such as `P.stock - 1`, for the new values of an update, for groupings and for conditions.
 
 A field is a `Computed`, and the arithmetic operators combine fields and plain values into a tree of `Applied` nodes. An
 update evaluates the tree in Python, for each object (`record`) that it changes.
@@ -13,15 +13,18 @@ from __future__ import annotations
 import operator
 from abc import abstractmethod
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from pynori.api.mapping.origins import Origin, Source, item_sources
 from pynori.errors import InvalidArgument
 
 if TYPE_CHECKING:
+    from pynori.api.querying.comparisons import Sign
+    from pynori.api.querying.conditions import Condition
     from pynori.api.querying.paths import FieldPath
 
+SIGNS = ("+", "-", "*", "/")
 _JOINABLE = (list, tuple, set, frozenset, deque, type(None))
 
 
@@ -30,7 +33,12 @@ class Computed:
 
     A field that is `None` or missing counts as 0 in a sum or a difference with a number. `group_by` and the
     aggregates take such values too. There, a product or a quotient with `None` is `None`, and so is a division by zero.
+
+    Comparing it gives a `Condition`, as in `P.price * P.units > P.budget`. There, arithmetic with `None` or a division
+    by zero makes the comparison false.
     """
+
+    __hash__ = object.__hash__
 
     @abstractmethod
     def _compute(self, record: Any) -> Any: ...
@@ -46,6 +54,38 @@ class Computed:
         there.
         """
         return None
+
+    def _term(self) -> object:
+        """Return this expression as an operand of a `Comparison`. Raises InvalidArgument."""
+        raise InvalidArgument(f"{self!r} is only for the new values of an update")
+
+    def __eq__(self, other: object) -> Condition:  # type: ignore[override]
+        return _compare("==", self, other)
+
+    def __ne__(self, other: object) -> Condition:  # type: ignore[override]
+        return ~(self == other)
+
+    def __lt__(self, other: object) -> Condition:
+        return _compare("<", self, other)
+
+    def __le__(self, other: object) -> Condition:
+        return _compare("<=", self, other)
+
+    def __gt__(self, other: object) -> Condition:
+        return _compare("<", other, self)
+
+    def __ge__(self, other: object) -> Condition:
+        return _compare("<=", other, self)
+
+    def between(self, low: object, high: object) -> Condition:
+        """Match values from `low` to `high`, both included."""
+        return _compare("<=", low, self, high)
+
+    def is_in(self, values: Iterable[object]) -> Condition:
+        """Match any of these values."""
+        from pynori.api.querying.conditions import AnyOf
+
+        return AnyOf.of(*(self == value for value in list_values(values)))
 
     def __neg__(self) -> Computed:
         return Applied("-", _subtracted, 0, self)
@@ -89,11 +129,6 @@ class Applied(Computed):
     def __bool__(self) -> NoReturn:
         raise TypeError(f"{self!r} has no truth value. To choose between values, pass a function to update().")
 
-    def __eq__(self, other: object) -> NoReturn:
-        raise TypeError(f"{self!r} cannot be compared. Compare a field, or pass a function to update().")
-
-    __hash__ = object.__hash__
-
     def __repr__(self) -> str:
         return f"({self._operands[0]!r} {self._sign} {self._operands[1]!r})"
 
@@ -102,6 +137,11 @@ class Applied(Computed):
 
     def _compute(self, record: Any) -> Any:
         return self._of(*(computed(operand, record) for operand in self._operands))
+
+    def _term(self) -> object:
+        from pynori.api.querying.comparisons import Calculation
+
+        return Calculation(self._sign, _terms_of(self._operands)) if self._sign in SIGNS else super()._term()
 
     def _of(self, first: Any, second: Any) -> Any:
         try:
@@ -123,6 +163,23 @@ class Applied(Computed):
             for operand, value in zip(self._operands, values, strict=True)
         )
         return first + second
+
+
+def _compare(sign: Sign, *operands: object) -> Condition:
+    from pynori.api.querying.comparisons import Comparison
+
+    return Comparison(sign, *_terms_of(operands))
+
+
+def _terms_of(operands: Iterable[object]) -> list[object]:
+    return [operand._term() if isinstance(operand, Computed) else operand for operand in operands]
+
+
+def list_values(values: Iterable[object]) -> list[object]:
+    """Return the argument of `is_in` as a list. Raises InvalidArgument."""
+    if isinstance(values, str | bytes | Computed):
+        raise InvalidArgument(f"is_in() expects a list of values, got {values!r:.60}")
+    return list(values)
 
 
 def source_of(value: object, record: Any, root: Origin) -> Source:

@@ -688,7 +688,7 @@ class Session:
 
 
 class _Scope:
-    """Implements the protocol `Scope` of `querying/selection.py`, through which a selection uses its session."""
+    """Implements the protocol `Scope` of `querying/criteria.py`, through which a selection uses its session."""
 
     def __init__(self, session: Session) -> None:
         self._session = session

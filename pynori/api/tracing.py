@@ -28,9 +28,9 @@ _TRACED = {
     "__len__ __contains__ conflicts conflict resolve_conflict",
     "aio.AsyncDatabase": "transaction",  # its other methods call those of Database
     "collection.Collection": "get get_versioned get_many query count put insert upsert put_many update increment "
-    "delete migrate revisions __len__ __contains__",
+    "delete migrate drop rename revisions __len__ __contains__",
     "querying.selection.Selection": "all __iter__ first count select sum avg min max group_by nearest update "
-    "claim delete __bool__",
+    "claim delete one distinct search __bool__",
     "session.Session": "get get_many query refresh save _ask",
     "batch.Batch": "commit",
     "extensions.Attachments": "all put open delete",

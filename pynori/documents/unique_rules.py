@@ -58,10 +58,10 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal"):
 
     def definition(self) -> dict[str, Any]:
         """Return the definition of its index, which calls the fields v0, v1 and so on."""
-        values = ", ".join(f"v{position} = d{_access(path)}" for position, path in enumerate(self.paths))
+        values = ", ".join(f"v{position} = d{csharp_access(path)}" for position, path in enumerate(self.paths))
         return {
             "Name": self.name,
-            "Maps": [f"from d in docs{_access((self.collection,))} select new {{ {values} }}"],
+            "Maps": [f"from d in docs{csharp_access((self.collection,))} select new {{ {values} }}"],
             "Fields": {
                 f"v{position}": {"Indexing": "Default" if self.compares_times(path) else "Exact"}
                 for position, path in enumerate(self.paths)
@@ -123,7 +123,7 @@ class Upserted(msgspec.Struct, rename="pascal"):
     kept_json: str = ""  # of the `kept_field`, if an owner was replaced
 
 
-def _access(path: Path) -> str:
+def csharp_access(path: Path) -> str:
     """Return the C# that follows a path. Unlike a subscript, `.@name` is no error after a string or a number."""
     return "".join(
         f".@{name}" if depth and re.fullmatch(_IDENTIFIER, name) else f"[{msgspec.json.encode(name).decode()}]"

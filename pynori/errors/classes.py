@@ -652,6 +652,12 @@ class DocumentDoesNotExist(OperationFailed):
     code = "document_does_not_exist"
 
 
+class SeveralMatches(OperationFailed):
+    """`Selection.one` has found more than one document."""
+
+    code = "several_matches"
+
+
 class AttachmentDoesNotExist(OperationFailed):
     """The source of a copy or a move does not exist."""
 

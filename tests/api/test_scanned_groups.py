@@ -15,7 +15,7 @@ from typing_extensions import TypedDict
 
 import pynori
 from pynori import Avg, Count, CountDistinct, Day, Hour, Length, Max, Min, Month, Substring, Sum, Year, limits
-from pynori.api.querying import lookups, selection
+from pynori.api.querying import lookups, summaries
 from pynori.errors import InvalidArgument
 
 
@@ -86,14 +86,14 @@ def random_order(rng: random.Random, is_untidy: bool) -> dict[str, Any]:
 def scans(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
     """Whether the database has computed each grouping."""
     outcomes = []
-    scanned_groups = selection.scanned_groups
+    scanned_groups = summaries.scanned_groups
 
     def noted(*arguments: Any) -> Any:
         groups = scanned_groups(*arguments)
         outcomes.append(groups is not None)
         return groups
 
-    monkeypatch.setattr(selection, "scanned_groups", noted)
+    monkeypatch.setattr(summaries, "scanned_groups", noted)
     return outcomes
 
 

@@ -9,8 +9,10 @@ import pytest
 import ravendb
 from ravendb.json.metadata_as_dictionary import MetadataAsDictionary
 
+import pynori
 from pynori.drill.launcher import LaunchedServer
 from pynori.security.files import write_private
+from tests.api import test_renaming
 from tests.dumps import every_kind
 from tests.dumps.remote import Remote
 from tests.encrypted import KEY, MARKER, files_with
@@ -183,3 +185,11 @@ def test_no_file_of_a_member_or_a_witness_has_the_plain_text_of_an_encrypted_dat
     assert any((tmp_path / "C" / "StrongLogs").iterdir())
     assert files_with(tmp_path, b"qwertzuiop"), "the search does not find plain text"
     assert files_with(tmp_path) == []
+
+
+def test_all_members_have_a_renamed_collection(db):
+    with pynori.open(f"{db.url}/{db.name}", consistency="strong") as client:
+        assert test_renaming.fill(client).rename("Items") == 4
+        test_renaming.assert_moved(client)
+        assert_members_equal(db)
+        assert client.collection("Items").drop() == 4

@@ -36,6 +36,7 @@ from uuid import UUID
 import msgspec
 
 from pynori.api.mapping.codec import MISFITS
+from pynori.api.querying.comparisons import Comparison
 from pynori.api.querying.conditions import (
     AllOf,
     Among,
@@ -91,6 +92,8 @@ def bounds_of(condition: Condition, of_test: _OfTest) -> Bounds:
         return _within_limits(upper, lower, inner.is_reliable)
     if isinstance(condition, AnyItem):
         return Bounds(_upper_for_one_item(condition.condition, of_test), NEVER)
+    if isinstance(condition, Comparison):
+        return UNKNOWN
     assert isinstance(condition, AllOf | AnyOf)
     is_all = isinstance(condition, AllOf)
     operands = condition.operands if is_all else _merge_equality_tests(condition.operands)

@@ -27,7 +27,7 @@ from pynori.api.querying.rql import Clause
 from pynori.api.values import moment_of
 from pynori.errors import InvalidArgument
 
-_INCOMPARABLE = (TypeError, ValueError, ArithmeticError)
+INCOMPARABLE = (TypeError, ValueError, ArithmeticError)
 Confirmed = Container["Rql"]  # the conditions in RQL that the database has found to hold for a document
 
 
@@ -250,7 +250,7 @@ class Among(FieldTest):
         try:
             if value in (self.operands if self._hashed is None else self._hashed):
                 return True
-        except _INCOMPARABLE:
+        except INCOMPARABLE:
             return False
         if self._has_times and (moment := moment_of(value)) is not None:
             return any(moment == comparable(operand) for operand in self.operands)
@@ -304,9 +304,7 @@ class Range(FieldTest):
         if isinstance(value, str) and isinstance(high if low is None else low, date):
             value = moment_of(value)
         precedes = operator.le if self.includes_ends else operator.lt
-        return (low is None or _is_ordered(precedes, low, value)) and (
-            high is None or _is_ordered(precedes, value, high)
-        )
+        return (low is None or is_ordered(precedes, low, value)) and (high is None or is_ordered(precedes, value, high))
 
 
 class OpenRange(Range):
@@ -374,14 +372,14 @@ def comparable(value: Any) -> Any:
     return value.value if isinstance(value, Enum) else value
 
 
-def _is_ordered(precedes: Callable[[Any, Any], Any], first: Any, second: Any) -> bool:
+def is_ordered(precedes: Callable[[Any, Any], Any], first: Any, second: Any) -> bool:
     try:
         return bool(precedes(first, second))
-    except _INCOMPARABLE:
+    except INCOMPARABLE:
         pass
     try:
         return bool(precedes(comparable(first), comparable(second)))
-    except _INCOMPARABLE:
+    except INCOMPARABLE:
         return False
 
 

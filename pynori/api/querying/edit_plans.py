@@ -11,6 +11,7 @@ from dataclasses import replace
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
+from itertools import pairwise
 from typing import Any, Final, Literal
 from uuid import UUID
 
@@ -24,6 +25,7 @@ from pynori.api.mapping.shapes import FieldShape, shape_of
 from pynori.api.models import Model
 from pynori.api.names import folded
 from pynori.api.querying.assignments import Assignments
+from pynori.api.querying.comparisons import Calculation, Call, Comparison
 from pynori.api.querying.conditions import (
     AllOf,
     Among,
@@ -41,8 +43,10 @@ from pynori.api.querying.conditions import (
     comparable,
 )
 from pynori.api.querying.fields import Field, Removal
+from pynori.api.querying.functions import Length, Substring, TimePart
 from pynori.api.querying.paths import FieldPath, Reading
 from pynori.documents.edits import PLAN_SIZE_BYTES_MAX, ClaimKey, FilterPlan, Plan, Tree
+from pynori.documents.scan_plans import TIME_PARTS
 
 _SPECIAL_NAME: Final = re.compile(r"^$|^@|[.\[(]")  # such as `id()` or a dotted name, which have more than one meaning
 _PLAIN_TYPES: Final = (Any, str, int, float, bool, Literal)  # whose objects are the decoded JSON
@@ -122,6 +126,8 @@ def condition_tree(condition: Condition) -> Tree:
         return "and" if isinstance(condition, AllOf) else "or", *map(condition_tree, condition.operands)
     if isinstance(condition, IdAmong):
         return "id", sorted(condition.ids)
+    if isinstance(condition, Comparison):
+        return "and", *(_comparison_tree(condition.sign, sides) for sides in pairwise(condition.operands))
     if not isinstance(condition, FieldTest | AnyItem):
         raise NeedsClient
     path = condition.path
@@ -194,6 +200,51 @@ def _operand(kind: Any, operand: Any) -> Any:
     if not is_plain or shapes.origin_of(kind) not in _PLAIN_TYPES:
         raise NeedsClient
     return operand
+
+
+# ---- comparisons of computed values
+
+
+def _comparison_tree(sign: str, sides: tuple[object, object]) -> Tree:
+    time_kinds = (date,) if sign == "==" else (date, datetime)  # A naive datetime never equals an aware one.
+    times = [side for side in sides if isinstance(side, FieldPath) and shapes.sole(side.kind) in time_kinds]
+    if len(times) == len(sides):
+        return "compare", sign, *(_compared_field(side, "time") for side in times)
+    return "compare", sign, *map(_value_tree, sides)
+
+
+def _compared_field(path: FieldPath, reading: str) -> Tree:
+    declared_field(path)
+    if _steps_to_list(path) is not None:
+        raise NeedsClient
+    return _field(path, reading)
+
+
+def _value_tree(term: object) -> Tree:
+    if isinstance(term, Calculation):
+        return term.sign, *map(_value_tree, term.operands)
+    if isinstance(term, Call):
+        return function_tree(term.function, term.path, _compared_field(term.path, "json"))
+    if term is None:
+        return None
+    kind = shapes.sole(term.kind) if isinstance(term, FieldPath) else type(term)
+    if kind is Decimal:
+        edits.require_exact_decimals()
+    elif shapes.origin_of(kind) not in _PLAIN_TYPES:
+        raise NeedsClient
+    return _compared_field(term, _reading_of(kind)) if isinstance(term, FieldPath) else _operand(kind, term)
+
+
+def function_tree(function: object, path: FieldPath, stored: Tree) -> Tree:
+    """Return the tree that applies a function to a stored value. It is the same in a condition and in a report."""
+    kind = shapes.origin_of(shapes.sole(path.kind))
+    if isinstance(function, TimePart) and kind in (Any, str, date, datetime):
+        return "part", stored, TIME_PARTS.index(function._part)
+    if isinstance(function, Length) and kind in (Any, str, list, dict):
+        return "length", stored
+    if isinstance(function, Substring) and kind in (Any, str):
+        return "substring", stored, function._start, function._length
+    raise NeedsClient
 
 
 # ---- assignments

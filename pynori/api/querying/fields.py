@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from types import MethodType
 from typing import Any, NoReturn, TypeVar, cast
 
-from pynori.api.computed import Applied, Computed
+from pynori.api.computed import Applied, Computed, list_values
 from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.origins import Origin, Source, item_sources
 from pynori.api.mapping.shapes import is_a, shape_of
@@ -23,7 +23,6 @@ from pynori.api.querying.conditions import (
     EndsWith,
     EqualsIgnoringCase,
     IdAmong,
-    Not,
     OpenRange,
     Range,
     Rql,
@@ -96,7 +95,7 @@ class Field(Fields, Computed):
 
     A condition holds exactly when it holds in Python for the object that `get` returns. `-field` sorts in descending
     order, and attributes reach nested fields: `P.address.city`. A value of the wrong type raises `InvalidArgument`.
-    In an update, a field stands for its current value: `stock=P.stock - 1`.
+    The other side may be a field too. In an update, a field stands for its current value: `stock=P.stock - 1`.
     """
 
     def __init__(self, path: FieldPath, is_descending: bool = False, ignores_case: bool = False) -> None:
@@ -114,21 +113,28 @@ class Field(Fields, Computed):
         return super().__getitem__(name)
 
     def __eq__(self, value: object) -> Condition:  # type: ignore[override]
+        if isinstance(value, Computed):
+            return Computed.__eq__(self, value)
         return self._among([self._operand(value) if value is None else self._scalar(value)])
 
-    def __ne__(self, value: object) -> Condition:  # type: ignore[override]
-        return Not(self == value)
-
     def __lt__(self, value: object) -> Condition:
+        if isinstance(value, Computed):
+            return Computed.__lt__(self, value)
         return OpenRange(self._path, (None, self._end(value)))
 
     def __le__(self, value: object) -> Condition:
+        if isinstance(value, Computed):
+            return Computed.__le__(self, value)
         return Range(self._path, (None, self._end(value)))
 
     def __gt__(self, value: object) -> Condition:
+        if isinstance(value, Computed):
+            return Computed.__gt__(self, value)
         return OpenRange(self._path, (self._end(value), None))
 
     def __ge__(self, value: object) -> Condition:
+        if isinstance(value, Computed):
+            return Computed.__ge__(self, value)
         return Range(self._path, (self._end(value), None))
 
     def __neg__(self) -> Field:
@@ -144,13 +150,13 @@ class Field(Fields, Computed):
 
     def between(self, low: object, high: object) -> Condition:
         """Match values from `low` to `high`, both included. On a path through a list, one item must be in the range."""
+        if isinstance(low, Computed) or isinstance(high, Computed):
+            return Computed.between(self, low, high)
         return Range(self._path, (self._end(low), self._end(high)))
 
     def is_in(self, values: Iterable[object]) -> Condition:
         """Match any of these values."""
-        if isinstance(values, str | bytes):
-            raise InvalidArgument(f"is_in() expects a list of values, got {values!r:.60}")
-        return self._among([self._scalar(value) for value in values])
+        return self._among([self._scalar(value) for value in list_values(values)])
 
     def contains(self, item: object) -> Condition:
         """Match lists that contain this item."""
@@ -206,6 +212,8 @@ class Field(Fields, Computed):
     def removing(self, *items: object) -> Computed:
         """The list or set without any item that equals one of these, for an update."""
         path = self._list("removing")
+        if any(isinstance(item, Computed) for item in items):
+            raise InvalidArgument(f"each item to remove from '{path.title}' must be a single value, got a field")
         kind = shapes.item_of(shapes.sole(path.kind))
         return Removal(self, Among(path, [item_for(path, item, kind) for item in items]))
 
@@ -213,6 +221,10 @@ class Field(Fields, Computed):
         if self._ignores_case:
             self._refuse_order()
         return Field(self._path.under(root), self._is_descending)
+
+    def _term(self) -> FieldPath:
+        self._refuse_order()
+        return self._path
 
     def _compute(self, record: Any) -> Any:
         value = self._path.value_of(record)
@@ -279,7 +291,7 @@ class Field(Fields, Computed):
         return value if path.kind is Any and type(value) in (str, int, bool) else self._operand(value)
 
     def _operand(self, value: object, kind: Any = None) -> Any:
-        if isinstance(value, Fields):
+        if isinstance(value, Fields | Computed):
             raise InvalidArgument(f"'{self._path.title}' must be compared with a single value, got {value!r:.60}")
         return operand_for(self._path, value, kind)
 

@@ -11,16 +11,15 @@ from collections.abc import Callable, Iterator
 from copy import copy
 from datetime import date, datetime
 from decimal import Decimal
-from typing import Any, ClassVar, NoReturn
+from typing import Any, ClassVar
 
-from pynori.api.computed import Applied, Computed
+from pynori.api.computed import SIGNS, Applied, Computed
 from pynori.api.mapping import shapes
+from pynori.api.querying.comparisons import Call
 from pynori.api.querying.fields import Field, as_field, path_of
 from pynori.api.querying.paths import LISTS, FieldPath, Step, member_of
 from pynori.documents.scan_plans import LENGTH_MAX
 from pynori.errors import InvalidArgument
-
-SIGNS = ("+", "-", "*", "/")
 
 
 class Function(Computed):
@@ -35,11 +34,6 @@ class Function(Computed):
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self._field!r})"
 
-    def __eq__(self, other: object) -> NoReturn:
-        raise TypeError(f"{self!r} cannot be compared. Compare the field itself.")
-
-    __hash__ = object.__hash__
-
     @abstractmethod
     def _apply(self, value: Any) -> Any: ...
 
@@ -51,6 +45,9 @@ class Function(Computed):
 
     def _compute(self, record: Any) -> Any:
         return self._of(self._field._compute(record))
+
+    def _term(self) -> Call:
+        return Call(self, self._field._path)
 
     def _under(self, root: FieldPath) -> Computed:
         moved = copy(self)

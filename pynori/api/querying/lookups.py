@@ -32,13 +32,16 @@ class Lookup(msgspec.Struct, frozen=True):
     skip: int = 0
     filter: FilterPlan | None = None
     report: str = ""  # the JSON of a `ScanPlan`, whose groups are then the results
+    index: str = ""  # the static index to query in place of the collection
 
     def request(self, collection: str, options: Options, checks_values: bool) -> tuple[str, Query]:
         """Return the text of the query, and its request."""
         filter_clause = "" if self.filter is None else _FILTER
         results = _REPORT if self.report else self.results
         values = self.clause.values
-        text, names = _query_text(collection, self.clause.text, len(values), self.order + filter_clause + results)
+        text, names = _query_text(
+            collection, self.clause.text, len(values), self.order + filter_clause + results, self.index
+        )
         parameters = dict(zip(names, values))  # noqa: B905 (the keyword doubles its time)
         if self.filter is not None:
             parameters["plan"] = msgspec.json.encode(self.filter).decode()
@@ -60,8 +63,11 @@ def filtered_ids_text(collection: str, clause: Clause) -> str:
 
 
 @lru_cache(4 * NAMES_CACHED)
-def _query_text(collection: str, condition: str, value_count: int, rest: str) -> tuple[str, tuple[str, ...]]:
+def _query_text(
+    collection: str, condition: str, value_count: int, rest: str, index: str = ""
+) -> tuple[str, tuple[str, ...]]:
     """Return the query for a clause's text, with a parameter for each `{}`, and the names of those parameters."""
     names = tuple(f"p{number}" for number in range(value_count))
     where = "" if condition == ALWAYS.text else " where " + condition.format(*(f"${name}" for name in names))
-    return f"from {quoted(collection)}{' as ' + ALIAS if ALIAS in rest else ''}{where}{rest}", names
+    source = f"index {quoted(index)}" if index else quoted(collection)
+    return f"from {source}{' as ' + ALIAS if ALIAS in rest else ''}{where}{rest}", names

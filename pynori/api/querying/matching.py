@@ -215,10 +215,10 @@ class Matching(Generic[T]):
         return Lookup(all_of(self.upper, clause), take=0)
 
     def ids_in(self, clause: Clause) -> list[str]:
-        return _ids_of(self.ask(Lookup(clause, results=SELECT_IDS)))
+        return ids_of(self.ask(Lookup(clause, results=SELECT_IDS)))
 
     def candidate_ids(self) -> list[str]:
-        return _ids_of(self.ask(Lookup(self.upper, results=SELECT_IDS, filter=self.useful_filter())))
+        return ids_of(self.ask(Lookup(self.upper, results=SELECT_IDS, filter=self.useful_filter())))
 
     def rows_in(self, clause: Clause, order: str = "", take: int = EVERYTHING, skip: int = 0) -> list[Row[T]]:
         """Return one page of the candidates that a clause finds, without testing them."""
@@ -378,7 +378,7 @@ class Matching(Generic[T]):
             take = min(max(page.take * _PAGE_GROWTH, LOAD_DOCUMENTS_MIN), EVERYTHING) if is_short else EVERYTHING
             page = replace(page, results=SELECT_IDS, take=take, filter=page.filter or self.useful_filter())
             answer = self.ask(page)
-            ids = _ids_of(answer)
+            ids = ids_of(answer)
             yield from self.loaded(id for id in ids if id not in seen_ids)
             if page.has_all_in(answer):
                 return
@@ -513,7 +513,7 @@ def _is_valid_or_reported(row: Row[Any]) -> bool:
     return row.is_valid()
 
 
-def _ids_of(answer: Answer) -> list[str]:
+def ids_of(answer: Answer) -> list[str]:
     return [metadata_of(text).id or "" for text in answer.results]
 
 

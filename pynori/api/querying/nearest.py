@@ -25,22 +25,25 @@ _SAMPLE_SIZE = 16  # This many documents are read to find out whether an untyped
 _GROWTH = 4
 
 
-def vector_path(root: FieldPath) -> FieldPath:
-    """Return the path of a class's only `Vector` field. Raises InvalidArgument if it has none, or several."""
+def vector_paths(root: FieldPath) -> list[FieldPath]:
+    """Return the paths of a class's `Vector` fields."""
     declared = filter(None, map(shapes.shape_of, shapes.options_of(root.kind)))
     fields = (field for shape in declared for field in shape.fields)
     names = {field.attribute for field in fields if shapes.is_vector(shapes.sole(field.kind))}
-    if len(names) != 1:
-        raise InvalidArgument(f"nearest() needs field= unless the class has one Vector field, got {len(names)}")
-    return root.child(names.pop())
+    return list(map(root.child, names))
+
+
+def sole_path(paths: list[FieldPath], method: str, keyword: str) -> FieldPath:
+    """Return the only field that a call could compare by similarity. Raises InvalidArgument."""
+    if len(paths) != 1:
+        raise InvalidArgument(f"{method}() needs {keyword}= unless the class has one Vector field, got {len(paths)}")
+    return paths[0]
 
 
 def nearest_rows(matching: Matching[T], path: FieldPath, to: Any, k: int) -> list[Row[T]]:
     """Return the `k` matches that are nearest to `to`, best first."""
     text, search_value = _search_of(matching, path, to)
-    has_words = bool(matching.condition._rql_parts())
-    # A full-text search inside a negation adds no score, so negate it twice.
-    within = negated(negated(matching.upper)) if has_words else matching.upper
+    within = unscored_upper(matching)
     count = k
     while True:
         rows = matching.rows_in(all_of(within, Clause(text, (search_value, count))), take=count)
@@ -48,6 +51,11 @@ def nearest_rows(matching: Matching[T], path: FieldPath, to: Any, k: int) -> lis
         if len(matches) >= k or matching.answer.total_results < count or count == EVERYTHING:
             return matches[:k]
         count = min(count * _GROWTH, EVERYTHING)
+
+
+def unscored_upper(matching: Matching[Any]) -> Clause:
+    """Return the upper bound as a mere filter. A full-text search inside a negation adds no score."""
+    return negated(negated(matching.upper)) if matching.condition._rql_parts() else matching.upper
 
 
 def _search_of(matching: Matching[Any], path: FieldPath, to: Any) -> tuple[str, str]:

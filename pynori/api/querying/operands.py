@@ -15,7 +15,6 @@ from typing import Any
 
 import msgspec
 
-from pynori.api.computed import Computed
 from pynori.api.document import decode
 from pynori.api.mapping import codec, shapes
 from pynori.api.querying.paths import LISTS, FieldPath
@@ -32,9 +31,9 @@ def operand_for(path: FieldPath, value: object, kind: Any = None) -> Any:
     If the value stands for an item of a list, `kind` is the type of the items.
     """
     kind = path.kind if kind is None else kind
-    if isinstance(value, Computed | list | tuple | set):
+    if isinstance(value, list | tuple | set):
         raise InvalidArgument(f"'{path.title}' must be compared with a single value, got {value!r:.60}")
-    value = value.item() if getattr(value, "shape", None) == () and hasattr(value, "item") else value
+    value = without_numpy(value)
     if value is msgspec.UNSET:
         raise InvalidArgument(f"'{path.title}' must not be compared with UNSET. An unset field compares as None.")
     if isinstance(value, timedelta):
@@ -59,6 +58,11 @@ def operand_for(path: FieldPath, value: object, kind: Any = None) -> Any:
         pass
     shown = re.sub(r"<\w+ '(.*)'>|typing\.", r"\1", str(shapes.bare(kind)))
     raise InvalidArgument(f"'{path.title}' must be compared with a {shown}, got {value!r:.60}")
+
+
+def without_numpy(value: object) -> object:
+    """Return a scalar of NumPy as Python's own, and anything else as it is."""
+    return value.item() if getattr(value, "shape", None) == () and hasattr(value, "item") else value
 
 
 def item_for(path: FieldPath, value: object, kind: Any) -> Any:

@@ -23,16 +23,16 @@ from pynori.api.computed import Applied
 from pynori.api.edit_types import NeedsClient
 from pynori.api.mapping import shapes
 from pynori.api.querying.aggregates import Count, Group, Grouping, Groups
-from pynori.api.querying.edit_plans import declared_field
+from pynori.api.querying.edit_plans import declared_field, function_tree
 from pynori.api.querying.fields import Field
-from pynori.api.querying.functions import Column, ComputedPath, Function, Length, Substring, TimePart
+from pynori.api.querying.functions import Column, ComputedPath, Function
 from pynori.api.querying.lookups import Lookup
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rql import ALWAYS
 from pynori.api.querying.shared_paths import shared_child, shared_root
 from pynori.documents.edits import PLAN_SIZE_BYTES_MAX
-from pynori.documents.scan_plans import DOCUMENT, ONE, REPORT_FUNCTION, TIME_PARTS, Objects, ScanPlan, Tree, unpacked
+from pynori.documents.scan_plans import DOCUMENT, ONE, REPORT_FUNCTION, Objects, ScanPlan, Tree, unpacked
 from pynori.errors import InvalidQuery, LimitExceeded, Overloaded
 from pynori.runtime.scheduling.waits import run_blocking
 
@@ -183,7 +183,7 @@ def _stored(field: Field, column: ComputedPath, holder: Tree) -> Tree:
 
 def _expression(node: object, column: ComputedPath, holder: Tree) -> Tree:
     if isinstance(node, Function):
-        return _function(node, _stored(node._field, column, holder))
+        return function_tree(node, node._field._path, _stored(node._field, column, holder))
     if isinstance(node, Applied):
         if column.kind is Decimal and node._sign == "/":
             raise NeedsClient
@@ -198,17 +198,6 @@ def _expression(node: object, column: ComputedPath, holder: Tree) -> Tree:
     if isinstance(node, float | Decimal) and not Decimal(node).is_finite():
         raise NeedsClient
     return _as_kind(("constant", str(node)), kind)
-
-
-def _function(function: Function, stored: Tree) -> Tree:
-    kind = shapes.origin_of(shapes.sole(function._field._path.kind))
-    if isinstance(function, TimePart) and kind in (Any, str, *_TIMES):
-        return "part", stored, TIME_PARTS.index(function._part)
-    if isinstance(function, Length) and kind in (Any, str, list, dict):
-        return "length", stored
-    if isinstance(function, Substring) and kind in (Any, str):
-        return "substring", stored, function._start, function._length
-    raise NeedsClient
 
 
 # ---- results

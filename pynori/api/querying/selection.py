@@ -1,8 +1,9 @@
 """`Selection`, the public class for the documents that match some conditions, with its reads, aggregates and writes.
 
-A selection is an immutable description of a query (`_Query`). Each method that runs it creates a `Matching`, which
-finds the matches (`matching.py`). `ordering.py` sorts and pages them, and `writing.py` changes them. Where an index is
-known to give exactly the result that the objects would, the work is left to the database.
+A selection is an immutable description of a query (`Criteria`). Each method that runs it creates a `Matching`, which
+finds the matches (`matching.py`). `ordering.py` sorts and pages them, `summaries.py` counts and aggregates them, and
+`writing.py` changes them. Where an index is known to give exactly the result that the objects would, the work is left
+to the database.
 
 A read makes all its requests in a function that it passes to `Matching.at_one_moment`, which may run that again. Only
 afterwards does it tell the session or the transaction what it has read.
@@ -20,7 +21,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from functools import partial
 from operator import attrgetter
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 import msgspec
 
@@ -33,98 +34,58 @@ from pynori.api.documents import Documents
 from pynori.api.edit_types import type_of
 from pynori.api.mapping import shapes
 from pynori.api.names import folded, quoted
-from pynori.api.query_guards import QueryGuards
-from pynori.api.querying import bounds, ordering, writing
+from pynori.api.querying import ordering, writing
 from pynori.api.querying.aggregates import Aggregate, Avg, Grouping, Max, Min, Sum
 from pynori.api.querying.assignments import Assignments
-from pynori.api.querying.conditions import AllOf, Among, Condition, Not, Rql, as_condition, without_rql
+from pynori.api.querying.conditions import AllOf, Condition, Rql, as_condition, without_rql
+from pynori.api.querying.criteria import Criteria, Scope
 from pynori.api.querying.editing import ConditionalEdit
 from pynori.api.querying.fields import Field, as_field, path_of
+from pynori.api.querying.hybrid import WordSearch, fused_rows
 from pynori.api.querying.includes import Include, included_for, without_expired
 from pynori.api.querying.late_count import LateCount
 from pynori.api.querying.list_guard import unambiguous
 from pynori.api.querying.lookups import ALIAS, EVERYTHING, Lookup
 from pynori.api.querying.matching import Matching
-from pynori.api.querying.nearest import nearest_rows, vector_path
+from pynori.api.querying.nearest import nearest_rows, sole_path, vector_paths
 from pynori.api.querying.order_guard import refuse_doubtful_order
 from pynori.api.querying.ordering import SortKey
-from pynori.api.querying.paths import FieldPath, Reading
-from pynori.api.querying.reports import scanned_groups
+from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rows import Row, read_records
-from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped
-from pynori.api.records import Stored, metadata_of
+from pynori.api.querying.rql import ALWAYS, NEVER, Clause, escaped
+from pynori.api.querying.summaries import Summary
+from pynori.api.records import metadata_of
 from pynori.api.results import Answer, Results, prefix_of
 from pynori.api.shield import Shield
 from pynori.api.write_order import ordered
 from pynori.documents.edits import Plan
-from pynori.errors import ConcurrencyError, InvalidArgument, InvalidQuery, PynoriError, TimeoutExpired
+from pynori.errors import (
+    ConcurrencyError,
+    DocumentDoesNotExist,
+    InvalidArgument,
+    InvalidQuery,
+    PynoriError,
+    SeveralMatches,
+    TimeoutExpired,
+)
 
 T = TypeVar("T")
-Result = TypeVar("Result")
-_RESULT = "result"  # the name of the only aggregate of a grouping without keys
+_Query = Criteria  # the name in the pickles of version 0.3.0
 _fits = attrgetter("fits")
 
 
 class Match(NamedTuple, Generic[T]):
-    """A result of `Collection.nearest`.
+    """A result of `Collection.nearest` or `Collection.search`.
 
     Attributes:
         value: The object.
-        score: The cosine similarity, from -1 (opposite) to 1 (same direction).
+        score: The cosine similarity, from -1 (opposite) to 1 (same direction). Of `search`, the fused score.
         id: The document id.
     """
 
     value: T
     score: float
     id: str
-
-
-class Scope(Protocol):
-    """What a selection needs of the session to which it belongs."""
-
-    def begin(self, documents: Documents[Any]) -> Sequence[Condition]:
-        """Count a request, and return the conditions that hooks add to it."""
-
-    def warn_if_ended(self) -> None:
-        """Warn that a write is not stored if the session's transaction has ended."""
-
-    def track(self, documents: Documents[Any], stored: Stored) -> Any:
-        """Return the session's object for a document that was read."""
-
-    def related(self, kind: type[Any], stored: Stored) -> Any:
-        """Return the session's object for an included document, or None if the session has deleted it."""
-
-    def check_current(self, stored: Stored) -> None:
-        """Raise ConcurrencyError if the session's object for a document is an older version."""
-
-    def guard(self, id: str, change_vector: str) -> None:
-        """Let a transaction fail if this version is replaced."""
-
-    @property
-    def guards_reads(self) -> bool: ...
-    @property
-    def query_guards(self) -> QueryGuards | None: ...
-    def note_included(self, included: Mapping[str, msgspec.Raw]) -> None: ...
-    def is_deleted(self, stored: Stored) -> bool: ...
-    def has_changed(self, record: object) -> bool: ...
-    def assign(self, records: Sequence[object], assignments: Assignments) -> None: ...
-    def delete(self, record: object) -> None: ...
-
-
-class _Query(NamedTuple):
-    conditions: tuple[Condition, ...] = ()
-    order: tuple[SortKey, ...] = ()
-    limit: int | None = None
-    offset: int = 0
-    includes: tuple[Include, ...] = ()
-
-    @property
-    def is_paged(self) -> bool:
-        return self.limit is not None or self.offset > 0
-
-    @property
-    def limit_of_first(self) -> int:
-        return 0 if self.limit == 0 else 1
 
 
 class _Total(msgspec.Struct, frozen=True):
@@ -150,7 +111,7 @@ class Selection(Generic[T]):
 
     __slots__ = ("_documents", "_query", "_scope")
 
-    def __init__(self, documents: Documents[T], scope: Scope | None = None, query: _Query = _Query()) -> None:  # noqa: B008
+    def __init__(self, documents: Documents[T], scope: Scope | None = None, query: Criteria = Criteria()) -> None:  # noqa: B008
         self._documents = documents
         self._scope = scope
         self._query = query
@@ -173,7 +134,7 @@ class Selection(Generic[T]):
             parameters: The values of the `$name` parameters in those strings.
         """
         earlier_conditions, order, limit, offset, includes = self._query
-        query = _Query(
+        query = Criteria(
             earlier_conditions + conditions_of(self._documents, conditions, parameters), order, limit, offset, includes
         )
         return Selection(self._documents, self._scope, query)
@@ -188,12 +149,12 @@ class Selection(Generic[T]):
             if shapes.is_a(shapes.sole(key.path.kind), timedelta):
                 raise InvalidArgument(f"queries cannot sort by a timedelta, got '{key.path.title}'. Store seconds.")
         conditions, _, limit, offset, includes = self._query
-        return Selection(self._documents, self._scope, _Query(conditions, tuple(keys), limit, offset, includes))
+        return Selection(self._documents, self._scope, Criteria(conditions, tuple(keys), limit, offset, includes))
 
     def limit(self, count: int) -> Selection[T]:
         """Keep at most this many documents."""
         conditions, order, _, offset, includes = self._query
-        query = _Query(conditions, order, _validate_count("limit", count), offset, includes)
+        query = Criteria(conditions, order, _validate_count("limit", count), offset, includes)
         return Selection(self._documents, self._scope, query)
 
     def offset(self, count: int) -> Selection[T]:
@@ -262,35 +223,8 @@ class Selection(Generic[T]):
         """Whether the selection belongs to a transaction's session."""
         return self._scope is not None and self._scope.guards_reads
 
-    def _summary_needs_versions(self) -> bool:
-        """Return whether a count or an aggregate has to guard the version of each document that it covers."""
-        guards = self._scope.query_guards if self._scope is not None and self._is_guarded else None
-        return guards is not None and not guards.replace_versions()
-
-    def _summarize(
-        self,
-        matching: Matching[T],
-        find_rows: Callable[[], Iterable[Row[T]]],
-        summarize: Callable[[Iterator[Row[T]]], Result],
-    ) -> Result:
-        """Compute a result from rows of one moment. Where that is needed, the commit checks their versions."""
-        is_guarded = self._summary_needs_versions()
-        versions: dict[str, str] = {}
-
-        def noted(row: Row[T]) -> Row[T]:
-            versions[row.stored.id] = row.stored.change_vector
-            return row
-
-        def read() -> Result:
-            versions.clear()
-            return summarize(map(noted, find_rows()) if is_guarded else iter(find_rows()))
-
-        try:
-            return matching.at_one_moment(read)
-        finally:  # a transaction may also act on an error that a value has caused
-            if self._scope is not None:
-                for id, change_vector in versions.items():
-                    self._scope.guard(id, change_vector)
+    def _summary(self) -> Summary:
+        return Summary(self._documents.root, self._query, self._matching, self._scope)
 
     def _objects_of(self, rows: list[Row[T]]) -> list[T]:
         if self._scope is None and not running_transactions.get() and builtins.all(map(_fits, rows)):
@@ -355,9 +289,7 @@ class Selection(Generic[T]):
         return iter(self._objects(self._page))
 
     def __bool__(self) -> bool:
-        matching = self._matching()
-        find_first = partial(ordering.page, matching, (), self._query.offset, self._query.limit_of_first)
-        return bool(self._summarize(matching, find_first, list))
+        return self._summary().exists()
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         return self.all().__arrow_c_stream__(requested_schema)
@@ -370,13 +302,24 @@ class Selection(Generic[T]):
         query = self._query
         return ordering.page(matching, query.order, query.offset, query.limit_of_first)
 
+    def one(self) -> T:
+        """Return the only matching object, within `limit` and `offset`.
+
+        Raises:
+            DocumentDoesNotExist: No document matches.
+            SeveralMatches: More than one does.
+        """
+        limit = self._query.limit
+        objects = list(self.limit(2 if limit is None else builtins.min(limit, 2)))
+        if not objects:
+            raise DocumentDoesNotExist(f"one() expects a match in '{self._documents.name}', got none")
+        if len(objects) > 1:
+            raise SeveralMatches(f"one() expects a single match in '{self._documents.name}', got several")
+        return objects[0]
+
     def count(self) -> int:
         """Return the number of matching documents, within `limit` and `offset`."""
-        matching = self._matching()
-        if self._summary_needs_versions():
-            return self._summarize(matching, partial(self._rows, matching), lambda rows: builtins.sum(1 for _ in rows))
-        total = builtins.max(0, matching.count() - self._query.offset)
-        return total if self._query.limit is None else builtins.min(total, self._query.limit)
+        return self._summary().count()
 
     def select(self, *fields: Field) -> Results[Document]:
         """Return only these fields of the matching documents, as dicts of their stored values."""
@@ -419,19 +362,19 @@ class Selection(Generic[T]):
 
     def sum(self, field: Computed) -> Any:
         """Return the sum of a numeric field, or 0 without values. The sum of integers or `Decimal`s is exact."""
-        return self._sum_or_mean(Sum(field))
+        return self._summary().sum_or_mean(Sum(field))
 
     def avg(self, field: Computed) -> Any:
         """Return the mean of a numeric field, or `None` without values."""
-        return self._sum_or_mean(Avg(field))
+        return self._summary().sum_or_mean(Avg(field))
 
     def min(self, field: Computed) -> Any:
         """Return the smallest value of a field, or `None` without values."""
-        return self._extreme(Min(field))
+        return self._summary().extreme(Min(field))
 
     def max(self, field: Computed) -> Any:
         """Return the largest value of a field, or `None` without values."""
-        return self._extreme(Max(field))
+        return self._summary().extreme(Max(field))
 
     def group_by(self, /, *fields: Field, **aggregates: Aggregate | Computed) -> list[dict[str, Any]]:
         """Return a dict for each combination of values of these fields, with its aggregates, ordered by the values.
@@ -450,58 +393,60 @@ class Selection(Generic[T]):
         grouping = Grouping(self._documents.root, fields, aggregates)
         if not grouping.keys:
             raise InvalidArgument("group_by() expects at least one field")
-        return self._aggregate(self._matching(), grouping)
+        return self._summary().groups(grouping)
 
-    def _aggregate(self, matching: Matching[T], grouping: Grouping) -> list[dict[str, Any]]:
-        """Return the rows of a grouping of the matches within `limit` and `offset`."""
-        may_scan = not self._query.is_paged and not self._summary_needs_versions()
-        groups = scanned_groups(matching, grouping) if may_scan else None
-        if groups is None:
-            find_rows = partial(self._rows, matching)
-            groups = self._summarize(matching, find_rows, lambda rows: grouping.groups_of(row.record for row in rows))
-        return grouping.rows_of(groups)
+    def distinct(self, field: Computed) -> list[Any]:
+        """Return the different values of a field in ascending order, as `group_by` finds them.
 
-    def _rows(self, matching: Matching[T]) -> Iterable[Row[T]]:
-        """Iterate over the matches within `limit` and `offset`, in any order."""
-        return self._page(matching) if self._query.is_paged else matching.stream()
+        A list contributes its items, and a missing value is `None`. The field may be computed: `Year(P.placed)`.
+        """
+        return self._summary().distinct(field)
 
-    def _sum_or_mean(self, aggregate: Sum | Avg) -> Any:
-        grouping = Grouping(self._documents.root, (), {_RESULT: aggregate})
-        path = grouping.columns[_RESULT]
-        matching = self._matching()
-        may_use_index = not self._query.is_paged and not self._summary_needs_versions()
-        if (
-            may_use_index
-            and isinstance(path, FieldPath)
-            and (totals := matching.at_one_moment(partial(_indexed_totals, matching, path)))
-        ):
-            total, count = totals
-            return total if isinstance(aggregate, Sum) else total / count
-        return self._aggregate(matching, grouping)[0][_RESULT]
-
-    def _extreme(self, aggregate: Min | Max) -> Any:
-        """Return a field's least or greatest value. Where possible, only one document is read."""
-        grouping = Grouping(self._documents.root, (), {_RESULT: aggregate})
-        path = grouping.columns[_RESULT]
-        is_irregular = not isinstance(path, FieldPath) or path.is_list or path.is_fanned_out or path.is_untyped
-        if self._query.is_paged or is_irregular or self._summary_needs_versions():
-            return self._aggregate(self._matching(), grouping)[0][_RESULT]
-        assert isinstance(path, FieldPath)
-        matching = self._matching(Not(Among(path, [None])))
-        key = SortKey(path, isinstance(aggregate, Max))
-        rows = matching.at_one_moment(partial(ordering.page, matching, [key], 0, 1))
-        return grouping.rows_of(grouping.groups_of(row.record for row in rows))[0][_RESULT]
+    # ---- searches
 
     def nearest(self, to: Any, k: int = 10, *, field: Field | None = None) -> list[Match[T]]:
         """Return the `k` nearest neighbours among the matching documents. See `Collection.nearest`."""
-        path = vector_path(self._documents.root) if field is None else self._path(field)
-        if self._query.is_paged or self._query.order or _validate_count("k", k) == 0:
-            raise InvalidArgument("nearest() needs k of at least 1, and takes no order_by, limit or offset")
-        matching = self._matching()
-        matching.wants_objects = self._scope is None
+        paths = vector_paths(self._documents.root) if field is None else [self._path(field)]
+        path = sole_path(paths, "nearest", "field")
+        matching = self._matching_to_rank("nearest", k)
         rows = matching.at_one_moment(partial(nearest_rows, matching, path, to, int(k)))
         pairs = zip(self._objects_of(rows), (metadata_of(row.text) for row in rows), strict=True)
         return [Match(record, metadata.score, metadata.id or "") for record, metadata in pairs]
+
+    def search(
+        self,
+        text: str,
+        k: int = 10,
+        *,
+        field: Field | Sequence[Field],
+        language: str | None = None,
+        vector_field: Field | None = None,
+        vector: Any = None,
+        vector_weight: float = 0.5,
+    ) -> list[Match[T]]:
+        """Return the `k` best of the matching documents by a hybrid search. See `Collection.search`."""
+        fields = field if isinstance(field, list | tuple) else [field]
+        if not fields:
+            raise InvalidArgument("search() expects at least one field")
+        if not isinstance(vector_weight, int | float) or not 0 <= vector_weight <= 1:
+            raise InvalidArgument(f"vector_weight must be from 0 to 1, got {vector_weight!r:.60}")
+        paths = []
+        for text_field in map(as_field, fields):
+            text = text_field._string(text)
+            paths.append(self._path(text_field))
+        words = WordSearch(text, paths, language)
+        embedded = vector_paths(self._documents.root) if vector_field is None else [self._path(vector_field)]
+        vectors = sole_path(embedded or paths[:1], "search", "vector_field")
+        matching = self._matching_to_rank("search", k)
+        ranked = fused_rows(matching, words, vectors, text if vector is None else vector, vector_weight, int(k))
+        return [Match(self._object(row), score, row.stored.id) for row, score in ranked]
+
+    def _matching_to_rank(self, method: str, k: int) -> Matching[T]:
+        if self._query.is_paged or self._query.order or _validate_count("k", k) == 0:
+            raise InvalidArgument(f"{method}() needs k of at least 1, and takes no order_by, limit or offset")
+        matching = self._matching()
+        matching.wants_objects = self._scope is None
+        return matching
 
     # ---- writes
 
@@ -712,34 +657,6 @@ def _projected(matching: Matching[Any], rows: list[Row[Any]], select: str) -> An
                 changed.append(key)
         rows = list(matching.loaded(changed))
     raise ConcurrencyError(f"other writes changed a selected document in each of {limits.UPDATE_TRIES_MAX} attempts")
-
-
-def _indexed_totals(matching: Matching[Any], path: FieldPath) -> tuple[Any, int] | None:
-    """Return the sum and the number of values from the index, or None if they might differ from those of the
-    objects.
-    """
-    kind, name = shapes.sole(path.kind), path.rql
-    if kind not in (int, float) or path.is_fanned_out or path.is_ambiguous or "'" in name:
-        return None
-    if path.reading is not Reading.PLAIN or not matching.is_settled():
-        return None
-    has_default = any(values != [None] for values in path.fallbacks)
-    irregular = any_of(
-        bounds.other_forms(path), bounds.under_other_names(path), bounds.missing(path) if has_default else NEVER
-    )
-    if matching.has_candidate_in(irregular):
-        return None
-    count = matching.count_in(all_of(matching.upper, Clause(f"(exists({name}) and {name} != null)")))
-    if not count:
-        return None
-    facets = matching.ask(
-        Lookup(matching.upper, results=f" select facet(sum({name}), min({name}), max({name}))")
-    ).results
-    values = msgspec.json.decode(facets[0])["Values"]
-    if not values or any(values[0].get(total) is None for total in ("Sum", "Min", "Max")):  # An overflow is null.
-        return None
-    is_exact = kind is float or max(-values[0]["Min"], values[0]["Max"]) * count < bounds.EXACT_NUMBER_MAX
-    return (kind(values[0]["Sum"]), count) if is_exact else None
 
 
 def conditions_of(

@@ -113,7 +113,7 @@ def write_matches(
         has_written_every_match = len(written) - count_before == len(ids) and len(rows) < limit
         if len(written) == limit or has_written_every_match:
             return
-        _pause(attempt)
+        pause(attempt)
     raise ConcurrencyError(f"other writes took the matching documents in each of {limits.UPDATE_TRIES_MAX} attempts")
 
 
@@ -136,7 +136,7 @@ def write_ids(matching: Matching[Any], new_body: NewBody, ids: Iterable[str], mo
                 raise
             waiting.extendleft(row.stored.id for row in reversed(rows))
             chunk_count = chunk_count if most == 1 else max(1, len(rows) // 2)
-            _pause(conflicts)
+            pause(conflicts)
         else:
             yield from changes
             most -= len(changes)
@@ -168,6 +168,7 @@ def _commit(matching: Matching[Any], new_body: NewBody, rows: Sequence[Row[Any]]
     return changes
 
 
-def _pause(attempt: int) -> None:
+def pause(attempt: int) -> None:
+    """Wait before another attempt, unless there have been only a few conflicts."""
     if attempt > TRIES_WITHOUT_PAUSE:
         sleep(pause_ms(attempt - TRIES_WITHOUT_PAUSE))

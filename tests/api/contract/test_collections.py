@@ -1,0 +1,90 @@
+"""Comparisons, `distinct`, `one`, hybrid search, `rename` and `drop` on every kind of database."""
+
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from decimal import Decimal
+
+import pytest
+
+import pynori
+from pynori.errors import DocumentDoesNotExist, DuplicateValue, SchemaViolation, SeveralMatches
+
+
+@dataclass
+class Note:
+    text: str
+    embedding: pynori.Vector[2]
+    year: int = 2024
+
+
+def test_comparisons_select_for_reads_and_writes(db):
+    parts = db.collection("Parts")
+    parts.put_many([{"have": 1, "need": 5, "tags": ["b", "a"]}, {"have": 7, "need": 5, "tags": ["a"]}, {"need": 2}])
+    P = parts.fields
+    assert parts.where(P.have < P.need).one()["have"] == 1
+    assert parts.where().distinct(P.tags) == [None, "a", "b"]
+    assert parts.where(P.need == 5, P.have != P.need).distinct(pynori.Length(P.tags)) == [1, 2]
+    assert parts.where().order_by(P.need).limit(1).one()["need"] == 2
+    with pytest.raises(SeveralMatches):
+        parts.where(P.have * 2 > 1).one()
+    assert db.transaction(lambda session: session.where("Parts", P.need - P.have > 0).update(have=P.need)) == 1
+    with pytest.raises(DocumentDoesNotExist):
+        parts.where(P.have < P.need).one()
+    assert parts.where(P.have >= P.need).delete() == 2
+    assert list(parts) == [{"need": 2}]
+
+
+def test_a_search_fuses_the_ranks_of_stems_and_vectors(db):
+    notes = db.collection(Note)
+    near, both, far = notes.put_many(
+        [Note("Wohnung", [1, 0]), Note("alte Häuser", [1, 1]), Note("ein Haus am See", [0, 1], 2020)]
+    )
+    P = notes.fields
+
+    def scores(**keywords):
+        return [(match.id, match.score) for match in notes.search("altes Haus?", field=P.text, **keywords)]
+
+    fused = [(both, 0.5 / 62 + 0.5 / 61), (far, 0.5 / 63 + 0.5 / 62), (near, 0.5 / 61)]
+    assert scores(language="German", vector=[1, 0]) == fused
+    assert scores(language="german", vector_weight=0, where=P.year < 2024) == [(far, 1 / 61)]
+    assert scores(vector_weight=0) == [(far, 1 / 61)]
+    assert notes.drop() == 3
+    assert all(name.startswith("Auto/") for name in db.indexes())
+
+
+def test_a_renamed_collection_keeps_everything_until_it_is_dropped(db):
+    def double(part):
+        part["sku"] *= 2
+
+    parts = db.collection("Parts", unique=["sku"])
+    parts.keep_revisions()
+    ids = parts.put_many({"sku": 2 * number + 1, "price": Decimal("1234567890123456.70")} for number in range(7))
+    parts.migrate(double)
+    parts.set_schema({"required": ["sku"]})
+    for id in ids:
+        parts.attachments(id).put("plan", id.encode())
+        parts.counters(id).increment("views", 3)
+        parts.series(id, "price").append([datetime(2024, 1, 1, tzinfo=UTC)], [2.5])
+    history = parts.revisions(ids[0])
+    assert parts.count("sku > 0") == 7
+
+    assert [parts.rename("Items"), parts.rename("Items")] == [7, 0]
+    items = db.collection("Items")
+    assert (len(parts), parts.count("sku > 0"), parts.schema(), items.migrate(double)) == (0, 0, None, 0)
+    assert items.revisions(ids[0], skip=1) == history
+    for id in ids:
+        assert b"1234567890123456.70" in db.get_json(id)
+        with items.attachments(id).open("plan") as file:
+            assert file.read() == id.encode()
+        assert items.counters(id).increment("views") == 4
+        assert items.series(id, "price").get().values.sum() == 2.5
+    with pytest.raises(DuplicateValue):
+        items.put({"sku": 2})
+    with pytest.raises(SchemaViolation):
+        items.put({})
+    parts.put_many([{"sku": 2}, {"sku": 2}, {}])
+
+    assert [items.drop(), items.drop(), len(parts)] == [7, 0, 3]
+    assert items.revisions(ids[0], skip=2) == history
+    items.put_many([{"sku": 2}, {"sku": 2}])
+    assert items.counters(items.put({}, id=ids[0])).all() == {}
