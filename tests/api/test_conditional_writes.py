@@ -441,7 +441,16 @@ def test_the_offset_of_a_write_in_a_session_skips_only_what_is_left(memory: pyno
 
 
 def test_a_computed_value_is_not_taken_for_a_plain_one(memory: pynori.Database) -> None:
-    rest = memory.collection("Scores").fields.n - 7
-    for use in (lambda: rest or 3, lambda: rest == 0, lambda: rest != 0):
-        with pytest.raises(TypeError, match="pass a function"):
-            use()
+    scores = memory.collection("Scores")
+    id = scores.put({"n": 7})
+    rest = scores.fields.n - 7
+    with pytest.raises(TypeError, match="pass a function"):
+        bool(rest)
+    for condition in (rest == 0, rest != 0):
+        with pytest.raises(TypeError, match="no truth value"):
+            bool(condition)
+        with pytest.raises(errors.InvalidArgument):
+            scores.update(id, done=condition)
+        with pytest.raises(errors.InvalidArgument):
+            scores.where().update(n=rest, done=condition)
+    assert scores[id] == {"n": 7}
