@@ -37,6 +37,7 @@ from pyarrow import csv
 import pynori
 from bench.headline.measuring import processor_seconds
 from bench.headline.with_postgres import SETTINGS
+from pynori import limits
 from tests.sql.servers import PostgreSql
 
 ORDERS_PER_CUSTOMER = 20
@@ -84,6 +85,16 @@ QUESTIONS = {
         "select c.body->>'tier', avg((o.body->'total')::numeric) from orders o "
         "left join customers c on c.id = o.body->>'customer' group by 1 order by 1",
         "select tier, avg(total) from orders left join customers c on c.id = customer group by 1 order by 1",
+    ),
+    "rare matches": (
+        "from Orders where customer = 'customers/7' order by total select total",
+        f"select {TOTAL} from orders where body->>'customer' = 'customers/7' order by 1",
+        "select total from orders where customer = 'customers/7' order by 1",
+    ),
+    "sorted page": (
+        "from Orders where state = 'paid' and total > 100 order by total desc select total limit 20",
+        f"select {TOTAL} from orders where body->>'state' = 'paid' and {TOTAL} > 100 order by 1 desc limit 20",
+        "select total from orders where state = 'paid' and total > 100 order by 1 desc limit 20",
     ),
 }
 EXPORT = (
@@ -246,6 +257,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--postgres-workers", type=int, default=2, help="that help with one query; 2 is its default")
     arguments = parser.parse_args()
+    limits.QUERY_SCANS_KEPT_MS = 0  # so that each round is a first run, and builds no index
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         db = stack.enter_context(pynori.open(folder / "db"))

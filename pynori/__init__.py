@@ -97,6 +97,7 @@ def open(path: os.PathLike[str] | str | Sequence[str], *more: str, **options: Un
         create: Create the database if it is missing. Default: `True`.
         timeout: Seconds to wait for an index, another process or a node. Default: 60. Maximum: 600.
         allow_stale: Return query results without waiting for the index to catch up. Default: `False`.
+        scan_first: Scan for the first two runs of a query, and only then build an automatic index. Default: `True`.
         embed: A function that turns a list of strings into vectors, for semantic search.
         join: Share the folder with other processes. With `False`, a second opener is refused. Default: `True`.
         key: The encryption key: 32 bytes, or their base64 form.

@@ -26,6 +26,7 @@ FOLDERS_OF_ENGINE_MODULES = {
     "query_script": "queries",
     "reduce": "indexes",
     "reports": "queries",
+    "sieve": "queries",
     "scoring": "queries",
     "script_loader": "js",
     "scripts": "js",

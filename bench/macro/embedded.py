@@ -69,7 +69,7 @@ def query(folder: Path) -> None:
     def in_sqlite(email: str) -> User:
         return User(**json.loads(sqlite.execute("select body from users where email = ?", (email,)).fetchone()[0]))
 
-    with pynori.open(folder / "query") as db:
+    with pynori.open(folder / "query", scan_first=False) as db:
         users = db.collection(User)
         users.put_many(map(user, range(DOCUMENTS)))
         P = users.fields

@@ -137,9 +137,9 @@ def open_pynori(stack: ExitStack, place: str, folder: Path, users: list[User]) -
     if place == "server":
         server = stack.enter_context(Served(f"--data-dir={folder / 'server'}"))
         server_pid = server.process.pid
-        db = pynori.open(f"{server.url}/bench", cache="none", topology_cache=False)
+        db = pynori.open(f"{server.url}/bench", cache="none", topology_cache=False, scan_first=False)
     else:
-        db = pynori.open("mem://" if place == "memory" else folder / "embedded")
+        db = pynori.open("mem://" if place == "memory" else folder / "embedded", scan_first=False)
     stack.enter_context(db)
     with db.batch() as batch:
         for key, user in enumerate(users):

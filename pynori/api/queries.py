@@ -115,6 +115,8 @@ def unchecked_request(
     if not options.allow_stale:
         members.wait_for_non_stale_results = True
         members.wait_for_non_stale_results_timeout = _timeout_text(options.timeout)
+    if options.scan_first:
+        members.scan_first = True
     if is_exact:
         members.exact_numbers = True
     return Query(b"", members)

@@ -71,7 +71,7 @@ def asked(
     client: HttpClient, database: str, tree: Query, parameters: Mapping[str, Any], page_size: int
 ) -> dict[str, Any]:
     """The server's reasons for its plan, and the timings of one run."""
-    body = {"Query": tree.text, "QueryParameters": parameters, "PageSize": page_size}
+    body = {"Query": tree.text, "QueryParameters": parameters, "PageSize": page_size, "ScanFirst": True}
     path = database_path(database, "/queries", {"debug": "explain"})
     reasons = client.call("POST", path, body)["Results"]
     timed = tree

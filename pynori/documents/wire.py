@@ -145,3 +145,4 @@ class QueryBody(msgspec.Struct, rename="pascal", gc=False, omit_defaults=True):
     projection_behavior: str | None = None
     exact_numbers: bool | None = None
     disable_auto_index_creation: bool | None = None
+    scan_first: bool | None = None

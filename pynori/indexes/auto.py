@@ -4,7 +4,7 @@ The database creates an automatic index for a query that names no index. The fie
 themselves expressed as a definition, called a *need*. An index *covers* a need if it has all of those fields, each
 indexed in the required way. When no index covers a need, `to_build` merges the need with the existing definitions of
 the same kind, so that the new index can replace them. A collection thus ends up with one automatic index, plus one for
-each grouping and one for each set of vector fields.
+each grouping and one for each set of vector fields. Queries that scan first skip that merge (`Indexes.for_need`).
 
 An index field is named after its path in the documents, wrapped in the way its strings are indexed: `Name`,
 `exact(Name)`, `search(Name)`. The index of a grouping names its keys by their paths, a sum by the summed path, and the

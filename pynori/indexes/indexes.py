@@ -125,14 +125,27 @@ class Indexes:
         return [index for index in self.automatic() if _serves(index, need)]
 
     def covering(self, need: AutoIndexDefinition) -> Index | None:
-        """Return an automatic index that covers a need, or None. Prefer one that is not superseded, stale or wide."""
+        """Return an automatic index that covers a need, or None.
+
+        Prefer the oldest that is in service. Two indexes may order ties differently, so a query has to keep to one.
+        """
         candidates = self.all_covering(need)
         if len(candidates) < 2:
             return candidates[0] if candidates else None
-        return min(candidates, key=lambda index: (index.is_superseded, index.is_stale(), len(index.definition.fields)))
+        return min(candidates, key=lambda index: (index.is_superseded, _is_far_behind(index), index.created))
 
-    async def for_need(self, need: AutoIndexDefinition) -> Index:
-        """The automatic index for a query. It is made when there is none, and may still be building."""
+    def make_temporary(self, need: AutoIndexDefinition, name: str) -> Index:
+        """Return an index for a scan, which has no storage and is not listed."""
+        definition = dataclasses.replace(need, given_name=name)
+        index = Index(definition, self._database, self._clock, "")
+        index.settings = self._record.settings_of(definition)
+        return index
+
+    async def for_need(self, need: AutoIndexDefinition, widens: bool = True) -> Index:
+        """The automatic index for a query. It is made when there is none, and may still be building.
+
+        Unless it `widens`, it is built beside the others of its kind, as long as those are few.
+        """
         if self._database.options.embedder is None and need.may_embed:
             raise InvalidQuery(NO_EMBEDDER)
         for _ in range(limits.INDEX_CREATE_TRIES_MAX):
@@ -140,8 +153,7 @@ class Indexes:
             if covering_index is not None:
                 return covering_index
             self._check_open()
-            existing = [other.definition for other in self.automatic()]
-            definition = to_build(need, [other for other in existing if isinstance(other, AutoIndexDefinition)])
+            definition = to_build(need, self._to_merge_with(need, widens))
             definition = definition.named_among(self._record.wanted())
             # Validate the definition by making a feeder. Use a thread, since the first grouping imports modules for a
             # tenth of a second.
@@ -155,6 +167,11 @@ class Indexes:
                 return created
             # An index for another query has replaced this one, or taken its name. Try again.
         raise IndexDoesNotExist(f"There is no index with '{definition.name}' name.")
+
+    def _to_merge_with(self, need: AutoIndexDefinition, widens: bool) -> list[AutoIndexDefinition]:
+        existing = [index.definition for index in self.automatic() if widens or not index.is_superseded]
+        of_kind = [other for other in existing if isinstance(other, AutoIndexDefinition) and other.same_kind(need)]
+        return of_kind if widens or len(of_kind) >= limits.INDEX_UNMERGED_MAX else []
 
     def sorters(self) -> Mapping[str, str]:
         """The code of the registered sorters that queries may order by, by name."""
@@ -835,6 +852,11 @@ def _serves(index: Index, need: AutoIndexDefinition) -> bool:
     if index.is_reopening:  # its queries wait
         return True
     return index.store is not None and index.state in ("Normal", "Idle") and index.broken is None
+
+
+def _is_far_behind(index: Index) -> bool:
+    """Return whether an index is stale because it is stopped or still being built."""
+    return not (index.was_current and index.may_run) and index.is_stale()
 
 
 def _covers(index: Index, other: Index) -> bool:

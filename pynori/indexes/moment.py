@@ -24,6 +24,8 @@ class Moment(msgspec.Struct, gc=False):
     documents: DocumentSnapshot
     last_etag: int  # of the documents
     is_stale: bool
+    # A scan makes only the entries that its query needs. This counts the matches after the page that have none.
+    omitted_count: int = 0
 
     def close(self) -> None:
         self.documents.close()

@@ -55,6 +55,7 @@ class QueryRequest:
     written: Mapping[str, msgspec.Raw] = field(default_factory=dict)
     exact_numbers: bool = False  # conditions compare those digits too
     creates_index: bool = True  # False: raise IndexDoesNotExist instead of creating an automatic index
+    scans_first: bool = False  # Only a shape that recurs gets an automatic index, of just the fields that it needs.
     native_stages: bool = True  # False: every stage runs in its Python form
     trace_id: str = ""  # of the caller, for the slow-query log
     moment_id: str = ""  # On shards: the held moment that each of them reads.
@@ -116,6 +117,7 @@ def from_body(body: Mapping[str, Any], json: bytes = b"") -> QueryRequest:
         written=written_digits(_names_passed_on(text, is_exact), parameters, json, is_exact) if json else {},
         exact_numbers=is_exact,
         creates_index=not body.get("DisableAutoIndexCreation"),
+        scans_first=bool(body.get("ScanFirst")),
     )
 
 

@@ -38,6 +38,12 @@ def no_deadlines(monkeypatch):
     monkeypatch.setattr("pynori.queries.pipeline.shape.slow_ms", lambda: 60_000)
 
 
+@pytest.fixture
+def memory():
+    with pynori.open("mem://", scan_first=False) as db:
+        yield db
+
+
 def summary_of(results):
     return list(results), results.ids, results.total, results.included
 
@@ -73,14 +79,14 @@ def test_an_embedded_database_has_the_results_of_a_server(url):
         assert embedded.sync.transaction(lambda _: read_all(embedded.sync, text, value)) == expected, (text, value)
 
     async def main(remote):
-        async with pynori.aopen("mem://") as embedded:
+        async with pynori.aopen("mem://", scan_first=False) as embedded:
             for rank in range(20):
                 write([embedded.sync, remote], rank)
             for text in TEXTS * 6:
                 write([embedded.sync, remote], generator.randrange(30))
                 await compare(embedded, remote, text, generator.choice(VALUES))
 
-    with pynori.open(url) as remote:
+    with pynori.open(url, scan_first=False) as remote:
         asyncio.run(main(remote))
 
 
@@ -129,7 +135,7 @@ def test_only_short_queries_run_on_the_event_loop(threads):
         return threads == {loop_thread}
 
     async def main():
-        async with pynori.aopen("mem://") as db:
+        async with pynori.aopen("mem://", scan_first=False) as db:
             items = db.collection("Items")
             await items.put_many([{"rank": rank} for rank in range(limits.INLINE_DOCUMENTS_MAX + 1)])
             await items.put({"rank": -1, "text": "x" * limits.INLINE_SIZE_BYTES_MAX})
@@ -158,7 +164,7 @@ def test_only_a_short_scan_runs_on_the_event_loop(monkeypatch, limit, is_inline)
         return decode(stored)
 
     async def main():
-        async with pynori.aopen("mem://") as db:
+        async with pynori.aopen("mem://", scan_first=False) as db:
             for number, text in enumerate(texts):
                 await db.put(f"items/{number}", {"text": text})
             monkeypatch.setattr(pynori.Document, "of", note_thread)
@@ -170,7 +176,7 @@ def test_only_a_short_scan_runs_on_the_event_loop(monkeypatch, limit, is_inline)
 
 def test_a_read_that_begins_again_is_one_request_of_its_session():
     async def main():
-        async with pynori.aopen("mem://") as db:
+        async with pynori.aopen("mem://", scan_first=False) as db:
             await db.put("items/1", {"rank": 1}, collection="Items")
             await db.put("items/2", {"rank": 2}, collection="Items")
             session = db.session(requests_max=1)
@@ -184,7 +190,7 @@ def test_a_read_that_begins_again_is_one_request_of_its_session():
 
 def test_a_session_has_the_page_of_one_moment_when_its_count_moves_to_a_thread(monkeypatch):
     async def main():
-        async with pynori.aopen("mem://") as db:
+        async with pynori.aopen("mem://", scan_first=False) as db:
             items = db.collection("Ranked")
             ids = await items.put_many([{"rank": rank, "day": "2020-01-02"} for rank in range(1_100)])
             count_ahead = LateCount.count_ahead
@@ -210,7 +216,7 @@ def test_a_session_has_the_page_of_one_moment_when_its_count_moves_to_a_thread(m
 
 def test_a_task_that_only_queries_lets_others_run():
     async def main():
-        async with pynori.aopen("mem://") as db:
+        async with pynori.aopen("mem://", scan_first=False) as db:
             await db.query("from Items")
             has_run = asyncio.Event()
             asyncio.get_running_loop().call_soon(has_run.set)

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 import pytest
+from msgspec.structs import replace
 
 import pynori
 from pynori import errors, limits
@@ -304,8 +305,8 @@ def test_a_read_begins_again_when_its_snapshot_is_lost(db, monkeypatch):
         ask_held(ids[-1], request(db, "from Accounts"))
 
 
-def request(db, text):
-    return queries.request(text, {}, db.connected.options)
+def request(db, text, **options):
+    return queries.request(text, {}, replace(db.connected.options, **options))
 
 
 def test_a_read_holds_no_snapshot_while_nothing_is_written(db, monkeypatch):
@@ -317,12 +318,26 @@ def test_a_read_holds_no_snapshot_while_nothing_is_written(db, monkeypatch):
         assert len(accounts.where().group_by(F.group)) == 7
 
 
+def test_a_held_snapshot_is_scanned_until_the_query_recurs(db):
+    accounts, _ = open_accounts(db, 3)
+    backend = db.connected.backend
+    query = request(db, "from Accounts where balance = 100")
+    moment_id = backend.hold_moment([query])
+    accounts.delete("accounts/0")
+    for _ in range(limits.QUERY_SHAPE_SCANS_MAX):
+        assert b'"TotalResults":3' in backend.ask_held(moment_id, query)
+    assert not db.indexes()
+    with pytest.raises(errors.PreconditionFailed, match="no index"):
+        backend.ask_held(moment_id, query)
+    assert b'"TotalResults":2' in backend.ask_held(backend.hold_moment([query]), query)
+
+
 def test_a_held_snapshot_has_several_indexes_and_refuses_others(db):
     accounts, _ = open_accounts(db, 3)
     boxes, _ = open_boxes(db)
     backend = db.connected.backend
-    of_accounts = request(db, "from Accounts where balance = 100")
-    of_boxes = request(db, "from Boxes where lead = true")
+    of_accounts = request(db, "from Accounts where balance = 100", scan_first=False)
+    of_boxes = request(db, "from Boxes where lead = true", scan_first=False)
     moment_id = backend.hold_moment([of_accounts, of_boxes])
     accounts.delete("accounts/0")
     boxes.delete("boxes/0")
@@ -330,7 +345,7 @@ def test_a_held_snapshot_has_several_indexes_and_refuses_others(db):
     assert b'"TotalResults":3' in backend.ask_held(moment_id, of_accounts)
     assert b'"TotalResults":1' in backend.ask_held(moment_id, of_boxes)
     with pytest.raises(errors.PreconditionFailed, match="no index"):
-        backend.ask_held(moment_id, request(db, "from Boxes where rank = 1"))
+        backend.ask_held(moment_id, request(db, "from Boxes where rank = 1", scan_first=False))
     # The snapshot is left open, which must not keep the database from closing.
 
 

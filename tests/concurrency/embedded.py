@@ -207,7 +207,7 @@ def close_while_in_use(folder, db):
 
 def use_asyncio(db):
     async def count_at_once():
-        async with pynori.aopen("mem://", timeout=WAIT_S) as memory:
+        async with pynori.aopen("mem://", timeout=WAIT_S, scan_first=False) as memory:
             notes = memory.collection("Notes")
             await asyncio.gather(*(notes.put({"count": number}) for number in range(8)))
             await asyncio.gather(*(notes.count("count >= $least", least=least) for least in range(8)))

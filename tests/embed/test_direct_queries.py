@@ -34,7 +34,7 @@ def test_a_query_runs_in_the_calling_thread_and_in_the_engine_if_it_can(monkeypa
         return respond(*arguments)
 
     monkeypatch.setattr(Pipeline, "respond", note_thread)
-    with pynori.open("mem://") as db:
+    with pynori.open("mem://", scan_first=False) as db:
         db.put("users/1", {"Name": "Ann", "@metadata": {"@collection": "Users"}})
         for _ in range(5):
             assert [user["Name"] for user in db.query(text)] == ["Ann"]
@@ -50,7 +50,7 @@ def test_the_first_call_of_a_query_on_an_existing_index_does_not_wait_for_the_ev
         finding_threads.append(threading.current_thread())
         note_query(index)
 
-    with pynori.open("mem://") as db:
+    with pynori.open("mem://", scan_first=False) as db:
         db.put("users/1", {"Name": "Ann"}, collection="Users")
         db.put_index("Users/ByName", "map('Users', u => ({ Name: u.Name }))")
         assert len(db.query(f"from {source} where Name = 'Ann'")) == 1

@@ -88,7 +88,7 @@ def test_an_interrupt_just_after_taking_a_lock_leaves_the_index_usable():
         if event == "c_return" and frame.f_code is call_if_acquired.__code__:
             raise KeyboardInterrupt
 
-    with pynori.open("mem://") as db:
+    with pynori.open("mem://", scan_first=False) as db:
         notes = db.collection("Notes")
 
         def write_and_count():

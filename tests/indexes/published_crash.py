@@ -55,7 +55,7 @@ def fill(db: pynori.Database, *sources: str) -> None:
 def crash(folder: str) -> None:
     """Change a filled folder that has one old tombstone, purge the tombstones that no index holds, and die."""
     postpone_workers()
-    db = pynori.open(folder)
+    db = pynori.open(folder, scan_first=False)
 
     def catch_up() -> list[Index]:
         return [index_of(db, source) for source in SOURCES]

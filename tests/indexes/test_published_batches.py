@@ -42,7 +42,7 @@ def slow_workers(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def db(tmp_path: Path) -> Iterator[pynori.Database]:
-    with pynori.open(tmp_path / "shop") as db:
+    with pynori.open(tmp_path / "shop", scan_first=False) as db:
         yield db
 
 
@@ -176,14 +176,14 @@ def test_published_batches_become_durable_at_close(
     expected = find_red(db, source)
     db.close()
     monkeypatch.setattr(Index, "may_run", False)  # so the reopened index has only what its files have
-    with pynori.open(tmp_path / "shop", timeout=1) as reopened:
+    with pynori.open(tmp_path / "shop", timeout=1, scan_first=False) as reopened:
         assert reopened.backend.loaded_queries().indexes.find(index.name).progress == index.progress
         assert find_red(reopened, source) == expected
 
 
 def test_indexes_recover_from_a_kill_that_loses_published_deletions(tmp_path: Path) -> None:
     folder = tmp_path / "shop"
-    with pynori.open(folder) as db:
+    with pynori.open(folder, scan_first=False) as db:
         fill(db, *SOURCES)
         db.delete("items/0")
         for source in SOURCES:
@@ -192,7 +192,7 @@ def test_indexes_recover_from_a_kill_that_loses_published_deletions(tmp_path: Pa
     killed = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
     assert killed.returncode == -signal.SIGKILL, killed.stderr
 
-    with pynori.open(folder) as db:
+    with pynori.open(folder, scan_first=False) as db:
         last_etag = db.backend.last_etag()
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(Index, "may_run", False)
@@ -283,7 +283,7 @@ def test_results_stay_true_while_their_index_is_changed(
     server_url: str, change: Any, beginnings: tuple[str, ...]
 ) -> None:
     name = change.__name__
-    with pynori.open(f"{server_url}/{name}", topology_cache=False) as db:
+    with pynori.open(f"{server_url}/{name}", topology_cache=False, scan_first=False) as db:
         define_indexes(db, "CSharp", "Sums")
     calls = plain_calls(SEED, rounds=8, beginnings=beginnings)
     turns = itertools.count()

@@ -40,12 +40,12 @@ def test_open_with_a_key(tmp_path: Path) -> None:
                 pynori.open(tmp_path, key=key)
 
     query = f"from Notes where {MARKER} = '{MARKER}'"
-    with pynori.open(tmp_path, key=KEY.secret) as db, pynori.open(tmp_path, key=KEY.text()) as joined:
+    with pynori.open(tmp_path, key=KEY.secret, scan_first=False) as db, pynori.open(tmp_path, key=KEY.text()) as joined:
         joined.collection("Notes").put({MARKER: MARKER})
         assert len(db.query(query)) == 1 and files_with(tmp_path) == []
         refuses_others()
     refuses_others()
-    with pynori.open(tmp_path, key=KEY) as db:
+    with pynori.open(tmp_path, key=KEY, scan_first=False) as db:
         assert len(db.query(query)) == 1
     assert files_with(tmp_path, KEY.secret) == [] and (tmp_path / "indexes.json").exists()
     with pytest.raises(InvalidArgument, match="44 characters"):

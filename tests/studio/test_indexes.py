@@ -82,9 +82,9 @@ def test_indexes(page: Page, scenario: Scenario, db: str, refusals: set[int]) ->
 
 def test_an_automatic_index(page: Page, scenario: Scenario, shop: str) -> None:
     """A query leads to its index, whose tree names the documents and whose terms lead back to a query."""
-    visit(
-        page, scenario.url(1), "databases/query", database=shop, query="from Products group by Category select count()"
-    )
+    query = "from Products group by Category select count()"
+    scenario.ask(1, "POST", f"/databases/{shop}/queries", {"Query": query})  # The page itself would scan.
+    visit(page, scenario.url(1), "databases/query", database=shop, query=query)
     click(page, "Auto/Products")
     click(page, "Map-reduce tree")
     expect(page.get_by_role("region", name="Groups")).to_contain_text("products/1-A")

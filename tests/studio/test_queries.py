@@ -40,6 +40,7 @@ def test_querying(page: Page, scenario: Scenario, shop: str) -> None:
     click(page, "Map")
     expect(page.locator("circle")).to_have_count(len(found("from Companies where Address.Country != 'Spain'")))
     check_accessibility(page, "map")
+    page.reload()  # The page may have scanned, but `found` has created the index.
     click(page, "Index entries")
     expect(page.get_by_role("region", name="Table")).to_contain_text("france")
     click(page, "Plan")
@@ -84,8 +85,20 @@ def test_querying(page: Page, scenario: Scenario, shop: str) -> None:
     expect(page.get_by_role("region", name="JSON")).to_contain_text('"@collection": "Categories"')
 
 
+def test_a_first_query_scans_and_report_functions_are_completed(page: Page, scenario: Scenario, db: str) -> None:
+    scenario.put(1, db, "notes/1", note(N=1))
+    visit(page, scenario.url(1), "databases/query", database=db)
+    run_query(page, "from Notes where N = 1")
+    expect(page.get_by_role("status")).to_contain_text("from collection/Notes")
+    assert scenario.ask(1, "GET", f"/databases/{db}/indexes")["Results"] == []
+    write(page, "RQL", "from Notes select")
+    page.keyboard.type(" countDis")
+    expect(page.get_by_role("option", name="countDistinct")).to_be_visible()
+
+
 def test_errors_and_history(page: Page, scenario: Scenario, shop: str, refusals: set[int]) -> None:
     """An error is marked in place, while typing or after a run. A query with a star outlasts the clearing."""
+    scenario.ask(1, "POST", f"/databases/{shop}/queries", {"Query": "from Companies order by Address.Country"})
     visit(page, scenario.url(1), "databases/query", database=shop)
     run_query(page, "from Companies where Address.Country != 'Spain'")
     run_query(page, "from Orders", "{n}")

@@ -359,7 +359,7 @@ cdef CacheEntry entry_for(QueryRequests requests, Call call, decoded, flags):
     """Return the entry of a call's shape, which is planned if it is new."""
     options = (decoded.wait_for_non_stale_results, decoded.wait_for_non_stale_results_timeout, decoded.disable_caching,
                decoded.skip_duplicate_checking, decoded.projection_behavior, decoded.exact_numbers,
-               decoded.disable_auto_index_creation, flags)
+               decoded.disable_auto_index_creation, decoded.scan_first, flags)
     # A text without literals is its own shape, and need not be scanned.
     cdef CacheEntry entry = requests.cache.get((call.text, options))
     if entry is None:

@@ -260,7 +260,7 @@ async def run_as_sent(request: Request, form: str) -> Answer:
         return await stream(request, query)
     planned = await plan_request(request, query)
     if query.debug == "explain":
-        return json_response({"Results": explanation(planned.plan)})
+        return json_response({"Results": explanation(planned.plan, planned.scans)})
     return await run_planned(request, planned, form)
 
 

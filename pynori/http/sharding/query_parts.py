@@ -97,9 +97,10 @@ class QueryParts:
 
     async def create_index(self, opened: OpenDatabase, request_json: bytes) -> None:
         """Define the automatic index of a query for all shards, so that they do not each choose their own."""
-        query_plan, _ = await plan_without_index(self._server, opened.name, decode_request(request_json))
+        request = decode_request(request_json)
+        query_plan, _ = await plan_without_index(self._server, opened.name, request)
         if query_plan.requirements is not None:
-            await opened.indexes.for_need(query_plan.requirements)
+            await opened.indexes.for_need(query_plan.requirements, widens=not request.scans_first)
 
     def open(
         self,

@@ -6,13 +6,15 @@ Every query waits while the files of its index are being reopened.
 
 A query that cannot get its moment at once opens the documents, and waits without a thread until the index's worker has
 reached them (`indexes/indexer.py`). It keeps that moment until it runs.
+
+A query that *scans first*, and that no index serves, gets a temporary one (`scans.py`) until its shape recurs.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager, ExitStack, closing, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -22,19 +24,22 @@ from pynori.indexes.entries import analyzer_of
 from pynori.indexes.targets import give_up
 from pynori.limits import AWAITED_SNAPSHOTS_MAX, INDEX_WAIT_MS_MAX, QUERY_WAIT_MS_DEFAULT
 from pynori.queries.match.view import IndexView
-from pynori.queries.plan.planner import Access, Plan
+from pynori.queries.plan.planner import Access, Plan, can_scan
 from pynori.queries.threads import leave_the_loop
 from pynori.runtime.threadsafe.locking import Locked
 from pynori.text.analyzers import STANDARD, Analyzer
 
 if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot
     from pynori_core.index import IndexSnapshot, IndexStore
 
     from pynori.documents.database import Database
     from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
     from pynori.indexes.moment import Moment
+    from pynori.queries.plan.recurrence import Recurrence
     from pynori.queries.request import QueryRequest
+    from pynori.queries.values import Values
     from pynori.runtime.scheduling.loop_thread import OnLoop
     from pynori.runtime.threadsafe.weak_set import SharedWeakSet
     from pynori.runtime.time.clock import Clock
@@ -55,6 +60,7 @@ class IndexHost(NamedTuple):
     block_on: OnLoop
     # The queries that have a snapshot and have not begun to run. Each leaves when it gives that snapshot up or uses it.
     waiting: SharedWeakSet[object]
+    recurrence: Recurrence
 
     def has_room_for(self, index: Index) -> bool:
         """Return whether a query may join `waiting`. One of each index always may, so a slow index blocks no other."""
@@ -79,16 +85,29 @@ def moment_at_once(index: Index, waits: bool, lock_wait_s: float = 0) -> Moment 
 class IndexSource:
     """The index of one request, and its wait for that index."""
 
-    __slots__ = ("__weakref__", "_creates_index", "_has_waited", "_host", "_plan", "_wait_ms", "awaited", "index")
+    __slots__ = (
+        "__weakref__",
+        "_has_waited",
+        "_host",
+        "_options",
+        "_plan",
+        "_values",
+        "_wait_ms",
+        "awaited",
+        "index",
+        "scans",
+    )
 
-    def __init__(self, host: IndexHost, plan: Plan, options: QueryRequest) -> None:
+    def __init__(self, host: IndexHost, plan: Plan, options: QueryRequest, values: Values) -> None:
         self._host = host
         self._plan = plan
-        self._creates_index = options.creates_index
+        self._options = options
+        self._values = values
         self._wait_ms: float | None = options.wait_ms  # what is left; None: it does not wait, or not any longer
         self._has_waited = False
         self.index: Index | None = None  # after `open`, the one that was opened
         self.awaited: Moment | None = None  # of that index, from the end of a wait until `open` takes it
+        self.scans = False  # that index is a temporary one
 
     @property
     def found(self) -> Index:
@@ -100,6 +119,41 @@ class IndexSource:
         """How many documents the index has tried to index, and how many of them have failed."""
         progress = self.found.latest.progress
         return progress.map_attempts, progress.map_errors
+
+    @property
+    def would_scan(self) -> bool:
+        """Whether the query is to scan if it is asked now."""
+        host = self._host
+        plan = self._plan
+        if not (self._options.scans_first and can_scan(plan)) or self._options.debug == "entries":
+            return False
+        if host.database.query_memory.size_bytes_max:  # a temporary index would take what the query may need
+            return False
+        assert plan.requirements is not None
+        return not (host.indexes.all_covering(plan.requirements) or host.recurrence.recurs(plan))
+
+    def choose_scan(self) -> bool:
+        """Decide whether the query scans, and return that. A request counts once, and an explanation not at all."""
+        plan = self._plan
+        if self.index is None and self.would_scan:
+            assert plan.requirements is not None
+            self.index = self._host.indexes.make_temporary(plan.requirements, f"collection/{plan.collection}")
+            self.scans = True
+            if self._options.debug != "explain":
+                self._host.recurrence.note_scan(plan)
+        return self.scans
+
+    def scan(self, documents: DocumentSnapshot) -> Moment | None:
+        """Return the moment of a scan, or None if the query needs a stored index after all. This blocks."""
+        leave_the_loop()
+        from pynori.queries.match.scans import NeedsIndex, scan  # RavenDB's clients never need it
+
+        try:
+            return scan(self.found, self._plan, self._values, self._host.database, documents)
+        except NeedsIndex:
+            self._host.recurrence.note_failure(self._plan)
+            self.scans = False
+            return None
 
     async def find(self) -> Index:
         """Find the index, or create an automatic one. Raises IndexDoesNotExist, or OperationFailed if it has failed."""
@@ -115,6 +169,8 @@ class IndexSource:
         Raises: IndexDoesNotExist; OperationFailed if the index has failed, or if the wait is over while its embedding
         model keeps failing or its files are not reopened; OperationCanceled if the listed query is killed.
         """
+        if self.choose_scan():
+            return
         while True:
             index = await self.find()
             is_new = index.is_auto and not index.was_current and not self._has_waited
@@ -151,11 +207,11 @@ class IndexSource:
         if self._plan.access is Access.INDEX:
             return indexes.find(self._plan.index_name)
         assert needed is not None, "only a query for an automatic index comes here"
-        if not self._creates_index and indexes.covering(needed) is None:
+        if not self._options.creates_index and indexes.covering(needed) is None:
             raise IndexDoesNotExist(
                 "the query needs a new automatic index, and 'DisableAutoIndexCreation' forbids that"
             )
-        return await indexes.for_need(needed)
+        return await indexes.for_need(needed, widens=not self._options.scans_first)
 
     async def _wait_for_files(self, index: Index, listing: Listing) -> None:
         """Wait until the files of an index have been reopened, or it is deleted. It may still be stale then."""
@@ -228,6 +284,8 @@ class IndexSource:
     def open(self, listing: Listing = nullcontext) -> Moment:
         """Return the moment that the query reads. This blocks, and on the event loop raises WouldBlock instead."""
         moment = self._take_awaited()
+        if moment is None and self.scans:
+            moment = self._scan_or_wait(listing)
         while moment is None:
             index = self.index = self.found.latest
             try:
@@ -240,6 +298,16 @@ class IndexSource:
                 self._host.block_on(partial(self.wait, listing))
                 moment = self._take_awaited()
         return moment
+
+    def _scan_or_wait(self, listing: Listing) -> Moment | None:
+        """Scan the present documents, or else wait for a stored index. Return the moment, if that has given one."""
+        with ExitStack() as cleanup:
+            documents = cleanup.enter_context(closing(self._host.database.snapshot()))
+            if (moment := self.scan(documents)) is not None:
+                cleanup.pop_all()
+                return moment
+        self._host.block_on(partial(self.wait, listing))
+        return self._take_awaited()
 
     def close(self) -> None:
         """Close the moment that was kept for a run which will not come."""
@@ -337,7 +405,7 @@ class OpenIndex(Locked):
     def is_auto(self) -> bool:
         return self._index.is_auto
 
-    def view(self, snapshot: IndexSnapshot) -> IndexView:
+    def view(self, snapshot: IndexSnapshot, omitted_count: int = 0) -> IndexView:
         """Return an IndexView of a snapshot of the index."""
         index = self._index
         return IndexView(
@@ -351,6 +419,7 @@ class OpenIndex(Locked):
             index.embedder,
             index.settings.vector_defaults,
             self.stores_beside_results,
+            omitted_count,
         )
 
     def _analyzer(self, field: str) -> Analyzer:

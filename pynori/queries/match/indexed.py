@@ -239,7 +239,7 @@ class IndexedQuery:
         """Describe the entries of a page. They are plain if their rows would hold nothing but their documents."""
         entries = (self.view.snapshot, ids) if is_plain else None
         candidates = partial(EntryCandidates, self.view, self.documents, ids, self._rows)
-        return Found(total, self._rows(ids), entries, candidates=candidates, page=ids)
+        return Found(total + self.view.omitted_count, self._rows(ids), entries, candidates=candidates, page=ids)
 
     @property
     def _is_fanned_out(self) -> bool:

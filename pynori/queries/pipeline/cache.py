@@ -40,6 +40,7 @@ from pynori.queries.pipeline.stages import Pipeline
 from pynori.queries.pipeline.written import timings_after
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.plan.planner import Access
+from pynori.queries.plan.recurrence import Recurrence
 from pynori.queries.request import QueryRequest, from_body
 from pynori.queries.threads import WouldBlock
 from pynori.queries.values import CompareExchange, Values
@@ -115,7 +116,7 @@ class Pipelines(QueryRequests):
         self.indexes = indexes
         self.clock = clock
         self.running = running
-        self.index_host = IndexHost(indexes, database, clock, self.block_on, SharedWeakSet())
+        self.index_host = IndexHost(indexes, database, clock, self.block_on, SharedWeakSet(), Recurrence(clock))
         self._loop = asyncio.get_running_loop()
         self._lock = threading.Lock()  # guards changes of `cache`, and the pipelines and bindings of its shapes
 

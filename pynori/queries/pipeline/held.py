@@ -1,9 +1,9 @@
 """Holds a moment open, so that several queries of one client read the same documents.
 
 The client names the queries that it knows of. Their indexes are all brought up to one snapshot of the documents, and
-the client gets an id. Any query that one of those indexes serves, or that needs none, can then run at that moment, one
-at a time. Any other is refused with PreconditionFailed, as is one whose moment is no longer held. The client then
-begins again with a new moment (`api/querying/one_moment.py`), so no result depends on how long a moment is held.
+the client gets an id. Any query that one of those indexes serves, or that needs none or scans, can then run at that
+moment, one at a time. Any other is refused with PreconditionFailed, as is one whose moment has gone. The client
+then begins again with a new moment (`api/querying/one_moment.py`), so no result depends on how long a moment is held.
 """
 
 from __future__ import annotations
@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from pynori.queries.request import QueryRequest
 
 SWEEP_MS: Final = 1_000  # between two looks for moments that their clients have abandoned
+NO_INDEX: Final = "the snapshot has no index that serves this query"
 ID_SIZE_BYTES: Final = 16
 LISTED_STAMPS_MAX: Final = 32  # More are sent as one digest, since a proxy may allow only 4 KB for all header fields.
 
@@ -103,7 +104,7 @@ class HeldMoments:
         indexes = []
         for request in requests:
             source = PlannedQuery(self._pipelines, await find_shape(self._pipelines, request), request).source
-            if source is None:
+            if source is None or source.would_scan:
                 continue
             if (await source.find()).is_reopening:
                 await source.wait()
@@ -172,8 +173,8 @@ class HeldMoments:
         query.moment_id = id
         with self._lock:
             indexes = list(self._find(id).moments)
-        if query.source is not None and not query.source.choose_among(indexes):
-            raise PreconditionFailed("the snapshot has no index that serves this query")
+        if query.source is not None and not (query.source.choose_among(indexes) or query.source.choose_scan()):
+            raise PreconditionFailed(NO_INDEX)
         return query
 
     def _schedule_sweep(self) -> None:
@@ -247,13 +248,25 @@ class _HeldQuery(PlannedQuery):
         try:
             if overrides.reads_other_shards:
                 self._pipelines.database.widen(held.documents)
-            moment = None if self.source is None else held.moments[self.source.found]
+            moment = self._moment_in(held)
             context = self._context(held.documents, moment, overrides)
         except BaseException:
             self.moments.give_back(self.moment_id, held)
+            self._end_listing()
             raise
         context.owns_snapshots = False
         return self._begin_job(context, moment)
+
+    def _moment_in(self, held: HeldMoment) -> Moment | None:
+        if self.source is None:
+            return None
+        if not self.source.scans:
+            return held.moments[self.source.found]
+        with self._scanning():
+            moment = self.source.scan(held.documents)
+        if moment is None:
+            raise PreconditionFailed(NO_INDEX)
+        return moment
 
     def _end(self, context: QueryContext) -> None:
         self.moments.give_back(self.moment_id, self._held)

@@ -7,7 +7,8 @@ wait for its index holds a snapshot while it waits for its turn.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgspec
@@ -16,7 +17,7 @@ from pynori_core.plans import Call, result_etag
 from pynori.queries.context import QueryContext
 from pynori.queries.facts import Facts
 from pynori.queries.json_text import encode
-from pynori.queries.match.index_source import IndexSource
+from pynori.queries.match.index_source import IndexSource, OpenIndex
 from pynori.queries.pipeline.shape import Shape
 from pynori.queries.pipeline.stages import NO_OVERRIDES, Overrides, Pipeline, QueryResponse
 from pynori.queries.plan.planner import Plan, for_request
@@ -77,7 +78,7 @@ class PlannedQuery:
         find = pipelines.cluster_values.find
         self.values = Values(sent.parameters, clock.now(), find, sent.written or {}, options.exact_numbers)
         self.plan: Plan = for_request(shape.plan, sent, self.values)
-        self.source = IndexSource(pipelines.index_host, self.plan, options) if shape.has_index else None
+        self.source = IndexSource(pipelines.index_host, self.plan, options, self.values) if shape.has_index else None
         self.trace_id = ""
         self.is_listed = True  # among the running queries, from the time that it is opened
         self.time_divisor = 1  # as the last response has shown
@@ -120,9 +121,14 @@ class PlannedQuery:
         return self.shape.options.text != self._sent.text
 
     @property
+    def scans(self) -> bool:
+        """Whether a scan takes the place of its automatic index. `wait` decides that."""
+        return self.source is not None and self.source.scans
+
+    @property
     def needs_thread(self) -> bool:
         """Whether the event loop must not even try to run it."""
-        if self.plan.report is not None:
+        if self.plan.report is not None or self.scans:
             return True
         sent = self._sent
         is_slow = sent.needs_thread if isinstance(sent, Call) else self.request.is_long
@@ -169,6 +175,7 @@ class PlannedQuery:
             context = self._context(documents, moment, overrides)
         except BaseException:
             (moment or documents).close()
+            self._end_listing()
             raise
         return self._begin_job(context, moment)
 
@@ -189,18 +196,34 @@ class PlannedQuery:
     def _open_moment(self) -> Moment | None:
         if self.source is None:
             return None
-        with span(self.timings, "Wait"):
+        with self._scanning() if self.source.scans else span(self.timings, "Wait"):
             return self.source.open(self._list_as_waiting)
+
+    @contextmanager
+    def _scanning(self) -> Iterator[None]:
+        """Time a scan, and list its query meanwhile, so that it can be cancelled."""
+        self._pipeline = self._find_pipeline()
+        self._opened_ms = self._pipelines.clock.monotonic_ms()
+        try:
+            self.list_as_running()
+            with span(self.timings, "Scan"):
+                yield
+        except BaseException:
+            self._end_listing()
+            raise
 
     def _find_pipeline(self) -> Pipeline:
         """Return the pipeline for the index that was just opened."""
+        if self.source is not None and self.source.scans:
+            return Pipeline(self.shape, OpenIndex(self.source.found), self._pipelines.database)
         return self._pipelines.pipeline_of(self.shape, None if self.source is None else self.source.found)
 
     def _context(self, documents: DocumentSnapshot, moment: Moment | None, overrides: Overrides) -> QueryContext:
         pipelines = self._pipelines
         shape = self.shape
         pipeline = self._pipeline = self._find_pipeline()
-        view = None if moment is None or pipeline.index is None else pipeline.index.view(moment.entries)
+        index = pipeline.index
+        view = None if moment is None or index is None else index.view(moment.entries, moment.omitted_count)
         last_etag = documents.counts()[2] if moment is None else moment.last_etag
         etag = self._result_etag(pipeline, last_etag, moment)
         is_stale = moment is not None and moment.is_stale

@@ -148,8 +148,18 @@ def for_request(shape_plan: Plan, request: Paging, values: Values) -> Plan:
     return msgspec.structs.replace(shape_plan, page=page)
 
 
-def explanation(plan: Plan) -> list[dict[str, str]]:
-    """Return the reasons for a plan as JSON: `[{Index, Reason}]`."""
+def can_scan(plan: Plan) -> bool:
+    """Return whether a scan can take the place of a plan's index. Locations and vectors are too slow to index."""
+    if plan.requirements is None or plan.collection is None or plan.collection.startswith("@"):
+        return False
+    return not any(field.spatial or field.vectors for field in plan.requirements.fields.values())
+
+
+def explanation(plan: Plan, scans: bool = False) -> list[dict[str, str]]:
+    """Return the reasons for a plan as JSON: `[{Index, Reason}]`. `scans`: a scan takes the place of its index."""
+    if scans:
+        reason = "no index has its fields, and it scans until it recurs"
+        return [{"Index": f"collection/{plan.collection}", "Reason": reason}]
     return [{"Index": way(plan), "Reason": reason} for reason in plan.reasons]
 
 

@@ -101,11 +101,11 @@ async def serve(server: Host, opened: OpenDatabase, query_plan: Plan, question: 
     if question.request.moment_id:
         return await _serve_held(server, opened, query_plan, question, values)
     try:
-        index_source = await _find(opened, query_plan, question)
+        index_source = await _find(opened, query_plan, question, values)
     except IndexDoesNotExist:
         if not await server.databases.catch_up(opened.name):
             raise
-        index_source = await _find(opened, query_plan, question)
+        index_source = await _find(opened, query_plan, question, values)
     job = Job(opened.database.id)
     job.close = index_source.close
     try:
@@ -164,14 +164,14 @@ def _partial_result(
     return source, batches_of(_rows(opened, query_plan, values, definition, view, moment, question))
 
 
-async def _find(opened: OpenDatabase, query_plan: Plan, question: Question) -> IndexSource:
+async def _find(opened: OpenDatabase, query_plan: Plan, question: Question, values: Values) -> IndexSource:
     """Wait for the index of a query, or for its replacement if the question asks for the newest and there is one."""
     indexes = opened.indexes
     if question.wants_newest and query_plan.access is Access.INDEX:
         await indexes.reconcile()
         if indexes.get(replacement := REPLACEMENT_PREFIX + query_plan.index_name) is not None:
             query_plan = msgspec.structs.replace(query_plan, index_name=replacement)
-    index_source = IndexSource(opened.pipelines.index_host, query_plan, question.request)
+    index_source = IndexSource(opened.pipelines.index_host, query_plan, question.request, values)
     clock = opened.pipelines.clock
     listing = partial(opened.running_queries.waiting, new_query_id(), question.request, clock, clock.monotonic_ms())
     await index_source.wait(listing)

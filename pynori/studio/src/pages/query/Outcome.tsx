@@ -40,7 +40,7 @@ interface Span {
 function Plan({ asked }: { asked: Asked }) {
   const path = databasePath(asked.database, "queries", { debug: "explain" });
   const plan = useAnswer<{ Results: { Index: string; Reason: string }[] }>(
-    may("server") ? { path, body: bodyOf(asked) } : undefined,
+    may("server") ? { path, body: bodyOf(asked, { ScanFirst: true }) } : undefined,
   );
   const timed = useAnswer<{ Timings?: Span }>({
     ...pageCall(asked, asked.outline.Texts.WithTimings!),

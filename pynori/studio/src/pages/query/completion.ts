@@ -14,6 +14,7 @@ const FUNCTIONS =
   lucene max min moreLikeThis now proximity random regex revisions score search spatial.circle spatial.contains
   spatial.disjoint spatial.distance spatial.intersects spatial.point spatial.within spatial.wkt startsWith suggest
   sum timeseries timings today vector.search verbatim when`.split(/\s+/);
+const REPORT_FUNCTIONS = "coalesce countDistinct day floor hour length minute month second substring year".split(" ");
 const KEYWORDS =
   "from,where,and,or,not,in,all in,between,group by,order by,desc,load,as,select,distinct,include,filter,limit,offset,update,true,false,null".split(
     ",",
@@ -26,6 +27,7 @@ const WITHIN_WORD = /^[\p{L}_][\p{L}\w]*$/u;
 const WORDS: Completion[] = [
   ...KEYWORDS.map((label) => ({ label })),
   ...FUNCTIONS.map((label) => ({ label, apply: `${label}(`, detail: "function", boost: -1 })),
+  ...REPORT_FUNCTIONS.map((label) => ({ label, apply: `${label}(`, detail: "report function", boost: -1 })),
 ];
 
 /** Returns the source of completions for the RQL editor. It fetches the fields of each collection or index once. */

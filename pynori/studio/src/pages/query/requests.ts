@@ -75,7 +75,7 @@ export function pageCall(asked: Asked, query = asked.outline.Texts.WithoutUpdate
   const { start, size } = paging();
   const skipped = skippedOf(asked);
   // One result more than the page holds tells whether there is a next page.
-  const page = { ...(skipped ? { Start: skipped } : {}), PageSize: start - skipped + size + 1 };
+  const page = { ...(skipped ? { Start: skipped } : {}), PageSize: start - skipped + size + 1, ScanFirst: true };
   return { path: databasePath(asked.database, "queries"), body: bodyOf({ ...asked, query }, page), as: "exact" };
 }
 
@@ -87,5 +87,5 @@ export const previewCall = (asked: Asked, options?: JsonObject): Call => ({
 /** Builds the request for all results. `checkFirst` keeps an error from becoming the last line of the file. */
 export const exportCall = (asked: Asked, format: "csv" | "jsonl"): Call => ({
   path: databasePath(asked.database, "streams/queries", { format, checkFirst: format === "jsonl" || undefined }),
-  body: bodyOf({ ...asked, query: asked.outline.Texts.WithoutIncludes }),
+  body: bodyOf({ ...asked, query: asked.outline.Texts.WithoutIncludes }, { ScanFirst: true }),
 });
