@@ -21,6 +21,7 @@ from importlib import import_module
 from typing import Any
 
 import pynori
+from pynori.api.inline import NeedsThread
 from pynori.runtime.time.clock import SystemClock
 
 _TRACED = {
@@ -161,6 +162,9 @@ def _running(operation: str, attributes: dict[str, Any]) -> Iterator[_Call]:
     token = _running_call.set(call)
     try:
         yield call
+    except NeedsThread:  # The call begins again with a new span. One that never ends is not exported.
+        call.span = None
+        raise
     except Exception as error:
         call.note_error(error)
         raise
