@@ -68,6 +68,8 @@ def test_verbs_on_the_golden_files() -> None:
     assert "another master key" in run("check data --master-key-file key", 1)
     assert "another key" in run(f"compact {VAULT} --key-file next", 1)
     assert "notes/2" in run(f"query {VAULT} \"from Notes where Text = '{MARKER}'\" --key-file key")
+    with pynori.open(VAULT, key=KEY, scan_first=False) as db:  # so that the verbs below have an index to read
+        db.query("from Notes order by Text")
     inode = Path(VAULT, "data.pynori").stat().st_ino
     assert f"{VAULT}, which has" in run("compact data --master-key-file next --dry-run")
     assert Path(VAULT, "data.pynori").stat().st_ino == inode
