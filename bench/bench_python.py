@@ -46,6 +46,8 @@ def test_call(measure, db, call: str) -> None:
         "get": lambda: db.get(id),
         "query": lambda: orders.query("n = $n", n=7)[0],
     }
+    while call == "query" and not db.indexes():
+        calls[call]()
     measure(calls[call])
 
 
@@ -75,6 +77,8 @@ def test_series_on_a_server(measure, call: str) -> None:
 
 
 def test_a_database_for_one_test(measure) -> None:
+    """Its only query scans, and builds no index."""
+
     def open_put_query_close() -> None:
         with pynori.open("mem://") as db:
             db.put("orders/1", order(1))

@@ -92,7 +92,7 @@ QUESTIONS = {
         "select total from orders where customer = 'customers/7' order by 1",
     ),
     "sorted page": (
-        "from Orders where state = 'paid' and total > 100 order by total desc select total limit 20",
+        "from Orders where state = 'paid' and total > 100 order by total desc, id() select total limit 20",
         f"select {TOTAL} from orders where body->>'state' = 'paid' and {TOTAL} > 100 order by 1 desc limit 20",
         "select total from orders where state = 'paid' and total > 100 order by 1 desc limit 20",
     ),
@@ -278,6 +278,8 @@ def main() -> None:
             for ours, *others in zip(*(values_in(rows) for _, _, rows in figures), strict=True):
                 if not all(ours == other if isinstance(ours, str) else math.isclose(ours, other) for other in others):
                     raise SystemExit(f"the results of '{name}' differ: {ours} and {others}")
+            if db.indexes():
+                raise SystemExit(f"'{name}' has built an index")
             print_figures(name, figures)
         compare_exports(db, server.process.pid, url, duck, arguments.rounds)
 

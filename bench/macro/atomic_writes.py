@@ -20,6 +20,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any, NamedTuple
 
+from harness import WARM_UP_RUNS
 from own_writes import Store, new_user, open_postgres, open_pynori, serials
 
 USER_COUNT = 10_000
@@ -202,10 +203,11 @@ def main() -> None:
         callers[postgres] = list(map(PostgresCalls, postgres.connections))
         for first, *_ in callers.values():
             first.set_up()
-            first.add_jobs(1)
-            first.claim(0)  # These three build the automatic indexes.
-            first.update_group(0)
-            first.read_page(0)
+            first.add_jobs(WARM_UP_RUNS)
+            for number in range(WARM_UP_RUNS):
+                first.claim(number)
+                first.update_group(number)
+                first.read_page(number)
         for _, title, store in itertools.product(range(arguments.rounds), WORKLOADS, callers):
             costs[title, store].append(measure(store, callers[store], WORKLOADS[title], arguments.calls))
     print(f"| call | {' | '.join(store.name for store in callers)} |")

@@ -18,6 +18,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 import numpy
+from harness import WARM_UP_RUNS
 
 import pynori
 
@@ -69,11 +70,13 @@ def query(folder: Path) -> None:
     def in_sqlite(email: str) -> User:
         return User(**json.loads(sqlite.execute("select body from users where email = ?", (email,)).fetchone()[0]))
 
-    with pynori.open(folder / "query", scan_first=False) as db:
+    with pynori.open(folder / "query") as db:
         users = db.collection(User)
         users.put_many(map(user, range(DOCUMENTS)))
         P = users.fields
-        assert users.where(P.email == emails[1]).first() == in_sqlite(emails[1])
+        for email in emails[:WARM_UP_RUNS]:
+            assert users.where(P.email == email).first() == in_sqlite(email)
+        assert db.indexes()
         compare(
             "typed query for one document",
             CALLS,

@@ -17,12 +17,16 @@ from pathlib import Path
 from typing import Any, Self
 
 from pynori.drill.launcher import LaunchedServer
+from pynori.limits import QUERY_FIELD_SCANS_MAX
 from pynori.runtime.system.cpu_time import cpu_time_ms
 from pynori.runtime.system.resources import private_bytes
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 PYNORI = [sys.executable, "-m", "pynori"]
+WARM_UP_RUNS = (
+    QUERY_FIELD_SCANS_MAX + 1
+)  # after which each query of a call has its automatic index, and no longer scans
 
 
 class Served(LaunchedServer):

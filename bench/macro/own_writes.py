@@ -32,7 +32,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any, NamedTuple, Protocol
 
-from harness import ROOT, Served, processor_seconds, seconds
+from harness import ROOT, WARM_UP_RUNS, Served, processor_seconds, seconds
 
 import pynori
 from pynori.rql.parser import parse_text
@@ -137,9 +137,9 @@ def open_pynori(stack: ExitStack, place: str, folder: Path, users: list[User]) -
     if place == "server":
         server = stack.enter_context(Served(f"--data-dir={folder / 'server'}"))
         server_pid = server.process.pid
-        db = pynori.open(f"{server.url}/bench", cache="none", topology_cache=False, scan_first=False)
+        db = pynori.open(f"{server.url}/bench", cache="none", topology_cache=False)
     else:
-        db = pynori.open("mem://" if place == "memory" else folder / "embedded", scan_first=False)
+        db = pynori.open("mem://" if place == "memory" else folder / "embedded")
     stack.enter_context(db)
     with db.batch() as batch:
         for key, user in enumerate(users):
@@ -209,7 +209,8 @@ def compare_workloads(stores: list[Store], rounds: int, duration_s: float) -> No
     costs: dict[tuple[str, int], list[list[Cost]]] = defaultdict(list)  # for each round, those of the workloads
     with ThreadPoolExecutor(max(CALLER_COUNTS)) as pool:
         for store in stores:
-            store.query(store.connections[0], 0)  # builds the automatic index
+            for _ in range(WARM_UP_RUNS):
+                store.query(store.connections[0], 0)
             measure(pool, store, Store.put_and_query, max(CALLER_COUNTS), duration_s)
         for _, caller_count, store in itertools.product(range(rounds), CALLER_COUNTS, stores):
             round_costs = [measure(pool, store, workload, caller_count, duration_s) for workload in WORKLOADS]

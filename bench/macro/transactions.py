@@ -19,6 +19,7 @@ from pathlib import Path
 from statistics import median
 
 import psycopg
+from harness import WARM_UP_RUNS
 from own_writes import (
     CALLER_COUNTS,
     Connection,
@@ -77,7 +78,8 @@ def main() -> None:
         stores = [open_pynori(stack, place, folder, users) for place in ("server", "folder")]
         stores.append(open_postgres(stack, users))
         for store in stores:
-            register(store, store.connections[0], 0)  # builds the automatic index
+            for _ in range(WARM_UP_RUNS):
+                register(store, store.connections[0], 0)
         for _, caller_count, store in itertools.product(range(arguments.rounds), CALLER_COUNTS, stores):
             costs[store.name, caller_count].append(measure(pool, store, register, caller_count, arguments.seconds))
     print("| store | callers | transactions a second | CPU time of each |")

@@ -22,7 +22,7 @@ from pynori.api.backend import Query
 from pynori.api.names import NAMES_CACHED, quoted
 from pynori.api.options import Options
 from pynori.api.values import plain, to_json
-from pynori.documents.wire import QueryBody
+from pynori.documents.wire import SCAN_UNLESS_TIED, QueryBody
 from pynori.errors import InvalidArgument, InvalidQuery
 
 # Matches after a keyword that begins a clause. A field may have the same name, but then a comparison follows it.
@@ -116,7 +116,7 @@ def unchecked_request(
         members.wait_for_non_stale_results = True
         members.wait_for_non_stale_results_timeout = _timeout_text(options.timeout)
     if options.scan_first:
-        members.scan_first = True
+        members.scan_first = SCAN_UNLESS_TIED
     if is_exact:
         members.exact_numbers = True
     return Query(b"", members)

@@ -131,6 +131,11 @@ OFFERS_COLUMNS = b',"AcceptsColumns":1}'
 COLUMNAR_MARKS = (b"columns1", b"sharded1")
 
 
+# Values of `ScanFirst`, besides true and false.
+SCAN_UNLESS_TIED = "UnlessTied"  # A page that begins or ends among matches that tie gets an index.
+SCAN_NEVER = "Never"  # The client has found such a tie itself.
+
+
 class QueryBody(msgspec.Struct, rename="pascal", gc=False, omit_defaults=True):
     """The body of `POST /queries`, with the types that clients send. Any other body is read by `from_body`."""
 
@@ -145,4 +150,4 @@ class QueryBody(msgspec.Struct, rename="pascal", gc=False, omit_defaults=True):
     projection_behavior: str | None = None
     exact_numbers: bool | None = None
     disable_auto_index_creation: bool | None = None
-    scan_first: bool | None = None
+    scan_first: bool | str | None = None

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -28,7 +29,8 @@ from pynori.documents.database import Database
 from pynori.documents.wire import OFFERS_COLUMNS
 from pynori.embed.definitions import FolderDefinitions
 from pynori.embed.parts import CLOSED, EmbeddedParts
-from pynori.errors import DatabaseClosed, InvalidQuery, OperationCanceled
+from pynori.embed.query_history import HistoryFile
+from pynori.errors import DatabaseClosed, InvalidQuery, OperationCanceled, PynoriError
 from pynori.indexes.index import Index
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.moment import Moment
@@ -88,12 +90,15 @@ class EmbeddedQueries(Part):
         self.unique_rules = definitions.unique_rules
         threads = IndexThreads(self._thread.pool)
         self.indexes = Indexes(database, definitions, definitions.index_directory, threads, self._clock)
+        self._history = HistoryFile(database.directory, database.options.key)
+        self.indexes.paged.update(self._history.at_open.paged_indexes)
         try:
             await self.indexes.open()
         except BaseException:
             await self.indexes.close()
             raise
         self._pipelines = _PipelinesForAnyThread(database, self.indexes, self._clock, self._running, self._on_loop)
+        self._pipelines.index_host.recurrence.restore(self._history.at_open.scans)
         self.held_moments = HeldMoments(self._pipelines)
         database.note_commit()
         self._embedded.parts.add(self)
@@ -109,7 +114,10 @@ class EmbeddedQueries(Part):
         async with self.indexes.steady():  # Do not cancel a call while it is creating an index.
             calls = self._embedded.cancel_calls()
         await calls
+        with suppress(PynoriError):  # The next close tries again.
+            await self.indexes.delete_briefly_used()
         await self.indexes.close()
+        self._history.save(self._pipelines.index_host.recurrence.counts(), self.indexes.paged.copy())
 
     def answer(self, query: Query) -> tuple[Response, int]:
         """Return the response to a query, and the last etag of the documents that it has read."""

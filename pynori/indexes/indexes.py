@@ -15,6 +15,7 @@ import contextlib
 import dataclasses
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
+from datetime import timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -78,6 +79,9 @@ class Indexes:
         self._doomed: set[Index] = set()  # Indexes that are being removed.
         self._rebuilds: Counter[str] = Counter()  # of automatic indexes whose files were damaged, by lower-case name
         self._opened = wire_time(clock.now())
+        # The automatic indexes through which programs page, by name: whether each is known to be in lasting use. An
+        # index that is built beside one does not replace it, because it would order ties differently.
+        self.paged: dict[str, bool] = {}
         self._seen_etag = -1
         self._look: asyncio.TimerHandle | None = None
         # Loop time before which commits wake no worker. A caller that waits for an index does.
@@ -134,6 +138,25 @@ class Indexes:
             return candidates[0] if candidates else None
         return min(candidates, key=lambda index: (index.is_superseded, _is_far_behind(index), index.created))
 
+    def note_page(self, index: Index) -> None:
+        """Add an index to `paged`. Any thread may call this: the keys are strings, so the change is atomic."""
+        self.paged.setdefault(index.name, False)
+
+    async def delete_briefly_used(self) -> None:
+        """Delete the old indexes in `paged` that were queried only just after they were built.
+
+        This is for a database that is never open for long enough to see an index become idle.
+        """
+        for index in self.automatic():
+            if index.name not in self.paged or self.paged[index.name]:
+                continue
+            idle_time = timedelta(milliseconds=index.settings.idle_ms)
+            kept_time = idle_time + timedelta(milliseconds=index.settings.idle_kept_ms)
+            if index.last_query is not None and index.created < wire_time(index.last_query - idle_time):
+                self.paged[index.name] = True
+            elif index.created < wire_time(self._clock.now() - kept_time):
+                await self.delete(index.name)
+
     def make_temporary(self, need: AutoIndexDefinition, name: str) -> Index:
         """Return an index for a scan, which has no storage and is not listed."""
         definition = dataclasses.replace(need, given_name=name)
@@ -153,7 +176,10 @@ class Indexes:
             if covering_index is not None:
                 return covering_index
             self._check_open()
-            definition = to_build(need, self._to_merge_with(need, widens))
+            merged = self._to_merge_with(need, widens)
+            for replaced in merged:
+                self.paged.pop(replaced.name, None)
+            definition = to_build(need, merged)
             definition = definition.named_among(self._record.wanted())
             # Validate the definition by making a feeder. Use a thread, since the first grouping imports modules for a
             # tenth of a second.
@@ -689,6 +715,7 @@ class Indexes:
         elif index.is_auto and self._indexes.get(key) is index and not index.is_stale():
             others = (other for other in self.automatic() if other is not index and not other.is_superseded)
             covered = [] if index.is_superseded else [other for other in others if _covers(index, other)]
+            covered = [other for other in covered if other.name not in self.paged]
             if covered and self._may_take_over(index):
                 for other in covered:
                     other.is_superseded = True
@@ -834,6 +861,7 @@ class Indexes:
     def _dispose(self, index: Index) -> None:
         """Start a task that stops the index's worker and removes its files."""
         worker = self._workers.pop(index, None)
+        self.paged.pop(index.name, None)
         self._doomed.add(index)
         self._tasks.start(f"removing index {index.name}", self._remove(index, worker))
 

@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from pynori.documents.wire import SCAN_NEVER, SCAN_UNLESS_TIED
 from pynori.errors import InvalidArgument, InvalidQuery
 from pynori.limits import LOOP_ITEMS_MAX, QUERY_SHORT_TEXT_SIZE_MAX, QUERY_WAIT_MS_DEFAULT, QUERY_WAIT_MS_MAX
 from pynori.queries.json_text import encode, strict
@@ -55,7 +56,9 @@ class QueryRequest:
     written: Mapping[str, msgspec.Raw] = field(default_factory=dict)
     exact_numbers: bool = False  # conditions compare those digits too
     creates_index: bool = True  # False: raise IndexDoesNotExist instead of creating an automatic index
-    scans_first: bool = False  # Only a shape that recurs gets an automatic index, of just the fields that it needs.
+    scans_first: bool = False  # Only a shape that recurs gets an automatic index.
+    widens_index: bool = True  # False: a new automatic index is built beside the others
+    has_stable_pages: bool = False  # A page that cuts a tie does not scan.
     native_stages: bool = True  # False: every stage runs in its Python form
     trace_id: str = ""  # of the caller, for the slow-query log
     moment_id: str = ""  # On shards: the held moment that each of them reads.
@@ -117,7 +120,9 @@ def from_body(body: Mapping[str, Any], json: bytes = b"") -> QueryRequest:
         written=written_digits(_names_passed_on(text, is_exact), parameters, json, is_exact) if json else {},
         exact_numbers=is_exact,
         creates_index=not body.get("DisableAutoIndexCreation"),
-        scans_first=bool(body.get("ScanFirst")),
+        scans_first=body.get("ScanFirst") in (True, SCAN_UNLESS_TIED),
+        widens_index=not body.get("ScanFirst"),
+        has_stable_pages=body.get("ScanFirst") in (SCAN_UNLESS_TIED, SCAN_NEVER),
     )
 
 

@@ -190,10 +190,7 @@ class Soak:
     def review_folder(self, folder: Path) -> None:
         if folder.exists():
             assert check(folder) == []
-            with (
-                pynori.open(folder) as database,
-                contextlib.closing(database.backend.snapshot(), scan_first=False) as snapshot,
-            ):
+            with pynori.open(folder) as database, contextlib.closing(database.backend.snapshot()) as snapshot:
                 check_history({each.id: json.loads(each.json) for each in snapshot.by_prefix("")})
             self.compared += 1
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import random
 import threading
@@ -128,6 +129,38 @@ def test_random_queries_have_the_same_response_by_scan_and_by_index(
         await desk.ask("from Orders where " + " and ".join(f"exact({path} = 0)" for path in PATHS))
         for body, response in zip(bodies, scanned, strict=True):
             assert response == await response_to(desk, body), body
+
+    desk(test)
+
+
+def test_a_page_that_scans_does_not_depend_on_the_order_of_writes(desk, monkeypatch):
+    monkeypatch.setattr(limits, "QUERY_SCANS_KEPT_MS", 0)
+    rng = random.Random(2)
+    orders = [(f"orders/{number}", random_order(rng)) for number in range(30)]
+    keys = ["a", "b desc", "a, n", "b, a desc", "n, a nulls last", "a as long, b", "absent", "random('seed')"]
+    clauses = ["", "filter n > 0"]
+    texts = [
+        f"from Orders order by {key} {clause} limit 2 offset {offset}"
+        for key, clause, offset in itertools.product(keys, clauses, range(0, 30, 4))
+    ]
+
+    async def pages(desk: Desk) -> dict[str, set[str]]:
+        ids_by_text = {}
+        for text in texts:
+            body = {"Query": text, "ScanFirst": "UnlessTied", "DisableAutoIndexCreation": True}
+            response = await desk.api.call("POST", "/databases/db/queries", body)
+            if b"DisableAutoIndexCreation" not in response.body:
+                ids_by_text[text] = {result["@metadata"]["@id"] for result in json.loads(response.body)["Results"]}
+        return ids_by_text
+
+    async def test(desk: Desk) -> None:
+        for id, order in orders:
+            await desk.put(id, "Orders", **order)
+        before = await pages(desk)
+        assert 10 < len(before) < len(texts)
+        for id, order in reversed(orders):
+            await desk.put(id, "Orders", **order, done=True)
+        assert await pages(desk) == before
 
     desk(test)
 

@@ -33,6 +33,7 @@ class Lookup(msgspec.Struct, frozen=True):
     filter: FilterPlan | None = None
     report: str = ""  # the JSON of a `ScanPlan`, whose groups are then the results
     index: str = ""  # the static index to query in place of the collection
+    takes_any_order: bool = False  # It does not matter which of the matches that tie are on the page.
 
     def request(self, collection: str, options: Options, checks_values: bool) -> tuple[str, Query]:
         """Return the text of the query, and its request."""

@@ -46,6 +46,7 @@ from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escap
 from pynori.api.records import Response, metadata_of
 from pynori.api.results import Answer, fresh_answer, read_answer
 from pynori.documents.edits import FilterPlan
+from pynori.documents.wire import SCAN_NEVER
 from pynori.errors import InvalidQuery, RouteNotFound
 from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.time.clock import SystemClock, wire_time
@@ -104,6 +105,9 @@ class Matching(Generic[T]):
         self.included: dict[str, msgspec.Raw] = {}
         self.answer = _NO_ANSWER
         self.has_rejected = False  # Whether some candidate has turned out not to match.
+        self.has_scanned = False  # Whether some candidates may have come from a scan, in its order of ties.
+        self.needs_index = False  # If set, no query scans.
+        self.takes_any_order = False  # as in `Lookup`, for all queries
         self.wants_total = False  # If set, the request for a page also asks what `count` will need.
         self.wants_objects = False  # If set, candidates are read at once, which spares most a test of their class.
         self.skips_invalid = False  # If set, a document that does not fit the class never matches.
@@ -180,7 +184,13 @@ class Matching(Generic[T]):
 
     def query_for(self, lookup: Lookup) -> tuple[str, Query]:
         """Return the text and the request of the query that `ask` runs."""
-        return lookup.request(self.documents.name, self._options, checks_values=bool(self._rql_parts))
+        text, query = lookup.request(self.documents.name, self._options, checks_values=bool(self._rql_parts))
+        assert query.members is not None
+        if self.needs_index:
+            query.members.scan_first = SCAN_NEVER
+        elif self._options.scan_first and (lookup.takes_any_order or self.takes_any_order):
+            query.members.scan_first = True
+        return text, query
 
     def _answer_to(self, text: str, query: Query) -> Answer:
         self._last_query = query
@@ -226,6 +236,8 @@ class Matching(Generic[T]):
 
     def _rows_of(self, lookup: Lookup) -> list[Row[T]]:
         self.answer = answer = self.ask(lookup)
+        if answer.index_name.startswith("collection/") and (lookup.order or lookup.clause is not ALWAYS):
+            self.has_scanned = self._options.scan_first
         self.included |= answer.includes
         if lookup.clause is self.upper and lookup.filter is None and self._moment is not None:
             self._known.page = self._last_query, answer
@@ -346,7 +358,8 @@ class Matching(Generic[T]):
         `wanted` is how many matches the caller will probably take. The first page comes from one query. For later pages
         only the ids do, and the documents are loaded in chunks, so that few are in memory at a time.
         """
-        return self.stream_from(self.first_page(within, order, wanted), is_short=bool(wanted))
+        page = replace(self.first_page(within, order, wanted), takes_any_order=True)
+        return self.stream_from(page, is_short=bool(wanted))
 
     @property
     def needs_one_query(self) -> bool:
@@ -487,7 +500,9 @@ class Matching(Generic[T]):
         """Return the number of the matches that are not certain."""
         within = negated(certain)
         if (plan := self.filter_for(self.condition)) is not None:
-            undecided = replace(self.first_page(within), filter=replace(plan, passes_matches=False))
+            undecided = replace(
+                self.first_page(within), filter=replace(plan, passes_matches=False), takes_any_order=True
+            )
             matches = Lookup(undecided.clause, take=0, filter=replace(plan, passes_undecided=False))
             self.ask_ahead(matches, undecided, Lookup(certain, take=0))
             count = self._total_of(matches) + sum(1 for _ in self.stream_from(undecided, is_short=False))

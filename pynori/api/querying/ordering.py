@@ -135,18 +135,41 @@ def page(matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: int
         is_far = offset >= limits.BY_QUERY_BATCH
         if is_far and (order := matching.at_one_moment(partial(settled_order, matching, keys))) is not None:
             return matching.matches_among(matching.rows_in(matching.upper, order, limit or EVERYTHING, offset))
-        if keys and end is not None:
-            return _sort_and_take(_contenders(matching, keys, end), keys, end)[offset:]
     except InvalidQuery:  # The server cannot sort case-sensitively. Any other cause will be raised again below.
         pass
+    rows = _leading_rows(matching, keys, end)
+    checks_ties = matching.has_scanned and not matching.takes_any_order
+    if checks_ties and any(_cuts_tie(rows, keys, edge) for edge in (offset, end)):
+        matching.needs_index = True  # Only an index keeps the order of a tie while its documents change.
+        rows = _leading_rows(matching, keys, end)
+    return rows[offset:end]
+
+
+def _leading_rows(matching: Matching[T], keys: Sequence[SortKey], count: int | None) -> list[Row[T]]:
+    """Return the first `count` matches in order, or all for None. Sorted matches of a scan include the next one."""
+    if count is None:
+        return _sort_and_take(_every_match(matching), keys, None) if keys else list(_every_match(matching))
     if keys:
-        return _sort_and_take(_every_match(matching) if end is None else matching.stream(), keys, end)[offset:]
-    if end is None:
-        return list(islice(_every_match(matching), offset, None))
-    first_page = matching.first_page(wanted=end)
+        try:
+            return _sort_and_take(_contenders(matching, keys, count), keys, count + 1)
+        except InvalidQuery:  # as in `page`
+            return _sort_and_take(matching.stream(), keys, count + 1)
+    first_page = matching.first_page(wanted=count)
     if matching.wants_total:
         matching.probe_with_page(first_page)
-    return list(islice(matching.stream_from(first_page, is_short=True), offset, end))
+    return list(islice(matching.stream_from(first_page, is_short=True), count))
+
+
+def _cuts_tie(rows: list[Row[T]], keys: Sequence[SortKey], edge: int | None) -> bool:
+    """Return whether the rows before and at a position have equal keys."""
+    if not edge or edge >= len(rows):
+        return False
+    return all(key.of(rows[edge - 1]) == key.of(rows[edge]) for key in keys)
+
+
+def _head_of(matching: Matching[T], rows: Iterator[Row[T]], count: int) -> list[Row[T]]:
+    """Take the first `count` rows, and after a scan one more, which shows whether they end within a tie."""
+    return list(islice(rows, count + 1 if matching.has_scanned else count))
 
 
 def _every_match(matching: Matching[T]) -> Iterator[Row[T]]:
@@ -248,7 +271,7 @@ def _contenders(matching: Matching[T], keys: Sequence[SortKey], count: int) -> I
     if exceptions.irregular is ALWAYS:
         return matching.stream()
     rows = _regular_rows(matching, keys, matching.first_page(ALWAYS, exceptions.order, count + 1))
-    return _separate_runs(matching, keys, count) if rows is None else _run(rows, keys, count)
+    return _separate_runs(matching, keys, count) if rows is None else _run(matching, rows, keys, count)
 
 
 def _regular_rows(matching: Matching[T], keys: tuple[SortKey, ...], first_page: Lookup) -> Iterator[Row[T]] | None:
@@ -279,7 +302,7 @@ def _separate_runs(matching: Matching[T], keys: tuple[SortKey, ...], count: int)
     timestamps_page = matching.first_page(all_of(timestamps, negated(irregular)), order, count + 1)
     irregular_page = matching.first_page(irregular)
     matching.ask_ahead(usual_page, timestamps_page, irregular_page)
-    yield from _run(matching.stream_from(usual_page, is_short=True), keys, count)
+    yield from _run(matching, matching.stream_from(usual_page, is_short=True), keys, count)
     yield from _run_of_timestamps(matching, timestamps_page, keys, count)
     yield from matching.stream_from(irregular_page, is_short=False)
 
@@ -295,9 +318,9 @@ def _exceptions_to(keys: tuple[SortKey, ...]) -> _Exceptions:
     return _Exceptions(_order_by(keys), irregular, timestamps, any_of(irregular, timestamps), not_numeric)
 
 
-def _run(rows: Iterator[Row[T]], keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
+def _run(matching: Matching[T], rows: Iterator[Row[T]], keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
     """Iterate over the first `count` rows, and then those that the index cannot tell apart from the last of them."""
-    head = list(islice(rows, count))
+    head = _head_of(matching, rows, count)
     if len(head) < count or (tie := _tie_of(head[-1], keys)) is None:
         return iter(head)
     tied_keys = keys[: len(tie)]
@@ -337,7 +360,7 @@ def _run_of_timestamps(matching: Matching[T], page: Lookup, keys: Sequence[SortK
     After `count` rows, it looks among the nearby times for those that are spelt as an earlier string.
     """
     key = keys[0]
-    head = list(islice(matching.stream_from(page, is_short=True), count))
+    head = _head_of(matching, matching.stream_from(page, is_short=True), count)
     yield from head
     if len(head) < count:
         return

@@ -46,6 +46,7 @@ class Summary:
 
     def exists(self) -> bool:
         matching = self._new_matching()
+        matching.takes_any_order = True
         find_first = partial(ordering.page, matching, (), self._criteria.offset, self._criteria.limit_of_first)
         return bool(self._summarize(matching, find_first, list))
 
@@ -89,6 +90,7 @@ class Summary:
         assert isinstance(path, FieldPath)
         matching = self._new_matching(Not(Among(path, [None])))
         key = SortKey(path, isinstance(aggregate, Max))
+        matching.takes_any_order = True
         rows = matching.at_one_moment(partial(ordering.page, matching, [key], 0, 1))
         return grouping.rows_of(grouping.groups_of(row.record for row in rows))[0][_RESULT]
 

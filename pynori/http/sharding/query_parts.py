@@ -100,7 +100,7 @@ class QueryParts:
         request = decode_request(request_json)
         query_plan, _ = await plan_without_index(self._server, opened.name, request)
         if query_plan.requirements is not None:
-            await opened.indexes.for_need(query_plan.requirements, widens=not request.scans_first)
+            await opened.pipelines.index_host.index_for(query_plan.requirements, request)
 
     def open(
         self,

@@ -23,6 +23,7 @@ from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.entries import analyzer_of
 from pynori.indexes.targets import give_up
 from pynori.limits import AWAITED_SNAPSHOTS_MAX, INDEX_WAIT_MS_MAX, QUERY_WAIT_MS_DEFAULT
+from pynori.queries.match.ties import may_cut_tie
 from pynori.queries.match.view import IndexView
 from pynori.queries.plan.planner import Access, Plan, can_scan
 from pynori.queries.threads import leave_the_loop
@@ -67,6 +68,17 @@ class IndexHost(NamedTuple):
         if len(self.waiting) < AWAITED_SNAPSHOTS_MAX:
             return True
         return not any(isinstance(query, IndexSource) and query.index is index for query in self.waiting.members())
+
+    async def index_for(self, need: AutoIndexDefinition, options: QueryRequest) -> Index:
+        """Return the automatic index for a query, which is created if there is none."""
+        if not options.widens_index and self.indexes.covering(need) is None:
+            need = self.recurrence.widest_like(need)
+        return await self.indexes.for_need(need, options.widens_index)
+
+
+def needs_stable_ties(plan: Plan, options: QueryRequest) -> bool:
+    """Return whether a query that could scan has a page for which matches that tie must keep their order."""
+    return options.has_stable_pages and can_scan(plan) and may_cut_tie(plan)
 
 
 def moment_at_once(index: Index, waits: bool, lock_wait_s: float = 0) -> Moment | None:
@@ -129,6 +141,8 @@ class IndexSource:
             return False
         if host.database.query_memory.size_bytes_max:  # a temporary index would take what the query may need
             return False
+        if host.database.options.buckets is not None and needs_stable_ties(plan, self._options):
+            return False  # A shard cannot tell where the merged page ends.
         assert plan.requirements is not None
         return not (host.indexes.all_covering(plan.requirements) or host.recurrence.recurs(plan))
 
@@ -146,10 +160,13 @@ class IndexSource:
     def scan(self, documents: DocumentSnapshot) -> Moment | None:
         """Return the moment of a scan, or None if the query needs a stored index after all. This blocks."""
         leave_the_loop()
-        from pynori.queries.match.scans import NeedsIndex, scan  # RavenDB's clients never need it
+        from pynori.queries.match.scans import NeedsIndex, require_stable_page, scan  # RavenDB's clients never need it
 
         try:
-            return scan(self.found, self._plan, self._values, self._host.database, documents)
+            moment = scan(self.found, self._plan, self._values, self._host.database, documents)
+            if needs_stable_ties(self._plan, self._options):
+                require_stable_page(self._plan, OpenIndex(self.found).view(moment.entries), documents, self._values)
+            return moment
         except NeedsIndex:
             self._host.recurrence.note_failure(self._plan)
             self.scans = False
@@ -161,6 +178,8 @@ class IndexSource:
         if not index.is_reopening:
             index.check_usable()
         index.note_query()
+        if needs_stable_ties(self._plan, self._options):
+            self._host.indexes.note_page(index)
         return index
 
     async def wait(self, listing: Listing = nullcontext) -> None:
@@ -211,7 +230,7 @@ class IndexSource:
             raise IndexDoesNotExist(
                 "the query needs a new automatic index, and 'DisableAutoIndexCreation' forbids that"
             )
-        return await indexes.for_need(needed, widens=not self._options.scans_first)
+        return await self._host.index_for(needed, self._options)
 
     async def _wait_for_files(self, index: Index, listing: Listing) -> None:
         """Wait until the files of an index have been reopened, or it is deleted. It may still be stale then."""

@@ -99,9 +99,16 @@ class Orderer:
             return order_by_columns(matches, (_best_first(ranks),), skip, take, scores)
         if keys is not None:
             return matches[skip : skip + take]
-        return order_by_columns(matches, tuple(self._column(order, matches) for order in orders), skip, take)
+        return order_by_columns(matches, self.columns(matches, orders), skip, take)
 
     # ---- columns
+
+    def columns(self, matches: Matches, orders: Sequence[Order]) -> tuple[Column, ...]:
+        """Return the columns by which entries are sorted. Without keys, that is the score if there is one."""
+        if orders:
+            return tuple(self._column(order, matches) for order in orders)
+        scores = self._words.scores(matches)
+        return () if scores is None else (_best_first(scores),)
 
     def _column(self, order: Order, matches: Matches) -> Column:
         """One number for each entry, ascending in the order that the query asks for."""

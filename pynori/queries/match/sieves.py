@@ -15,7 +15,7 @@ from pynori.queries.match.digits import Terms, long_numbers
 from pynori.queries.match.matcher import RANGES, bounds_of
 from pynori.queries.match.order import is_sorted_by_index
 from pynori.queries.match.written import fitting_part, written_as
-from pynori.queries.plan.planner import Plan, selects_by_terms
+from pynori.queries.plan.planner import Plan, has_result_for_each_match, selects_by_terms
 from pynori.rql.ast import (
     And,
     Between,
@@ -28,8 +28,6 @@ from pynori.rql.ast import (
     Or,
     Order,
     OrderKind,
-    Path,
-    Query,
     as_path,
     is_id,
 )
@@ -44,10 +42,11 @@ ALWAYS: Final[Tree] = ("and",)
 NEVER: Final[Tree] = ("or",)
 MAYBE: Final[Tree] = ("maybe",)
 DEPTH_MAX: Final = 100_000  # A page that ends later gets all matches, since each step would have a large heap to keep.
+NODES_MAX: Final = 1_024  # A larger condition has no sieve, since each node takes over 4 KB.
 
 
 class _NeedsAll(Exception):
-    """The result may depend on documents that do not match, as a score does."""
+    """The result may depend on documents that do not match, as a score does, or a sieve would be too large."""
 
 
 def sieve_for(plan: Plan, values: Values, documents: DocumentSnapshot) -> Sieve | None:
@@ -70,20 +69,12 @@ def sieve_for(plan: Plan, values: Values, documents: DocumentSnapshot) -> Sieve 
 def _depth_of(plan: Plan, can_rank: bool) -> int | None:
     """Return how many of the first matches the page can need, or None if it may need all."""
     page = plan.matched_page
-    if not _has_result_for_each_match(plan.query):
+    if not has_result_for_each_match(plan.query):
         return None
     if page.take == 0:
         return 0
-    depth = page.skip + page.take
+    depth = page.skip + page.take + 1  # The next match shows whether the page ends within a tie.
     return depth if can_rank and depth <= DEPTH_MAX else None
-
-
-def _has_result_for_each_match(query: Query) -> bool:
-    if query.select is None:
-        return True
-    if query.loads or query.select.script is not None:
-        return False
-    return all(isinstance(field.expression, Path) or is_id(field.expression) for field in query.select.fields)
 
 
 class _Translator:
@@ -92,6 +83,7 @@ class _Translator:
     def __init__(self, alias: str | None, values: Values) -> None:
         self._alias = alias
         self._values = values
+        self._node_count = 0
         self.fields: dict[tuple[str, bool], int] = {}  # by path, and whether it is case-sensitive
 
     def sort_key(self, order: Order) -> tuple[int, bool] | None:
@@ -104,6 +96,7 @@ class _Translator:
         return (field, order.descending) if order.kind is OrderKind.IMPLICIT and order.nulls is None else None
 
     def condition(self, node: Expression, exact: bool = False, verbatim: bool = False) -> Tree:
+        self._count_nodes(1)
         if isinstance(node, And | Or):
             operands = [self.condition(operand, exact, verbatim) for operand in node.operands]
             return ("and" if isinstance(node, And) else "or", *operands)
@@ -132,6 +125,7 @@ class _Translator:
         if isinstance(node, In):
             options = self._values.scalars(node.options)
             if node.every and options:
+                self._count_nodes(len(options))
                 return ("and", *(_among(field, [option]) for option in options))
             return _among(field, options)
         value = self._values.scalar(node.right)
@@ -157,6 +151,11 @@ class _Translator:
         if fitting_part(text) != text:
             raise _NeedsAll
         return (call.name, field, text)
+
+    def _count_nodes(self, count: int) -> None:
+        self._node_count += count
+        if self._node_count > NODES_MAX:
+            raise _NeedsAll
 
     def _field(self, expression: Expression, exact: bool) -> int:
         path = as_path(expression)

@@ -33,7 +33,7 @@ from pynori.limits import (
 from pynori.queries.dependencies import script_facts, time_read_by
 from pynori.queries.facts import etag_number
 from pynori.queries.json_text import encode
-from pynori.queries.match.index_source import IndexHost, OpenIndex, moment_at_once
+from pynori.queries.match.index_source import IndexHost, OpenIndex, moment_at_once, needs_stable_ties
 from pynori.queries.match.native import DECLINED, require
 from pynori.queries.pipeline.shape import Shape, options_of, slow_ms
 from pynori.queries.pipeline.stages import Pipeline
@@ -252,6 +252,8 @@ class Pipelines(QueryRequests):
             raise NotNative
         index.check_usable()
         index.note_query()
+        if needs_stable_ties(plan, shape.options):
+            self.indexes.note_page(index)
         return index
 
     def _may_run_without_job(self, pipeline: Pipeline) -> bool:

@@ -109,7 +109,7 @@ class NativePlanner:
     def _configure_index_source(self, stages: NativeStages, plans: IndexPlans) -> None:
         index = plans.index
         select = self._query.select
-        if index.store is None:
+        if index.store is None:  # as for a scan, whose `omitted_count` the native stages would leave out of the total
             raise NotNative
         require(select is None or self._shape.selects_by_terms or not index.stores_beside_results)
         drops_duplicates = select is None and not (index.is_reduced or self._options.skip_duplicate_checking)

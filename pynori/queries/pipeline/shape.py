@@ -32,7 +32,14 @@ SLOW_MS: Final = 0.4  # a shape with more CPU time on average runs in threads, o
 _OF_EACH_REQUEST: Final = ("text", "parameters", "start", "page_size", "written", "trace_id")
 _OPTIONS: Final = tuple(field.name for field in fields(QueryRequest) if field.name not in _OF_EACH_REQUEST)
 # The URL has the first of these options, and clients cache by URL. The others do not change a response.
-_IN_NO_ETAG: Final = ("time_series_names", "native_stages", "creates_index", "scans_first")
+_IN_NO_ETAG: Final = (
+    "time_series_names",
+    "native_stages",
+    "creates_index",
+    "scans_first",
+    "widens_index",
+    "has_stable_pages",
+)
 
 options_of = attrgetter(*_OPTIONS)
 etag_options_of = attrgetter(*(name for name in _OPTIONS if name not in _IN_NO_ETAG))

@@ -21,7 +21,19 @@ from pynori.queries.plan.grouping import with_group_fields
 from pynori.queries.plan.requirements import reasons_of, requirements_of
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest
 from pynori.queries.values import Values
-from pynori.rql.ast import Call, Comparison, Expression, In, Literal, Query, SourceKind, field_filter_of, is_call, is_id
+from pynori.rql.ast import (
+    Call,
+    Comparison,
+    Expression,
+    In,
+    Literal,
+    Path,
+    Query,
+    SourceKind,
+    field_filter_of,
+    is_call,
+    is_id,
+)
 from pynori.rql.calls import check_calls
 from pynori.rql.functions import Role, is_a
 from pynori.rql.optional import Outcomes, choose_clauses, evaluate_tests
@@ -229,6 +241,14 @@ def needs_index(query: Query) -> bool:
     if query.group_by or query.order_by or selects_by_terms(query):
         return True
     return not (query.where is None or is_true(query.where) or is_about_ids(query.where))
+
+
+def has_result_for_each_match(query: Query) -> bool:
+    if query.select is None:
+        return True
+    if query.loads or query.select.script is not None:
+        return False
+    return all(isinstance(field.expression, Path) or is_id(field.expression) for field in query.select.fields)
 
 
 def selects_by_terms(query: Query) -> bool:

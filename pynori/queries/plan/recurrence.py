@@ -3,19 +3,29 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Hashable
-from typing import TYPE_CHECKING, Final
+from collections.abc import Hashable, Mapping
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from pynori_core.base import xxh3_64_of
 
 from pynori import limits
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.runtime.threadsafe.locking import Locked
 
 if TYPE_CHECKING:
+    from pynori.indexes.auto import AutoIndexDefinition
     from pynori.queries.plan.planner import Plan
     from pynori.runtime.time.clock import Clock
 
 COUNTS_KEPT: Final = 4_096
+NEEDS_KEPT: Final = 256
+# This only approximates RQL's lexer. A mistake merges or splits counts, and changes no result.
 _VALUE_OR_SPACE: Final = re.compile(r"""'(?:[^'\\]|\\.)*+'?|"(?:[^"\\]|\\.)*+"?|\$\w+|-?\b\d[\w.]*|\s+""")
+
+
+class ScanCount(NamedTuple):
+    scan_count: int
+    last_scan_s: int  # Unix time
 
 
 class Recurrence(Locked):
@@ -24,7 +34,24 @@ class Recurrence(Locked):
     def __init__(self, clock: Clock) -> None:
         super().__init__()
         self._clock = clock
-        self._counts = LruCache[Hashable, tuple[int, float]](COUNTS_KEPT)  # each with the time of its last scan
+        self._counts = LruCache[str, ScanCount](COUNTS_KEPT)  # by a digest that is the same in every process
+        self._widest_needs: LruCache[Hashable, AutoIndexDefinition] = LruCache(NEEDS_KEPT)  # by `_roots_key`
+
+    def counts(self) -> dict[str, ScanCount]:
+        """Return the counts that have not expired."""
+        return {key: count for key, count in self._counts.items() if self._is_recent(count)}
+
+    def restore(self, counts: Mapping[str, ScanCount]) -> None:
+        for key, count in counts.items():
+            self._counts.put(key, count)
+
+    def widest_like(self, need: AutoIndexDefinition) -> AutoIndexDefinition:
+        """Return a need, or that of a scan which has also read other forms of its fields, such as their lengths.
+
+        One call of the Python API sends several such queries, which are to share one index.
+        """
+        widest = self._widest_needs.get(_roots_key(need))
+        return widest if widest is not None and widest.covers(need) else need
 
     def recurs(self, plan: Plan) -> bool:
         """Return whether a query has used up its scans, and is to get an index."""
@@ -35,25 +62,48 @@ class Recurrence(Locked):
     def note_scan(self, plan: Plan) -> None:
         self._add(_fields_key(plan), 1)
         self._add(_shape_key(plan), 1)
+        need = _need_of(plan)
+        self._widest_needs.put(_roots_key(need), self.widest_like(need))
 
     def note_failure(self, plan: Plan) -> None:
         """Use up the scans of a shape, because one of them has shown that it needs an index."""
         self._add(_shape_key(plan), limits.QUERY_SHAPE_SCANS_MAX)
 
-    def _count(self, key: Hashable) -> int:
-        count, scanned_ms = self._counts.get(key) or (0, 0.0)
-        return count if self._clock.monotonic_ms() < scanned_ms + limits.QUERY_SCANS_KEPT_MS else 0
+    def _is_recent(self, count: ScanCount) -> bool:
+        return count.last_scan_s > self._clock.now().timestamp() - limits.QUERY_SCANS_KEPT_MS / 1_000
 
-    def _add(self, key: Hashable, count: int) -> None:
+    def _count(self, key: str) -> int:
+        count = self._counts.get(key)
+        return count.scan_count if count is not None and self._is_recent(count) else 0
+
+    def _add(self, key: str, count: int) -> None:
         with self._lock:
-            self._counts.put(key, (self._count(key) + count, self._clock.monotonic_ms()))
+            self._counts.put(key, ScanCount(self._count(key) + count, int(self._clock.now().timestamp())))
+
+
+def _need_of(plan: Plan) -> AutoIndexDefinition:
+    assert plan.requirements is not None, "only a query for an automatic index scans"
+    return plan.requirements
+
+
+def _roots_key(need: AutoIndexDefinition) -> Hashable:
+    """Return the collection of a need, and the top-level members that it reads, apart from metadata."""
+    roots = (re.split(r"[.\[]", name)[0] for name in need.fields if "@" not in name)
+    return need.collection, frozenset(roots)
 
 
 def _fields_key(plan: Plan) -> str:
-    assert plan.requirements is not None, "only a query for an automatic index scans"
-    return plan.requirements.name
+    return _digest(_need_of(plan).name)
 
 
-def _shape_key(plan: Plan) -> Hashable:
-    """Return what the runs of a query share, whatever their values. A count is not a run of the page's query."""
-    return _fields_key(plan), hash(_VALUE_OR_SPACE.sub("", plan.query.text)), plan.page.take == 0
+def _shape_key(plan: Plan) -> str:
+    """Return what the runs of a query share, whatever their values.
+
+    The size of the page belongs to it, since one question may ask for a count and for ever longer pages.
+    """
+    text = _VALUE_OR_SPACE.sub("", plan.query.text)
+    return _digest(f"{_need_of(plan).name} {text} {plan.page.take}")
+
+
+def _digest(text: str) -> str:
+    return f"{xxh3_64_of(text.encode(errors='replace')):016x}"

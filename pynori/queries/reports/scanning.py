@@ -6,7 +6,6 @@ because only the client has the classes that say what they mean.
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
@@ -15,13 +14,13 @@ from pynori_core.reports import Scan
 
 from pynori.documents.scan_plans import ScanPlan
 from pynori.errors import InvalidQuery
-from pynori.limits import GIL_STEP_ITEMS, ID_SIZE_BYTES_MAX, MIB, REPORT_THREADS_MAX
+from pynori.limits import GIL_STEP_ITEMS, ID_SIZE_BYTES_MAX, MIB
 from pynori.queries import memory
 from pynori.queries.reports.evaluation import evaluator_of, input_evaluator_of, key_evaluator_of, rows_of
 from pynori.queries.reports.groups import Budget, Group, GroupTable
 from pynori.queries.reports.values import MISSING, from_json, normalized
+from pynori.queries.scan_threads import run_step
 from pynori.runtime.scheduling import jobs
-from pynori.runtime.system.resources import processors
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.text.filters import lower
 
@@ -31,10 +30,6 @@ if TYPE_CHECKING:
     from pynori.queries.context import QueryContext
 
 LOADED_SIZE_BYTES_MAX: Final = 8 * MIB  # of the JSON of the referenced documents that Python keeps
-SINGLE_THREAD_DOCUMENTS_MAX: Final = 4_096
-
-# One scan of the process at a time has further threads, so that several reports do not crowd out other requests.
-_further_threads = threading.Lock()
 
 
 def scan_groups(context: QueryContext, plan: ScanPlan, are_partial: bool = False) -> list[Group] | None:
@@ -68,15 +63,10 @@ def scan_groups(context: QueryContext, plan: ScanPlan, are_partial: bool = False
 
 def _run(scan: Scan, budget: Budget, document_count: int) -> Iterator[str]:
     """Run a scan to its end, and yield the ids of the undecided documents."""
-    thread_count = min(processors(), REPORT_THREADS_MAX) if document_count > SINGLE_THREAD_DOCUMENTS_MAX else 1
     while not scan.has_ended:
         jobs.check()
         size_before = scan.size_bytes
-        if thread_count == 1 or _further_threads.locked():
-            ids, cpu_ms = scan.step(1)
-        else:
-            with _further_threads:
-                ids, cpu_ms = scan.step(thread_count)
+        ids, cpu_ms = run_step(scan.step, document_count)
         jobs.charge(cpu_ms)
         budget.hold(scan.size_bytes - size_before)
         yield from ids

@@ -50,6 +50,11 @@ class LruCache(Locked, Generic[Key, Value]):
             self._keys_by_use.move_to_end(entry)
             return entry.value
 
+    def items(self) -> list[tuple[Key, Value]]:
+        """Return the keys with their values, the least recently used first."""
+        with self._lock:
+            return [(key, entry.value) for entry, key in self._keys_by_use.items()]
+
     def pop(self, key: Key) -> Value | None:
         """Remove the value of a key and return it, or None if it is not cached. No other caller gets that value."""
         with self._lock:
