@@ -499,6 +499,9 @@ class Database(Closing):
         """
         from pynori.api.extensions import IndexState
 
+        if name.startswith("collection/") and name not in self.indexes():
+            # A scan is never stale and keeps no entries. One that meets an error builds an index instead.
+            return IndexState(name, "Normal", False, 0, [])
         statistics = self.backend.operations.index_state(name)
         errors = [(error["Document"] or "", error["Error"]) for error in statistics["Errors"]]
         return IndexState(

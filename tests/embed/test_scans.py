@@ -69,6 +69,20 @@ def test_a_sorted_page_without_ties_scans_and_then_gets_a_single_index(memory):
     assert index_counts == [0, 0, 1, 1, 1]
 
 
+def test_the_first_claim_builds_its_index(memory):
+    jobs = memory.collection("Jobs")
+    jobs.put_many({"state": "new"} for _ in range(2))
+    assert jobs.where(jobs.fields.state == "new").claim(state="running")
+    assert memory.indexes()
+
+
+def test_the_source_of_a_first_query_has_a_state(memory):
+    items = memory.collection("Items")
+    items.put({"a": 1})
+    state = memory.index_state(items.query("a = 1").index)
+    assert (state.name, state.errors) == (SCAN, [])
+
+
 def test_the_growing_pages_of_one_question_are_not_runs(memory):
     items = memory.collection("Items")
     items.put_many({"a": number} for number in range(20))

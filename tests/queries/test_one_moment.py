@@ -45,7 +45,7 @@ def run_served(directory: Path, calls: Sequence[Call], command: Sequence[str] = 
 
 
 def run_embedded(address: Path | str, calls: Sequence[Call]) -> History:
-    with pynori.open(address) as db:
+    with pynori.open(address, scan_first=False) as db:  # Only an index can disagree with the documents.
         define_indexes(db, *index_names_of(calls))
         return run_beside_writers(partial(EmbeddedClient, db), calls, SEED)
 

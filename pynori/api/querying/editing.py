@@ -53,6 +53,7 @@ class ConditionalEdit:
 
     def run(self) -> Edited | None:
         """Edit all matches in one transaction. Return None if that is declined, as it is for too many candidates."""
+        self._matching.takes_any_order = True
         return self._send(CANDIDATES_MAX, query=self._ids_query(self._matching.upper))
 
     def claim(self, keys: tuple[SortKey, ...]) -> Edited | None:
@@ -63,6 +64,8 @@ class ConditionalEdit:
         doubts = all_of(upper, order.doubts)
         doubts_query = {} if doubts is NEVER else self._ids_query(doubts)
         query = self._ids_query(upper, order.text)
+        for body in (query, doubts_query):  # A queue is polled, and only an index keeps the order of its ties.
+            body.pop("ScanFirst", None)
         filtered = filtered_ids_text(self._matching.documents.name, upper) if doubts_query else ""
         return self._send(1, is_claim=True, query=query, doubts=doubts_query, keys=_claim_keys(keys), filtered=filtered)
 

@@ -236,7 +236,8 @@ class Matching(Generic[T]):
 
     def _rows_of(self, lookup: Lookup) -> list[Row[T]]:
         self.answer = answer = self.ask(lookup)
-        if answer.index_name.startswith("collection/") and (lookup.order or lookup.clause is not ALWAYS):
+        has_read_collection = (answer.index_name or "").startswith("collection/")
+        if has_read_collection and (lookup.order or lookup.clause is not ALWAYS):
             self.has_scanned = self._options.scan_first
         self.included |= answer.includes
         if lookup.clause is self.upper and lookup.filter is None and self._moment is not None:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from pynori_core.index import IndexSnapshot
     from pynori_core.plans import PlainFacet, Plan
 
-    from pynori.queries.match.index_source import OpenIndex
+    from pynori.queries.match.open_index import OpenIndex
     from pynori.queries.values import Values
     from pynori.rql.ast import Expression
 

@@ -33,8 +33,9 @@ from pynori.limits import (
 from pynori.queries.dependencies import script_facts, time_read_by
 from pynori.queries.facts import etag_number
 from pynori.queries.json_text import encode
-from pynori.queries.match.index_source import IndexHost, OpenIndex, moment_at_once, needs_stable_ties
+from pynori.queries.match.index_source import IndexHost, moment_at_once, needs_stable_ties
 from pynori.queries.match.native import DECLINED, require
+from pynori.queries.match.open_index import OpenIndex
 from pynori.queries.pipeline.shape import Shape, options_of, slow_ms
 from pynori.queries.pipeline.stages import Pipeline
 from pynori.queries.pipeline.written import timings_after

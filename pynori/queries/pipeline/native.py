@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from pynori.documents.database import Database
     from pynori.queries.match.index_plans import IndexPlans
-    from pynori.queries.match.index_source import OpenIndex
+    from pynori.queries.match.open_index import OpenIndex
     from pynori.queries.pipeline.facets import SelectedFacets
     from pynori.queries.pipeline.shape import Shape
     from pynori.queries.results.includes import IncludeClause

@@ -17,7 +17,8 @@ from pynori_core.plans import Call, result_etag
 from pynori.queries.context import QueryContext
 from pynori.queries.facts import Facts
 from pynori.queries.json_text import encode
-from pynori.queries.match.index_source import IndexSource, OpenIndex
+from pynori.queries.match.index_source import IndexSource
+from pynori.queries.match.open_index import OpenIndex
 from pynori.queries.pipeline.shape import Shape
 from pynori.queries.pipeline.stages import NO_OVERRIDES, Overrides, Pipeline, QueryResponse
 from pynori.queries.plan.planner import Plan, for_request

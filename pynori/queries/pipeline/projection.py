@@ -17,7 +17,7 @@ from pynori.runtime.threadsafe.locking import Locked
 
 if TYPE_CHECKING:
     from pynori.queries.context import QueryContext
-    from pynori.queries.match.index_source import OpenIndex
+    from pynori.queries.match.open_index import OpenIndex
     from pynori.queries.pipeline.shape import Shape
     from pynori.queries.results.series import RunElsewhere, SeriesLayout
 

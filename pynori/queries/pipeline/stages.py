@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from pynori.documents.database import Database
     from pynori.queries.context import QueryContext
     from pynori.queries.match.found import Found
-    from pynori.queries.match.index_source import OpenIndex
+    from pynori.queries.match.open_index import OpenIndex
     from pynori.queries.pipeline.facets import SelectedFacets
     from pynori.queries.plan.planner import Page
     from pynori.queries.reports.finishing import FindGroups

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
     from pynori_core.plans import Selected
 
-    from pynori.queries.match.index_source import OpenIndex
+    from pynori.queries.match.open_index import OpenIndex
     from pynori.queries.match.rows import Row
     from pynori.queries.results.projection import Fields
 

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from pynori_core.plans import Plan
 
     from pynori.queries.context import QueryContext
-    from pynori.queries.match.index_source import OpenIndex
+    from pynori.queries.match.open_index import OpenIndex
     from pynori.queries.match.view import IndexView
     from pynori.queries.pipeline.cache import Pipelines
     from pynori.queries.pipeline.shape import Shape

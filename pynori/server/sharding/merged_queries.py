@@ -37,8 +37,8 @@ from pynori.indexes.tables import Definition, definition_from_json
 from pynori.queries.context import QueryContext
 from pynori.queries.json_text import encode
 from pynori.queries.match.found import Found
-from pynori.queries.match.index_source import OpenIndex
 from pynori.queries.match.indexed import IndexedQuery
+from pynori.queries.match.open_index import OpenIndex
 from pynori.queries.pipeline.held import joint_stamp
 from pynori.queries.pipeline.planned import PlannedQuery, find_shape
 from pynori.queries.pipeline.stages import NO_OVERRIDES, Overrides, Pipeline

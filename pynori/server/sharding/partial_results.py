@@ -26,8 +26,9 @@ from pynori.indexes.group_parts import auto_results, static_parts
 from pynori.indexes.moment import Moment
 from pynori.indexes.tables import Definition, definition_json
 from pynori.limits import MIB
-from pynori.queries.match.index_source import IndexSource, OpenIndex
+from pynori.queries.match.index_source import IndexSource
 from pynori.queries.match.names import IndexNames
+from pynori.queries.match.open_index import OpenIndex
 from pynori.queries.match.view import IndexView
 from pynori.queries.pipeline.held import stamp_of
 from pynori.queries.plan.key_conditions import key_condition

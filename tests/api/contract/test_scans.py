@@ -21,7 +21,7 @@ def test_questions_have_the_same_results_before_and_after_they_get_indexes(db):
     questions = [
         lambda: items.where(P.b < 5).count(),
         lambda: list(items.query("a != 1 order by id() limit 7 offset 3")),
-        lambda: items.where(P.a == 2).exists(),
+        lambda: bool(items.where(P.a == 2)),
         lambda: items.where(P.a < 3).max(P.b),
         ordered,
         lambda: list(items.query("search(text, 'red tea') order by score(), id() limit 40")),
