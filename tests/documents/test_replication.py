@@ -14,6 +14,7 @@ import pytest
 
 from pynori.documents.counters import CounterAction, counter_command, counter_value
 from pynori.documents.database import Database, DatabaseOptions
+from pynori.documents.kinds import Kind
 from pynori.documents.patch import PatchCommand, PatchScript
 from pynori.documents.series.commands import Entry, SeriesChange
 from pynori.documents.series.reads import Series
@@ -147,7 +148,8 @@ def test_the_space_report_tells_of_versions() -> None:
     with_two(body)
 
 
-def test_a_move_to_another_collection_keeps_concurrent_increments_and_entries() -> None:
+@pytest.mark.parametrize("mover_pulls_first", [False, True])
+def test_a_move_to_another_collection_keeps_concurrent_increments_and_entries(mover_pulls_first: bool) -> None:
     async def add(database: Database, counter: str, times: range) -> None:
         change = SeriesChange("users/1", "Heat")
         change.append([Entry(time, (1,)) for time in times])
@@ -163,6 +165,8 @@ def test_a_move_to_another_collection_keeps_concurrent_increments_and_entries() 
         assert before is not None
         moved = b'{"@metadata":{"@collection":"People","@former-collections":["Users"]}}'
         await a.put("users/1", moved, before.change_vector)
+        if mover_pulls_first:
+            await pull(a, b)
         await pull(b, a)
         await pull(a, b)
         for database in (a, b):
@@ -170,5 +174,7 @@ def test_a_move_to_another_collection_keeps_concurrent_increments_and_entries() 
             with closing(database.snapshot()) as snapshot:
                 assert [counter_value(snapshot, "users/1", name) for name in ("old", "new")] == [2, 1]
                 assert sum(len(chunk.tags) for chunk in Series(snapshot, "users/1", "Heat").chunks()) == 3_010
+                for kind in (Kind.COUNTER, Kind.SEGMENT):
+                    assert {row.collection for row in snapshot.extensions(kind, "users/1")} == {"People"}
 
     with_two(body)

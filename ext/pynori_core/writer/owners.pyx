@@ -61,6 +61,7 @@ cdef inline int document_write(Writer* writer, Subject* subject, uint32_t collec
 cdef int document_write_extended(Writer* writer, Subject* subject, uint32_t collection, int vector_count,
                                  Origin origin) noexcept nogil:
     cdef bint listed = not subject.exists or subject.cover.flags & COVER_LISTS or origin == ARRIVED
+    cdef bint enters_collection = not subject.exists or subject.cover.collection != collection
     cdef bint revises = False
     cdef RevisionRule rule
     cdef Owner owner
@@ -85,6 +86,8 @@ cdef int document_write_extended(Writer* writer, Subject* subject, uint32_t coll
         return code
     if code == OK and origin != RELISTED and (subject.flags & ITEM_HAS_REVISIONS or subject.body_size == 0):
         code = document_follow(writer, &owner, subject, vector_count, &rule, origin, revises)
+    if code == OK and origin != MADE_HERE and enters_collection and subject.flags & ITEM_FLAGS_LISTS:
+        code = extensions_relabel(writer, &owner)
     return code
 
 
@@ -105,6 +108,9 @@ cdef int document_plan(Writer* writer, Owner* owner, Subject* subject, const Rev
         code = document_keep_versions(writer, subject)
     revises[0] = not brings_own and not purges and (
         rule_keeps(rule) or (writer.former.size and subject.flags & ITEM_RESOLVED))
+    if origin == MADE_HERE and subject.exists and subject.cover.collection != owner.collection:
+        # A move must not push a revision out. Under a rule, the next write keeps this version (`moves.pyx`).
+        revises[0] = not rule.enabled and subject.cover.flags & COVER_REVISED != 0
     if code == OK and subject.found and (revises[0] or subject.cover.flags & COVER_REVISED):
         code = subject_row(writer, subject, &old)
         old_time = old.header.last_modified if code == OK else 0
@@ -466,7 +472,8 @@ cdef int extension_receive(Writer* writer, const Command* command) noexcept nogi
                                    command.header.source_count, order.last_modified, order.flags)
     cdef Owner owner
     cdef int code = owner_open(writer, &owner, command.id, command.header.id_size)
-    if code == OK and command.header.collection_size:
+    cdef bint joins_document = code == OK and owner.exists and order.kind != ITEM_REVISION and not writer.is_following
+    if code == OK and command.header.collection_size and not joins_document:
         code = collection_resolve(writer, command, &owner.collection)
         if code == OK and owner.collection == 0:
             code = collection_add(writer, command, &owner.collection)
