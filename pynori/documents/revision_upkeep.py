@@ -11,7 +11,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import takewhile
 from typing import TypeVar
 
 import msgspec
@@ -24,6 +23,7 @@ from pynori.documents.database import Database
 from pynori.documents.flagged_revisions import is_in_bin
 from pynori.documents.handovers import Handovers
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind
+from pynori.documents.renamed_revisions import present_collection
 from pynori.documents.revisions import (
     NO_LIMIT,
     RevisionRules,
@@ -89,7 +89,7 @@ async def _newest_heads(
             return None
         after = ids[-1]
         heads = [next(history(snapshot, id)) for id in ids]
-        heads = [head for head in heads if not keys or key_of(head.collection) in keys]
+        heads = [head for head in heads if not keys or key_of(present_collection(snapshot, head)) in keys]
         tally.documents += len(heads)
         tally.revisions += sum(snapshot.extension_count(Kind.REVISION, head.id) for head in heads)
         return heads
@@ -327,12 +327,12 @@ def _add_revert(batch: Batch, snapshot: DocumentSnapshot, id: str, target: Strea
     json = json_of(snapshot, target)
     members = members_of(json)
     metadata = members_of(members["@metadata"])
-    if present is not None and present.collection != target.collection:
-        if _is_deleted_after(snapshot, target):
-            batch.delete(id)
-            present = None
-        else:  # Its collection has been renamed. A deletion would take its time series.
-            metadata["@collection"] = msgspec.Raw(msgspec.json.encode(present.collection))
+    collection = present_collection(snapshot, target)
+    if collection != target.collection:
+        metadata["@collection"] = msgspec.Raw(msgspec.json.encode(collection))
+    if present is not None and present.collection != collection:
+        batch.delete(id)
+        present = None
     metadata.pop("@timeseries-snapshot", None)
     counters = msgspec.json.decode(metadata.pop("@counters-snapshot", b"{}"), type=dict[str, int])
     extension_commands: list[ExtensionCommand] = []
@@ -350,11 +350,6 @@ def _add_revert(batch: Batch, snapshot: DocumentSnapshot, id: str, target: Strea
             command.add(batch)
     batch.flags = Flag.REVERTED | target.item_flags & Flag.ARCHIVED
     batch.put(target.id, msgspec.json.encode({**members, "@metadata": metadata}))
-
-
-def _is_deleted_after(snapshot: DocumentSnapshot, revision: StreamItem) -> bool:
-    later = takewhile(lambda head: head.name != revision.name, history(snapshot, revision.id))
-    return any(map(is_deletion, later))
 
 
 def _attachment_changes(id: str, present_json: bytes, wanted_json: bytes) -> list[ExtensionCommand]:

@@ -23,6 +23,7 @@ from pynori.errors import InvalidArgument
 Shape = TypeVar("Shape")
 Size = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
 Digest = Annotated[bytes, msgspec.Meta(min_length=HASH_SIZE_BYTES, max_length=HASH_SIZE_BYTES)]
+RENAMED_TO = "@collection-renamed-to"  # In a revision's metadata, it is the name that its collection has now.
 EXPORT_TYPE = "@export-type"
 # An element that lacks these bytes is not followed by the content of an attachment.
 CONTENT_MARK = EXPORT_TYPE.encode()
@@ -79,6 +80,7 @@ class Metadata(msgspec.Struct, rename=lambda name: "@" + name.replace("_", "-"),
     expires: Any = None
     attachments: list[ListedAttachment] | None = None
     export_type: Any = None
+    collection_renamed_to: str | None = None
 
     @property
     def collection_name(self) -> str:

@@ -26,12 +26,14 @@ from pynori.documents.counters import VALUE_MIN, Counter
 from pynori.documents.database import Database
 from pynori.documents.export.versions import TOMBSTONE, VERSION, heads_of, version_json, with_metadata
 from pynori.documents.kinds import Kind, owners_of
+from pynori.documents.renamed_revisions import history_with_collections
 from pynori.documents.series.commands import is_incremental
 from pynori.documents.series.reads import Series, stored_series
 from pynori.documents.series.times import time_text
 from pynori.dumps.elements import (
     CONTENT_MARK,
     EXPORT_TYPE,
+    RENAMED_TO,
     CounterGroup,
     CounterValues,
     Metadata,
@@ -164,20 +166,26 @@ class ItemExport:
     def revisions(self) -> Iterator[bytes]:
         """Yield the revisions of each document, oldest first, because RavenDB orders them by their arrival."""
         for id in owners_of(self._snapshot, Kind.REVISION):
-            if self._skipped and (owner := self._snapshot.newest(id)) is not None and self._is_skipped(owner):
+            owner = self._snapshot.newest(id)
+            if self._skipped and owner is not None and self._is_skipped(owner):
                 yield b""
                 continue
+            new_names: dict[bytes, str] | None = None  # Most histories have one collection, and need no second pass.
             for rows in self._pages(Kind.REVISION, id, _PAGE_REVISIONS):
                 for row in rows:
-                    if not self._options.has_collection(row.collection):
-                        yield b""
-                        continue
-                    json = row.json
-                    self._result.count("RevisionDocuments", 1, len(json))
-                    if "HasAttachments" in row.flags or CONTENT_MARK in json:
-                        yield from self._with_contents("RevisionDocuments", metadata_of(json), json)
-                    else:
-                        yield b"," + json
+                    if new_names is None and (owner is None or owner.collection != row.collection):
+                        heads = history_with_collections(self._snapshot, id)
+                        new_names = {head.name: name for head, name in heads if name != head.collection}
+                    yield from self._revision(row, new_names.get(row.name) if new_names else None)
+
+    def _revision(self, row: StreamItem, renamed_to: str | None) -> Iterable[bytes]:
+        if not self._options.has_collection(renamed_to or row.collection):
+            return [b""]
+        json = with_metadata(row.json, {RENAMED_TO: renamed_to}) if renamed_to else row.json
+        self._result.count("RevisionDocuments", 1, len(json))
+        if "HasAttachments" in row.flags or CONTENT_MARK in json:
+            return self._with_contents("RevisionDocuments", metadata_of(json), json)
+        return [b"," + json]
 
     def _pages(self, kind: Kind, id: str, count: int) -> Iterator[list[StreamItem]]:
         """Yield a document's extension rows of one kind, `count` at a time."""

@@ -25,7 +25,7 @@ from pynori.documents.export.versions import conflict_item, revision_item, with_
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind
 from pynori.documents.names import find_named
 from pynori.documents.revisions import delete_revisions, history, is_deletion, moment_ticks
-from pynori.dumps.elements import ConflictVersion, Tombstone, decoded, metadata_of
+from pynori.dumps.elements import RENAMED_TO, ConflictVersion, Tombstone, decoded, metadata_of
 from pynori.dumps.import_contents import ContentImport
 from pynori.dumps.writes import Write, Writes
 from pynori.errors import InvalidArgument
@@ -76,8 +76,10 @@ class VersionImport:
         metadata = metadata_of(json)
         if self._writes.postpone_with("RevisionDocuments", metadata.id, self.add_revision, json):
             return
-        if not self._takes("RevisionDocuments", json, metadata.collection_name):
+        if not self._takes("RevisionDocuments", json, metadata.collection_renamed_to or metadata.collection_name):
             return
+        if metadata.collection_renamed_to:
+            json = with_metadata(json, {RENAMED_TO: None})
         self._writes.require_accepted(metadata.id)
         attachments = self._contents.attachments("RevisionDocuments", metadata)
         if metadata.attachments:

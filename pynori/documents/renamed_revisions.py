@@ -1,0 +1,48 @@
+"""Tells which collection a revision belongs to, since it keeps the old name when its collection is renamed.
+
+Where a document's history changes its collection, that is a rename exactly if the later version lists the earlier
+one's collection in `@former-collections` (`writer/moves.pyx`). Otherwise another document has taken the id.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+
+import msgspec
+from pynori_core.documents import DocumentSnapshot, StreamItem
+
+from pynori.documents.revisions import history, json_of, members_of
+from pynori.text.filters import lower
+
+
+def history_with_collections(snapshot: DocumentSnapshot, id: str) -> Iterator[tuple[StreamItem, str]]:
+    """Yield the heads of a document's revisions, newest first, each with the name that its collection has now."""
+    newest = snapshot.newest(id)
+    present_name = later_name = newest.collection if newest and newest.kind == "DOCUMENT" else ""
+    read_later: Callable[[], bytes] = partial(_document_json, snapshot, id)
+    for head in history(snapshot, id):
+        if head.collection != later_name:
+            is_renamed = bool(later_name) and _has_moved_from(read_later(), head.collection)
+            if not is_renamed:
+                present_name = head.collection
+        yield head, present_name
+        later_name = head.collection
+        read_later = partial(json_of, snapshot, head, metadata_only=True)
+
+
+def present_collection(snapshot: DocumentSnapshot, revision: StreamItem) -> str:
+    """Return the name that the collection of a revision has now."""
+    return next(name for head, name in history_with_collections(snapshot, revision.id) if head.name == revision.name)
+
+
+def _document_json(snapshot: DocumentSnapshot, id: str) -> bytes:
+    document = snapshot.get(id)
+    assert document is not None, "its newest row is a document"
+    return document.json
+
+
+def _has_moved_from(json: bytes, collection: str) -> bool:
+    metadata = members_of(members_of(json)["@metadata"])
+    names = msgspec.json.decode(metadata.get("@former-collections", b"[]"))
+    return isinstance(names, list) and any(lower(str(name)) == lower(collection) for name in names)
