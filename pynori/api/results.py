@@ -75,6 +75,9 @@ class _Rows(Generic[T]):
 
     @cached_property
     def objects(self) -> list[T]:
+        read_columns: Callable[[], list[T]] | None = getattr(self._texts, "documents", None)  # of `ColumnRows`
+        if read_columns is not None and self.read_part == Document.of:
+            return read_columns()
         return [self.object_of(text) for text in self._texts]
 
     def object_of(self, text: msgspec.Raw) -> T:

@@ -57,6 +57,10 @@ def store_random_documents(db: pynori.Database, rng: random.Random, count: int) 
     db.backend.write(transaction)
 
 
+def describe(row: pynori.Document) -> str:
+    return repr([row, *(getattr(row, name) for name in row.__slots__)])
+
+
 @pytest.mark.parametrize(("seed", "count"), [(0, 40), (1, 520)])
 def test_columns_agree_with_json(db: pynori.Database, seed: int, count: int) -> None:
     rng = random.Random(seed)
@@ -68,6 +72,7 @@ def test_columns_agree_with_json(db: pynori.Database, seed: int, count: int) -> 
         expected = in_json(db, text)
         assert is_columnar(results)
         assert list(results.texts()) == list(expected.texts())
+        assert list(map(describe, results)) == list(map(describe, expected))
         assert results.to_arrow().schema == expected.to_arrow().schema
         assert results.to_arrow() == expected.to_arrow()
         assert (results.total, results.index, repr(results)) == (count, expected.index, repr(expected))
