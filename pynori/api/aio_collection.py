@@ -224,8 +224,9 @@ class AsyncCollection(Generic[T]):
         return await self._calls.run(self.sync.drop, "write", in_thread=True)
 
     @like(Collection.rename)
-    async def rename(self, name: str) -> int:
-        return await self._calls.run(partial(self.sync.rename, name), "long write", in_thread=True)
+    async def rename(self, name: str, *, merge: bool = False, full_ids: bool = False) -> int:
+        rename = partial(self.sync.rename, name, merge=merge, full_ids=full_ids)
+        return await self._calls.run(rename, "long write", in_thread=True)
 
     @like(Collection.duplicates)
     async def duplicates(self) -> list[Duplicates]:

@@ -83,6 +83,7 @@ class Collection(Generic[T]):
         self.model = model
         self.documents = Documents(database, name, model)
         self._database = database
+        self._declared_rules: Sequence[UniqueRule] = ()  # the unique fields that this object was opened with
 
     def __repr__(self) -> str:
         return f"Collection({self.name!r})"
@@ -591,26 +592,31 @@ class Collection(Generic[T]):
         """Delete all documents of any class, and return their number. The unique fields and the schema go too.
 
         Attachments, counters and time series go with their documents. Revisions are treated as in any delete. The call
-        is not atomic; repeat it if it is interrupted.
+        is not atomic; repeat it if it is interrupted. Unique fields that this object was opened with stay in force.
         """
         from pynori.api import renaming
 
-        return renaming.drop(self._database, self.name)
+        return renaming.drop(self._database, self.name, self._declared_rules)
 
     @ordered("_database")
-    def rename(self, name: str) -> int:
+    def rename(self, name: str, *, merge: bool = False, full_ids: bool = False) -> int:
         """Move all documents to a collection of another name, and return how many this call has moved.
 
         They keep their ids, attachments, counters, time series and revisions. Unique fields and the schema follow them.
         Each document moves atomically, but the collection does not; repeat the call if it is interrupted. This object
-        keeps the old name.
+        keeps the old name, and the unique fields that it was opened with.
+
+        Args:
+            name: The new name.
+            merge: Accept that the other collection has documents.
+            full_ids: Accept that short keys such as `7` no longer find the documents, whose ids keep the old prefix.
 
         Raises:
-            AlreadyExists: The other collection has documents, and this rename has not begun earlier.
+            AlreadyExists: The other collection has documents, and this call neither resumes a rename nor merges.
         """
         from pynori.api import renaming
 
-        return renaming.rename(self.documents, name)
+        return renaming.rename(self.documents, name, self._declared_rules, merge=merge, full_ids=full_ids)
 
     # ---- attachments, counters, time series and revisions
 
@@ -723,7 +729,7 @@ class Collection(Generic[T]):
             if not all(map(self.documents.is_in_collection, found)):
                 from pynori.api.renaming import former_collections
 
-                names |= former_collections(self.documents, each)
+                names = former_collections(self.documents, each)
             if own := [one for one in found if folded(one.collection) in names]:
                 values = (None if "DeleteRevision" in one.flags else self.model.read(one) for one in own)
                 return [
@@ -760,6 +766,7 @@ def collection_of(
     if unique:
         entries = [unique] if isinstance(unique, str | Unique) else unique
         rules = [rule_of(made.documents, entry) for entry in entries]
+        made._declared_rules = rules
         database.note_unique(rules)
         for rule in rules:
             _note_defaults(made, rule)

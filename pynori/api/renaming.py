@@ -4,13 +4,20 @@ A rename *moves* the documents in several transactions. A move is a put that exp
 the writer allows to change the collection (`ext/pynori_core/writer/moves.pyx`). So each document is in exactly one of
 the two collections at any time, with its id and its extensions, and nothing is ever deleted.
 
-Every step can be repeated. A *record* in `@migrations` says that the rename has begun, so that a later call accepts the
-documents under the new name. Settings that keep data are copied before the first move. Those that refuse writes follow
-after the last one, because stored documents need not satisfy them.
+Every step can be repeated. These hold:
+
+- Whatever refuses a rename as a whole does so before the first change.
+- A *mark* in `@migrations` exists exactly while a rename is unfinished. It lets a later call accept the documents under
+  the new name.
+- Documents move only between names whose migrations have made the same progress.
+- Settings that keep data are copied before the first move. Rules, which refuse writes, follow after the last one,
+  because stored documents need not satisfy them.
 """
 
 from __future__ import annotations
 
+import re
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -34,44 +41,58 @@ from pynori.api.querying.selection import Selection
 from pynori.api.querying.writing import pause
 from pynori.api.records import ReceivedDocument, Stored
 from pynori.documents.numbers import id_prefix
+from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import AlreadyExists, CollectionMismatch, ConcurrencyError, InvalidArgument, LimitExceeded
 
 _FORMER_COLLECTIONS: Final = "@former-collections"
-_RENAMED_FROM: Final = "@renamed-from/"  # begins the name of a record, in place of a migration's name
+_MARKS: Final = "@renames"  # in the id of a mark, in place of a collection's name
+_GENERATED_KEY: Final = re.compile(r"\d+-[a-z]{1,4}(\$.*)?")  # folded, and with the suffix that chooses a shard
 # The settings by collection that decide how long data is kept or what it means: a configuration, and its property.
 _KEEPING_SETTINGS: Final = (("Revisions", "Collections"), ("TimeSeries", "Collections"), ("TimeSeries", "NamedValues"))
 
 
-def drop(database: Connected, name: str) -> int:
-    """Delete a collection's documents and then its rules, and return the number of the documents."""
+def drop(database: Connected, name: str, kept_rules: Sequence[UniqueRule]) -> int:
+    """Remove a collection's rules, which needs the most rights. Then delete its documents, and return their number."""
     _validate_name(name)
     database.refuse_in_transaction()
-    count = Selection(Documents(database, name, DICTS)).delete()
-    _remove_rules(database, name)
+    _remove_rules(database, name, kept_rules)
     _forget_renames(database, name)
-    return count
+    return Selection(Documents(database, name, DICTS)).delete()
 
 
-def rename(documents: Documents[Any], new_name: str) -> int:
+def rename(
+    documents: Documents[Any], new_name: str, kept_rules: Sequence[UniqueRule], *, merge: bool, full_ids: bool
+) -> int:
     """Begin or continue a rename, and return the number of documents that this call has moved."""
     _refuse_unsafe(documents, new_name)
-    database, old_name = documents.database, documents.name
-    record_id = _record_id(new_name, _RENAMED_FROM + old_name)
-    # The record is read second, since a concurrent call writes it before it moves anything.
+    database = documents.database
+    old_name = documents.name
+    mark_id = _record_id(_MARKS, f"{old_name}/@to/{new_name}/@mark")
+    # In this order of reads, the work of a concurrent call is neither taken for a stranger's nor overwritten.
+    new_records = _migrations_of(database, new_name)
     is_taken = bool(_everything_in(database, new_name).count_in(ALWAYS))
-    has_begun = database.backend.read_latest(record_id) is not None
-    if not has_begun and not _everything_in(database, old_name).count_in(ALWAYS):
-        return 0
-    if is_taken and not has_begun:
-        raise AlreadyExists(f"collection '{new_name}' already has documents. Drop it, or choose another name.")
+    has_begun = database.backend.read_latest(mark_id) is not None
+    has_documents = bool(_everything_in(database, old_name).count_in(ALWAYS))
+    if is_taken and not (has_begun or merge):
+        if not has_documents:
+            return 0
+        raise AlreadyExists(f"collection '{new_name}' already has documents. Drop it, or pass merge=True.")
+    if is_taken and has_documents:
+        _refuse_other_migrations(database, old_name, new_name)
+    if has_documents and not (has_begun or full_ids):
+        _refuse_short_keys(documents, new_name)
+    if has_documents:
+        _refuse_other_settings(database.backend.operations, old_name, new_name, is_taken)
+    _require_right_to_rules(database, old_name)
     if not is_taken:
         _copy_settings(database.backend.operations, old_name, new_name)
-        _copy_migrations(database, old_name, new_name)
-        database.put(Command(record_id, body_of({}, MIGRATIONS)))
+        _copy_migrations(database, old_name, new_name, new_records if has_documents else {})
+    if has_documents:
+        database.put(Command(mark_id, body_of({"Names": [folded(old_name), folded(new_name)]}, MIGRATIONS)))
     try:
-        count = _move_all(database, old_name, new_name)
+        count = _move_all(database, old_name, new_name) if has_documents else 0
         _copy_rules(database, old_name, new_name)
-        _remove_rules(database, old_name)
+        _remove_rules(database, old_name, kept_rules)
         _forget_renames(database, old_name)
     except BaseException as error:
         if isinstance(error, CollectionMismatch):
@@ -82,12 +103,16 @@ def rename(documents: Documents[Any], new_name: str) -> int:
 
 
 def former_collections(documents: Documents[Any], id: str) -> set[str]:
-    """Return the folded names of the collections from which a document has moved here. It may be deleted by now."""
+    """Return the folded names of this collection and of those from which a document, maybe deleted, has moved here."""
     backend = documents.database.backend
     stored = backend.read_unconfirmed(id)
     revisions = map(ReceivedDocument.of, backend.operations.revisions(id, 0, limits.BY_QUERY_BATCH))
     versions: list[Stored] = [*revisions] if stored is None else [stored, *revisions]
-    return {folded(name) for version in filter(documents.is_in_collection, versions) for name in _names_in(version)}
+    names = {folded(documents.name)}
+    for version in versions:
+        if folded(version.collection) in names:
+            names.update(map(folded, _names_in(version)))
+    return names
 
 
 def _validate_name(name: object) -> None:
@@ -109,6 +134,18 @@ def _refuse_unsafe(documents: Documents[Any], new_name: str) -> None:
             f"rename() keeps the ids, so the short keys in '{key_field}' would no longer find their documents. "
             f"Keep the name instead, as in db.collection(NewClass, {documents.name!r})."
         )
+
+
+def _refuse_short_keys(documents: Documents[Any], new_name: str) -> None:
+    """Refuse ids that consist of the old prefix and a key that the program has chosen, and may use again."""
+    prefix = folded(documents.prefix)
+    for id in map(folded, _everything_in(documents.database, documents.name).ids_in(ALWAYS)):
+        key = id.removeprefix(prefix)
+        if key != id and "/" not in key and not _GENERATED_KEY.fullmatch(key):
+            raise InvalidArgument(
+                f"rename() keeps the ids, so short keys such as '{key}' would not find '{id}' in '{new_name}', and "
+                "a put would create a second document. If your programs use only full ids, pass full_ids=True."
+            )
 
 
 # ---- documents
@@ -161,28 +198,62 @@ def _record_id(collection: str, name: str) -> str:
     return f"{MIGRATIONS}/{collection}/{name}"
 
 
-def _records_of(database: Connected, collection: str, prefix: str = "") -> list[Document]:
-    return list(database.backend.scan(_record_id(collection, prefix), None, "", 0, None, False))
+def _records_of(database: Connected, collection: str) -> list[Document]:
+    return list(database.backend.scan(_record_id(collection, ""), None, "", 0, None, False))
 
 
-def _copy_migrations(database: Connected, old_name: str, new_name: str) -> None:
-    """Record the migrations under the new name too, or they would be applied to the documents a second time."""
-    for record in _records_of(database, old_name):
-        name = record.id[len(_record_id(old_name, "")) :]
-        if name.startswith(_RENAMED_FROM):
-            continue
-        with suppress(ConcurrencyError):  # A concurrent call has copied it, or the new name has its own.
-            database.put(Command(_record_id(new_name, name), body_of(dict(record), MIGRATIONS), ""))
+def _migrations_of(database: Connected, collection: str) -> dict[str, Document]:
+    """Return the records of a collection's migrations, by their folded names."""
+    prefix = folded(_record_id(collection, ""))
+    # The records of a collection `Logs/Old` begin with the prefix of `Logs` too.
+    all_prefixes = (folded(_record_id(name, "")) for name in database.backend.collections())
+    longer_prefixes = tuple(other for other in all_prefixes if len(other) > len(prefix))
+    records = {folded(record.id): record for record in _records_of(database, collection)}
+    return {id.removeprefix(prefix): record for id, record in records.items() if not id.startswith(longer_prefixes)}
+
+
+def _refuse_other_migrations(database: Connected, old_name: str, new_name: str) -> None:
+    def progress_of(collection: str) -> set[tuple[str, str | None]]:
+        records = _migrations_of(database, collection)
+        return {(name, None if record["Finished"] else record["Last"]) for name, record in records.items()}
+
+    if names := sorted(name for name, _ in progress_of(old_name) ^ progress_of(new_name)):
+        raise InvalidArgument(
+            f"the migration '{names[0]}' has not made the same progress in '{old_name}' and '{new_name}'. "
+            "Finish it in both first."
+        )
+
+
+def _copy_migrations(database: Connected, old_name: str, new_name: str, replaced: dict[str, Document]) -> None:
+    """Record the migrations under the new name too. `replaced` are records of the documents that it had earlier."""
+    records = _migrations_of(database, old_name)
+    for name in records | replaced:
+        body = body_of(dict(records[name]), MIGRATIONS) if name in records else None
+        expected = replaced[name].change_vector if name in replaced else ""
+        with suppress(ConcurrencyError):  # A concurrent call has written it, or it is not to be replaced.
+            database.write(Transaction([Command(_record_id(new_name, name), body, expected)]))
 
 
 def _forget_renames(database: Connected, name: str) -> None:
-    """Delete the records of the renames to a name, so that a later one needs it to be free again."""
-    for record in _records_of(database, name, _RENAMED_FROM):
-        database.write(Transaction([Command(record.id, None)]))
+    """Delete the marks of the renames from and to a name."""
+    for mark in _records_of(database, _MARKS):
+        if folded(name) in mark["Names"]:
+            database.write(Transaction([Command(mark.id, None)]))
 
 
 def _entry_of(entries: dict[str, Any], collection: str) -> Any:
     return next((entry for name, entry in entries.items() if folded(name) == folded(collection)), None)
+
+
+def _refuse_other_settings(operations: Operations, old_name: str, new_name: str, is_taken: bool) -> None:
+    for field, member in _KEEPING_SETTINGS:
+        entries = (operations.configuration(field) or {}).get(member) or {}
+        new_entry = _entry_of(entries, new_name)
+        if new_entry != _entry_of(entries, old_name) and (is_taken or new_entry is not None):
+            raise InvalidArgument(
+                f"'{new_name}' has another {field} configuration than '{old_name}', which might discard data. "
+                "Give both the same one first."
+            )
 
 
 def _copy_settings(operations: Operations, old_name: str, new_name: str) -> None:
@@ -191,18 +262,29 @@ def _copy_settings(operations: Operations, old_name: str, new_name: str) -> None
         configuration = operations.configuration(field) or {}
         entries = configuration.get(member) or {}
         old_entry = _entry_of(entries, old_name)
-        new_entry = _entry_of(entries, new_name)
-        if new_entry == old_entry:
+        if old_entry is None or _entry_of(entries, new_name) is not None:
             continue
-        if new_entry is not None:
-            raise InvalidArgument(
-                f"'{new_name}' has another {field} configuration than '{old_name}', which might discard data. "
-                "Give both the same one first."
-            )
         configuration[member] = entries | {new_name: old_entry}
         if field == "Revisions":
             configuration["OnlyCollection"] = new_name
         operations.configure(field, configuration)
+
+
+def _schema_of(operations: Operations, name: str) -> Any:
+    return _entry_of((operations.configuration(schemas.FIELD) or {}).get(schemas.VALIDATORS) or {}, name)
+
+
+def _store_schema(operations: Operations, name: str, definition: Any) -> None:
+    definitions = {} if definition is None else {name: definition}
+    operations.configure(schemas.FIELD, {schemas.VALIDATORS: definitions, "OnlyCollection": name})
+
+
+def _require_right_to_rules(database: Connected, name: str) -> None:
+    """If a collection has rules, store its schema as it is. A server refuses that unless an administrator asks."""
+    operations = database.backend.operations
+    definition = _schema_of(operations, name)
+    if definition is not None or database.unique_rules(name):
+        _store_schema(operations, name, definition)
 
 
 def _copy_rules(database: Connected, old_name: str, new_name: str) -> None:
@@ -210,18 +292,18 @@ def _copy_rules(database: Connected, old_name: str, new_name: str) -> None:
     for rule in database.unique_rules(old_name):
         database.backend.declare_rule(replace(rule, collection=new_name))
     operations = database.backend.operations
-    definitions = (operations.configuration(schemas.FIELD) or {}).get(schemas.VALIDATORS) or {}
-    definition = _entry_of(definitions, old_name)
-    if definition is not None and _entry_of(definitions, new_name) is None:
-        operations.configure(schemas.FIELD, {schemas.VALIDATORS: {new_name: definition}, "OnlyCollection": new_name})
+    definition = _schema_of(operations, old_name)
+    if definition is not None and _schema_of(operations, new_name) is None:
+        _store_schema(operations, new_name, definition)
 
 
-def _remove_rules(database: Connected, name: str) -> None:
-    """Remove a collection's unique fields, its schema, and the indexes that its searches have created."""
+def _remove_rules(database: Connected, name: str, kept_rules: Sequence[UniqueRule]) -> None:
+    """Remove a collection's schema, its other unique fields, and the indexes that its searches have created."""
     backend = database.backend
-    unique_names = {folded(rule.name) for rule in database.unique_rules(name)}
+    if _schema_of(backend.operations, name) is not None:
+        _store_schema(backend.operations, name, None)
+    kept_paths = [rule.paths for rule in kept_rules]
+    unique_names = {folded(rule.name) for rule in database.unique_rules(name) if rule.paths not in kept_paths}
     for index_name in (definition["Name"] for definition in backend.indexes()):
         if folded(index_name) in unique_names or index_name.startswith(index_prefix(name)):
             backend.delete_index(index_name)
-    if schemas.stored_text(backend.operations, name) is not None:
-        schemas.store(backend.operations, name, None)

@@ -483,6 +483,7 @@ class ServerBackend(Backend):
 
     def delete_index(self, name: str) -> None:
         self._change("DELETE", "/indexes", name=name)
+        self._unique.forget_rules()
         self._cache.note_change()
 
     # ---- what only an embedded database offers

@@ -50,6 +50,10 @@ class UniqueWrites:
         self._duties = Duties() if state.has_one_writer else Duties(state.rules, "-".join([WRITER_MARK, *state.marks]))
         return state.rules
 
+    def forget_rules(self) -> None:
+        """Begin again as a new client does, since a rule may be gone."""
+        self._duties = Duties()
+
     def _read_state(self) -> UniqueState:
         with suppress(RouteNotFound):
             reply, _ = self._router.send(Call("GET", database_path(self._database, "/unique")))

@@ -1,6 +1,7 @@
 """A rename loses nothing when it is interrupted or disturbed, and all that follows the documents sees the move."""
 
 import asyncio
+from contextlib import closing
 from dataclasses import dataclass
 
 import numpy as np
@@ -8,7 +9,8 @@ import pytest
 
 import pynori
 from pynori.client.http import HttpClient
-from pynori.errors import AlreadyExists, CollectionMismatch, InvalidArgument
+from pynori.errors import AlreadyExists, CollectionMismatch, DuplicateValue, InvalidArgument
+from tests.dumps.remote import Remote
 
 TIMES = np.arange(3_000).astype("datetime64[s]")  # several segments
 
@@ -21,20 +23,20 @@ class Part:
 def fill(db):
     parts = db.collection("Parts")
     for number in range(4):
-        parts.put({"number": number}, id=number)
-    parts.attachments(0).put("plan", b"drawing")
-    parts.counters(0).increment("views", 3)
-    parts.series(0, "price").append(TIMES, np.ones(len(TIMES)))
+        parts.put({"number": number}, id=f"p/{number}")
+    parts.attachments("p/0").put("plan", b"drawing")
+    parts.counters("p/0").increment("views", 3)
+    parts.series("p/0", "price").append(TIMES, np.ones(len(TIMES)))
     return parts
 
 
 def assert_moved(db):
     items = db.collection("Items")
     assert (len(db.collection("Parts")), len(items)) == (0, 4)
-    with items.attachments("parts/0").open("plan") as file:
+    with items.attachments("p/0").open("plan") as file:
         assert file.read() == b"drawing"
-    assert items.counters("parts/0").all() == {"views": 3}
-    assert items.series("parts/0", "price").get().values.sum() == len(TIMES)
+    assert items.counters("p/0").all() == {"views": 3}
+    assert items.series("p/0", "price").get().values.sum() == len(TIMES)
 
 
 def before_step(monkeypatch, db, number, act):
@@ -51,10 +53,20 @@ def before_step(monkeypatch, db, number, act):
     monkeypatch.setattr(db.connected, "write", disturbed)
 
 
-def test_an_interrupted_rename_resumes(memory, monkeypatch):
-    def interrupt():
-        raise KeyboardInterrupt
+def interrupt():
+    raise KeyboardInterrupt
 
+
+def to_cents(part):
+    part["price"] *= 100
+
+
+def revert(server, db, id, change_vector):
+    with HttpClient(server.url) as client:
+        client.call("POST", f"/databases/{db.name}/revisions/revert/docs", {"IdToChangeVector": {id: change_vector}})
+
+
+def test_an_interrupted_rename_resumes(memory, monkeypatch):
     parts = fill(memory)
     before_step(monkeypatch, memory, 2, interrupt)
     with pytest.raises(KeyboardInterrupt):
@@ -66,8 +78,8 @@ def test_an_interrupted_rename_resumes(memory, monkeypatch):
 
 def test_writes_during_a_rename_are_kept(db, monkeypatch):
     def write():
-        parts.update(2, number=20)
-        parts.delete(3)
+        parts.update("p/2", number=20)
+        parts.delete("p/3")
         parts.put({"number": 4})
 
     parts = fill(db)
@@ -79,7 +91,7 @@ def test_writes_during_a_rename_are_kept(db, monkeypatch):
 
 def test_an_ordinary_put_still_cannot_change_the_collection(memory):
     fill(memory).rename("Items")
-    item = memory.get("parts/0")
+    item = memory.get("p/0")
     with pytest.raises(CollectionMismatch):
         memory.put(item.id, item, collection="Parts", expected_change_vector=item.change_vector)
     with pytest.raises(CollectionMismatch):
@@ -127,16 +139,141 @@ def test_revisions_stay_readable_after_the_document_is_replaced(memory):
     assert memory.collection("Others").revisions(id) == []
 
 
-def test_a_revert_to_before_the_rename_keeps_the_time_series(server, url):
-    with pynori.open(url) as db, HttpClient(server.url) as client:
+@pytest.mark.parametrize("count", [10, 0])
+def test_a_revert_to_before_the_rename_keeps_the_name_and_the_time_series(server, url, count):
+    with pynori.open(url) as db:
         db.collection("Parts").keep_revisions()
         parts = fill(db)
-        order = {"IdToChangeVector": {"parts/0": parts.revisions(0)[0].change_vector}}
-        parts.rename("Items")
-        db.update("parts/0", number=9)
-        client.call("POST", f"/databases/{db.name}/revisions/revert/docs", order)
-        assert db.get("parts/0") == {"number": 0}
+        vectors = {id: parts.revisions(id)[0].change_vector for id in ("p/0", "p/1")}
+        parts.keep_revisions(count)
+        parts.rename("Things")
+        db.collection("Things").put({"number": 9}, id="p/0")
+        db.collection("Things").rename("Items")
+        db.delete("p/1")
+        for id, vector in vectors.items():
+            assert vector in [revision.change_vector for revision in db.collection("Items").revisions(id)]
+            revert(server, db, id, vector)
+        assert db.get("p/0") == {"number": 0}
         assert_moved(db)
+
+
+def test_a_revert_restores_the_collection_that_a_cluster_wide_put_has_replaced(server, url):
+    with pynori.open(url) as db, HttpClient(server.url) as client:
+        parts = db.collection("Parts")
+        parts.keep_revisions()
+        id = parts.put({"number": 1})
+        vector = parts.revisions(id)[0].change_vector
+        put = {"Type": "PUT", "Id": id, "Document": {"@metadata": {"@collection": "Others"}}}
+        client.call("POST", f"/databases/{db.name}/bulk_docs", {"TransactionMode": "ClusterWide", "Commands": [put]})
+        assert db.get(id).collection == "Others"
+        revert(server, db, id, vector)
+        assert parts.get(id) == {"number": 1}
+
+
+def test_a_rename_pushes_no_revision_out(memory):
+    parts = memory.collection("Parts")
+    parts.keep_revisions(2)
+    id = parts.put({"number": 1})
+    parts.update(id, number=2)
+    history = parts.revisions(id)
+    parts.rename("Things")
+    memory.collection("Things").rename("Items")
+    assert memory.collection("Items").revisions(id) == history
+
+
+def test_a_dump_of_the_new_name_has_the_earlier_revisions(server):
+    with (
+        closing(Remote(server.url)) as source,
+        closing(Remote(server.url)) as target,
+        pynori.open(f"{server.url}/{source.name}") as db,
+    ):
+        db.collection("Parts").keep_revisions()
+        fill(db).rename("Items")
+        db.delete("p/1")
+        target.load(source.export(Collections=["Items"]), Collections=["Items"])
+        for id in ("p/0", "p/1", "p/2"):
+            history = target.get("revisions", id=id)["Results"]
+            assert len(history) == len(db.collection("Items").revisions(id))
+            assert history[-1]["@metadata"]["@collection"] == "Parts"
+            assert "@collection-renamed-to" not in history[-1]["@metadata"]
+
+
+def test_the_migrations_of_a_dropped_collection_do_not_count_for_its_successor(db):
+    parts, items, others = map(db.collection, ("Parts", "Items", "Items/Old"))
+    for collection in (parts, items, others):
+        collection.put({"price": 2})
+    items.migrate(to_cents)
+    others.migrate(to_cents)
+    items.drop()
+    parts.rename("Items")
+    assert (items.migrate(to_cents), others.migrate(to_cents)) == (1, 0)
+
+
+def test_a_migration_that_has_finished_under_another_name_does_not_run_again(memory, monkeypatch):
+    monkeypatch.setattr(pynori.limits, "MIGRATION_STEP_DOCUMENTS", 1)
+    parts, items = map(memory.collection, ("Parts", "Items"))
+    _, id = parts.put_many([{"price": 1}, {}])
+    with pytest.raises(KeyError):
+        parts.migrate(to_cents)
+    parts.rename("Items")
+    items.update(id, price=2)
+    items.migrate(to_cents)
+    items.rename("Parts")
+    assert (parts.migrate(to_cents), parts.get(id)) == (0, {"price": 200})
+
+
+def test_a_second_rename_merges_only_on_request_and_with_equal_migrations(db):
+    parts, items = map(db.collection, ("Parts", "Items"))
+    parts.put({"price": 1})
+    parts.rename("Items")
+    parts.put({"price": 2})
+    with pytest.raises(AlreadyExists):
+        parts.rename("Items")
+    items.migrate(to_cents)
+    with pytest.raises(InvalidArgument, match="to_cents"):
+        parts.rename("Items", merge=True)
+    parts.migrate(to_cents)
+    assert parts.rename("Items", merge=True) == 1
+    assert sorted(item["price"] for item in items) == [100, 200]
+
+
+def test_a_drop_ends_an_unfinished_rename(memory, monkeypatch):
+    parts = fill(memory)
+    before_step(monkeypatch, memory, 2, interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        parts.rename("Items")
+    parts.drop()
+    parts.put({})
+    with pytest.raises(AlreadyExists):
+        parts.rename("Items")
+
+
+@pytest.mark.parametrize("key", [7, "parts/tea"])
+def test_chosen_keys_are_refused_without_a_class_too(memory, key):
+    parts = memory.collection("Parts")
+    parts.put({}, id=key)
+    with pytest.raises(InvalidArgument, match="full_ids"):
+        parts.rename("Items")
+    assert parts.rename("Items", full_ids=True) == 1
+
+
+def test_a_collection_keeps_the_unique_fields_that_it_was_opened_with(memory):
+    parts = memory.collection("Parts", unique=["sku"])
+    for empty in (parts.drop, lambda: parts.rename("Items")):
+        empty()
+        parts.put({"sku": 1})
+        with pytest.raises(DuplicateValue):
+            parts.put({"sku": 1})
+
+
+def test_the_rules_of_an_empty_collection_move(memory):
+    memory.collection("Parts", unique=["sku"]).set_schema({"required": ["sku"]})
+    parts, items = map(memory.collection, ("Parts", "Items"))
+    assert parts.rename("Items") == 0
+    assert (parts.schema(), items.schema()) == (None, {"required": ["sku"]})
+    parts.put_many([{"sku": 1}, {"sku": 1}])
+    with pytest.raises(DuplicateValue):
+        items.put_many([{"sku": 1}, {"sku": 1}])
 
 
 def test_a_rename_that_could_do_harm_moves_nothing(memory):

@@ -68,10 +68,11 @@ def test_a_renamed_collection_keeps_everything_until_it_is_dropped(db):
     history = parts.revisions(ids[0])
     assert parts.count("sku > 0") == 7
 
+    parts = db.collection("Parts")
     assert [parts.rename("Items"), parts.rename("Items")] == [7, 0]
     items = db.collection("Items")
     assert (len(parts), parts.count("sku > 0"), parts.schema(), items.migrate(double)) == (0, 0, None, 0)
-    assert items.revisions(ids[0], skip=1) == history
+    assert items.revisions(ids[0]) == history
     for id in ids:
         assert b"1234567890123456.70" in db.get_json(id)
         with items.attachments(id).open("plan") as file:
