@@ -7,18 +7,17 @@ import re
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 from functools import cached_property, lru_cache
-from itertools import accumulate, chain, compress, islice, pairwise
+from itertools import accumulate, chain, islice, pairwise
 from typing import Any, Final
 
 import msgspec
 
-from pynori.api.document import Document, decode
 from pynori.documents.column_batches import Batch, Column, Tag, read_parts
 from pynori.runtime.files.zstd import zstd
 
-_TICKS_PER_SECOND: Final = 10**7
+TICKS_PER_SECOND: Final = 10**7
 _CONSTANTS: Final[dict[int, bytes]] = {Tag.OMITTED: b"", Tag.NULL: b"null", Tag.FALSE: b"false", Tag.TRUE: b"true"}
-_METADATA_END: Final = b',"@projection":true,"@index-score":0}}'
+METADATA_END: Final = b',"@projection":true,"@index-score":0}}'
 # Its groups are what surrounds the id, the etag and the time.
 _METADATA: Final = re.compile(rb'(.*"@id":)".*"(,"@change-vector":"\w*:)\d+(-.*"@last-modified":")')
 _encode = msgspec.json.Encoder().encode
@@ -51,26 +50,13 @@ class ColumnRows(Sequence[msgspec.Raw]):
     def __iter__(self) -> Iterator[msgspec.Raw]:
         return iter(self._texts)
 
-    def documents(self) -> list[Document]:
-        """Return the results as dicts, in the same order. This is faster than decoding the JSON of each."""
-        parts = [chain.from_iterable(map(self._documents_of, part.batches)) for part in self.parts]
-        return list(heapq.merge(*parts, key=lambda document: (len(document.id), document.id)))
-
-    def _documents_of(self, batch: Batch) -> list[Document]:
-        documents = list(_empty_documents(batch))
-        for name, column in zip(self.head.names, batch.fields, strict=True):
-            having_field = compress(documents, column.tags)  # Tag.OMITTED is 0.
-            for document, value in zip(having_field, _values_of(column), strict=True):
-                document[name] = value
-        return documents
-
     def _restore(self) -> Iterator[msgspec.Raw]:
         """Merge the rows of shards by their orchestrator's keys: the lengths of their ids, and then the ids."""
         parts = [chain.from_iterable(map(self._rows_of, part.batches)) for part in self.parts]
         return (msgspec.Raw(text) for _, _, text in heapq.merge(*parts))
 
     def _rows_of(self, batch: Batch) -> Iterator[tuple[int, str, bytes]]:
-        ids = list(map(bytes.decode, _texts_of(batch.ids)))
+        ids = list(map(bytes.decode, texts_of(batch.ids)))
         members = [[b"{"] * len(ids)]
         for name, column in zip(self.head.names, batch.fields, strict=True):
             key = _encode(name)
@@ -79,22 +65,9 @@ class ColumnRows(Sequence[msgspec.Raw]):
         return zip(map(len, ids), ids, texts, strict=True)
 
 
-def _values_of(column: Column) -> Sequence[Any]:
-    """Return the values of the cells that are not omitted."""
-    tags = set(column.tags)
-    if tags == {Tag.STRING}:
-        return list(map(bytes.decode, _texts_of(column)))
-    if tags == {Tag.INTEGER}:
-        return column.numbers.cast("q").tolist()
-    if min(tags) >= Tag.SPELLED:
-        return column.numbers.cast("d").tolist()
-    values: list[Any] = decode(b'{"cells":[%b]}' % b",".join(filter(None, json_cells(column))))["cells"]
-    return values
-
-
 def json_cells(column: Column) -> list[bytes]:
     """Return the JSON of each cell, or nothing for one that is omitted."""
-    texts = _texts_of(column)
+    texts = texts_of(column)
     tags = bytes(column.tags)
     cells = [b""] * len(tags)
     for tag in set(tags):
@@ -116,67 +89,38 @@ def _cells_with(tag: int, rows: list[int], numbers: memoryview, texts: list[byte
     return [form % values[row] for row in rows]
 
 
-def _texts_of(column: Column) -> list[bytes]:
+def texts_of(column: Column) -> list[bytes]:
     texts = bytes(column.texts)
     return [texts[start:end] for start, end in pairwise(column.offsets.cast("q"))]
 
 
-def _versions_of(batch: Batch, ids: list[str]) -> Iterator[tuple[bytes, str, int, int]]:
+def versions_of(batch: Batch, ids: list[str]) -> Iterator[tuple[bytes, str, int, int]]:
     """Yield the metadata, id, etag and ticks of each row. The metadata is empty if only the other three are new."""
     lines = zstd.decompress(batch.metadata).splitlines()
     steps = memoryview(zstd.decompress(batch.version_steps)).cast("q")
     return zip(lines, ids, accumulate(steps[::2]), accumulate(steps[1::2]), strict=True)
 
 
-def _empty_documents(batch: Batch) -> Iterator[Document]:
-    """Yield a document for each row, with its attributes but without fields."""
-    ids = list(map(bytes.decode, _texts_of(batch.ids)))
-    model = Document()
-    json = b""
-    node_tag = vector_end = ""
-    is_flat = True  # Otherwise, copies of the model's metadata would share a list or a dict.
-    for line, id, etag, ticks in _versions_of(batch, ids):
-        if line:
-            json = line[:-2] + _METADATA_END
-            model = Document.from_json(json)
-            vector_end = ""
-            yield model
-            continue
-        if not vector_end:
-            node_tag = model.change_vector.partition(":")[0]
-            vector_end = model.change_vector.partition("-")[2]
-            is_flat = not any(isinstance(value, list | dict) for value in model.metadata.values())
-        seconds, fraction = divmod(ticks, _TICKS_PER_SECOND)
-        document = dict.__new__(Document)
-        document.id = id
-        document.change_vector = f"{node_tag}:{etag}-{vector_end}"
-        document.collection = model.collection
-        document.etag = 0
-        document.last_modified = f"{_time_text(seconds).decode()}.{fraction:07}Z"
-        document.metadata = model.metadata.copy() if is_flat else Document.from_json(json).metadata
-        yield document
-
-
 def _metadata_members(batch: Batch, ids: list[str]) -> Iterator[bytes]:
     """Yield the member `@metadata` of each row, with the brace that closes the row."""
     member = template = b""
-    for line, id, etag, ticks in _versions_of(batch, ids):
+    for line, id, etag, ticks in versions_of(batch, ids):
         if line:
-            member = line[1:-2] + _METADATA_END
+            member = line[1:-2] + METADATA_END
             template = b""
             yield member
         else:
             template = template or _template_of(member)
-            seconds, fraction = divmod(ticks, _TICKS_PER_SECOND)
-            yield template % (_encode(id), etag, _time_text(seconds), fraction)
+            seconds, fraction = divmod(ticks, TICKS_PER_SECOND)
+            yield template % (_encode(id), etag, time_text(seconds), fraction)
 
 
 def _template_of(member: bytes) -> bytes:
     match = _METADATA.match(member.replace(b"%", b"%%"))
     assert match is not None, "the engine ends all metadata with these properties"
-    return match[1] + b"%b" + match[2] + b"%d" + match[3] + b'%b.%07dZ"' + _METADATA_END
+    return match[1] + b"%b" + match[2] + b"%d" + match[3] + b'%b.%07dZ"' + METADATA_END
 
 
 @lru_cache(1)
-def _time_text(seconds: int) -> bytes:
+def time_text(seconds: int) -> bytes:
     return (datetime.min + timedelta(seconds=seconds)).isoformat().encode()

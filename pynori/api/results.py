@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, get_args, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, get_args, overload
 
 import msgspec
 
@@ -75,9 +75,13 @@ class _Rows(Generic[T]):
 
     @cached_property
     def objects(self) -> list[T]:
-        read_columns: Callable[[], list[T]] | None = getattr(self._texts, "documents", None)  # of `ColumnRows`
-        if read_columns is not None and self.read_part == Document.of:
-            return read_columns()
+        rows: Sequence[msgspec.Raw] = self._texts
+        if not isinstance(rows, list) and self.read_part == Document.of:
+            from pynori.api.column_documents import documents_of
+            from pynori.api.column_rows import ColumnRows
+
+            if isinstance(rows, ColumnRows):
+                return cast("list[T]", documents_of(rows))
         return [self.object_of(text) for text in self._texts]
 
     def object_of(self, text: msgspec.Raw) -> T:
