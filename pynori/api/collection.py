@@ -604,15 +604,10 @@ class Collection(Generic[T]):
 
         They keep their ids, attachments, counters, time series and revisions. Unique fields and the schema follow them.
         Each document moves atomically, but the collection does not; repeat the call if it is interrupted. This object
-        keeps the old name, and the unique fields that it was opened with.
-
-        Args:
-            name: The new name.
-            merge: Accept that the other collection has documents.
-            full_ids: Accept that short keys such as `7` no longer find the documents, whose ids keep the old prefix.
+        keeps the old name. Short keys such as `7` stop finding the documents, which `full_ids=True` has to confirm.
 
         Raises:
-            AlreadyExists: The other collection has documents, and this call neither resumes a rename nor merges.
+            AlreadyExists: The other collection has documents. Pass `merge=True` to add to them.
         """
         from pynori.api import renaming
 
