@@ -143,12 +143,13 @@ class Rows:
         given.
         """
         source_id = base64.b64decode(self.summary.database_id + "==")
-        for step in self._steps(pieces, indexes):
-            self.count += restore_rows(store, source_id, step)
+        # The records come first, because they say which rows to compress.
         for records in map(read_entries, self.plain(Piece.COLLECTIONS)):
             restore_records(store, True, records)
         for records in map(read_entries, self.plain(Piece.DATABASE)):
             restore_records(store, False, [record for record in records if not record[0].startswith(_LEFT_BEHIND)])
+        for step in self._steps(pieces, indexes):
+            self.count += restore_rows(store, source_id, step)
         restore_state(store, self.summary.change_vector.encode(), self.count)
         if indexes is not None:
             adopt_images(indexes, format_database_id(store.database_id), key)

@@ -217,10 +217,6 @@ async def fill_from(old: Database, shared: int, is_fed: bool, check: Callable[[]
 @with_our_errors
 def _fill(old: Database, shared: int, is_fed: bool, check: Callable[[], None], store: DocumentStore) -> None:
     with closing(DocumentSnapshot(old.store)) as snapshot:
-        count = 0
-        for rows in _rows(snapshot):
-            check()
-            count += restore_rows(store, old.store.database_id, [(rows, _ALL_ALIVE)])
         # Replication positions are not copied, so the peers send everything again. That includes cluster-wide
         # transactions, which they had skipped because this instance applied them itself.
         skipped_prefix = _POSITION + REPLICATION_POSITION.encode()
@@ -230,6 +226,11 @@ def _fill(old: Database, shared: int, is_fed: bool, check: Callable[[], None], s
                 copied = [record for record in records if not record[0].startswith(skipped_prefix)]
                 restore_records(store, of_collections, copied)
                 start = records[-1][0] + b"\0"  # just after the last key
+        # The rows come after the records, which say which of them to compress.
+        count = 0
+        for rows in _rows(snapshot):
+            check()
+            count += restore_rows(store, old.store.database_id, [(rows, _ALL_ALIVE)])
     new_positions = {_FORMER + old.id: shared, _RECOVERING: int(is_fed)}
     restore_records(
         store, False, [(_POSITION + key_of(name), struct.pack("<Q", value)) for name, value in new_positions.items()]

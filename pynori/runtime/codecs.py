@@ -1,14 +1,22 @@
-"""Supplies the engine with LZ4. Importing this module passes it the addresses of three C functions.
+"""Supplies the engine with LZ4 and Zstandard. Importing this module passes it the addresses of their C functions.
 
-The functions come from the extension module of the `lz4` package, and the engine calls them without the GIL. If the
+Those of LZ4 come from the extension module of the `lz4` package, and the engine calls them without the GIL. If the
 installed build does not export them, the import fails with an error that names the missing function. An engine that was
 linked with liblz4, as in the wheels for musl, uses that library's functions and does not need `lz4`.
+
+Those of Zstandard come from Python's module for it, or else from the system's library. Only compressed documents need
+them, so it is not an error here if neither has them.
 """
 
+import contextlib
 import ctypes
+import sys
+from importlib.machinery import PathFinder
+from importlib.util import find_spec
 
 from pynori_core import base
 from pynori_core.base import codec_install
+from pynori_core.documents import ZSTD_EXPORTS, zstd_install
 
 from pynori.runtime.system.stacks import enlarge_stacks
 
@@ -48,5 +56,23 @@ def _addresses() -> tuple[int, ...]:
     return find_addresses(_block.__file__)
 
 
+def _zstd_extension() -> str:
+    """Return the file of Python's extension for Zstandard, without the cost of importing it. "" is the interpreter."""
+    if sys.version_info >= (3, 14):
+        extension = find_spec("_zstd")
+    else:
+        package = find_spec("backports.zstd")
+        extension = package and PathFinder.find_spec("_zstd", package.submodule_search_locations)
+    return str(extension.origin) if extension and extension.has_location else ""
+
+
+def _install_zstd() -> None:
+    for path in (_zstd_extension(), "libzstd.so.1"):
+        with contextlib.suppress(MissingCodec, OSError):
+            zstd_install(find_addresses(path, ZSTD_EXPORTS))
+            return
+
+
 codec_install(*_addresses())
+_install_zstd()
 enlarge_stacks()  # every user of the engine imports this module before the engine starts a thread

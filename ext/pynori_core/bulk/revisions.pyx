@@ -12,8 +12,8 @@ from pynori_core.base cimport E_CONFLICT, E_NOT_FOUND, error_clear, let_others_r
 from pynori_core.documents cimport (
     FORM_FULL, FORM_METADATA, FORM_NONE, ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_REVISION, REVISION_NAME_SIZE,
     DocumentSnapshot, ExtensionWalk, Item, ItemForm, Snapshot, StreamItem, extension_next, extension_seek,
-    extension_walk, identifier_key, item_decode, item_write, snapshot_exception, snapshot_find, snapshot_view,
-    store_keep_output, store_take_output, stream_item, tables_set,
+    extension_walk, identifier_key, item_decode, item_decode_head, item_write, snapshot_exception, snapshot_find,
+    snapshot_view, store_keep_output, store_take_output, stream_item, tables_set,
 )
 from pynori_core.trees cimport SET_ALL, RowScan, scan_next, scan_start, set_contains, tree_get64
 from pynori_core.trees cimport Value as StoredValue
@@ -136,7 +136,7 @@ cdef int revisions_scan(Snapshot* snapshot, uint32_t flag, uint64_t after, uint6
             reached[0] = scan.row_id
             return OK
         steps_left -= 1
-        code = item_decode(&snapshot.txn, scan.row_id, &scan.row, &item)
+        code = item_decode_head(&snapshot.txn, scan.row_id, &scan.row, &item)
         if code == OK and item.header.flags & flag and item.body_size:
             output_append(etags, &item.etag, sizeof(uint64_t))
     reached[0] = after
@@ -190,7 +190,7 @@ cdef int revision_select(Snapshot* snapshot, uint64_t etag, bint in_bin, uint64_
     cdef int code
     if not set_contains(&snapshot.tables.items, SET_ALL, etag):
         return snapshot.txn.error.code or E_NOT_FOUND
-    code = tree_get64(&snapshot.tables.items.rows, etag, &row) or item_decode(&snapshot.txn, etag, &row, item)
+    code = tree_get64(&snapshot.tables.items.rows, etag, &row) or item_decode_head(&snapshot.txn, etag, &row, item)
     if code != OK:
         return code
     if item.header.kind != ITEM_REVISION or item.name_size != REVISION_NAME_SIZE or item.header.id_size > ID_SIZE_MAX:

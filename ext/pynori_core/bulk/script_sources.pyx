@@ -11,7 +11,7 @@ from libc.string cimport memchr, memcpy
 from pynori_core.base cimport E_NOT_FOUND, OK, Output, output_init, output_release
 from pynori_core.documents cimport (
     FORM_FULL, ID_KEY_SIZE_MAX, ID_SIZE_MAX, INDEX_ID, ITEM_DOCUMENT, TIMESTAMP_TEXT_SIZE, Cover, Item, entry_row,
-    identifier_key, is_foreign, item_write, snapshot_find, timestamp_format, timestamp_now,
+    identifier_key, is_foreign, item_keep, item_write, snapshot_find, timestamp_format, timestamp_now,
 )
 from pynori_core.trees cimport IndexEntry, Value as RowValue, table_find
 
@@ -64,7 +64,7 @@ cdef Value snapshot_document(Run* run, Value id) noexcept nogil:
     code = snapshot_find(run.documents, key, identifier_key(id.text.data, id.text.size, key), item)
     if code == E_NOT_FOUND:
         return scalar(NULL_VALUE, 0)
-    if code != OK or item.body_size > READ_IN_PLACE_BYTES_MAX:
+    if code != OK or item.body_size > READ_IN_PLACE_BYTES_MAX or not item_keep(item, &run.arena):
         return give_up(run)
     return stored_root(run, item)
 

@@ -16,10 +16,10 @@ from libc.stdlib cimport bsearch, qsort
 
 from pynori_core.base cimport E_EXPRESSION, hash64
 from pynori_core.documents cimport (
-    ARCHIVED_EXCLUDED, ARCHIVED_ONLY, FORM_NONE, ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_ARCHIVED, ITEM_FROM_INDEX,
-    ITEM_DOCUMENT, ITEM_RESOLVED, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_OLDER, DocumentSnapshot,
+    ARCHIVED_EXCLUDED, ARCHIVED_ONLY, FORM_NONE, ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_ARCHIVED, ITEM_DOCUMENT,
+    ITEM_FROM_INDEX, ITEM_RESOLVED, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_OLDER, DocumentSnapshot,
     Item, Snapshot, VectorEntry, VectorOrder, collection_find, identifier_key, item_vector, snapshot_view,
-    stored_document, stream_item, vector_compare, vector_parse, walk_collection_since, walk_items,
+    stored_document_again, stream_item, vector_compare, vector_parse, walk_collection_since, walk_items,
 )
 from pynori_core.encoding cimport FIELD_TRUE, FieldValue
 from pynori_core.expressions cimport (
@@ -150,7 +150,7 @@ cdef class SubscriptionScan:
         try:
             for index in range(self.items.size // sizeof(Item)):
                 if items[index].header.kind == ITEM_DOCUMENT:
-                    found.append(stored_document(self.owner.store, &self.view, &items[index], FORM_FULL))
+                    found.append(stored_document_again(self.owner.store, &self.view, items[index]))
                 else:
                     found.append(stream_item(self.owner.store, &self.view, &items[index], FORM_NONE))
         finally:

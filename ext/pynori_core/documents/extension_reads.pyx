@@ -76,6 +76,8 @@ cdef list extensions_by_etag(DocumentStore store, Snapshot* view, uint64_t set_i
     cdef list found = []
     cdef bint more = extensions_found(view, scan_start(&scan, &view.tables.items, set_id, first, backwards))
     while more and <uint64_t>len(found) < count and extensions_found(view, scan_next(&scan)):
-        extensions_found(view, item_decode(&view.txn, scan.row_id, &scan.row, &item))
+        extensions_found(view, item_decode_head(&view.txn, scan.row_id, &scan.row, &item))
+        if form != FORM_NONE:
+            extensions_found(view, item_read_body(&view.txn, &item))
         found.append(stream_item(store, view, &item, form))
     return found

@@ -297,7 +297,7 @@ cdef int send_items(Sender* sender) noexcept nogil:
     while code == OK:
         code = scan_next(&scan)
         if code == OK:
-            code = item_decode(&sender.snapshot.txn, scan.row_id, &scan.row, &item)
+            code = item_decode_head(&sender.snapshot.txn, scan.row_id, &scan.row, &item)
         if code != OK:
             break
         if item.header.user_txn != sender.user_txn:
@@ -316,7 +316,7 @@ cdef int send_items(Sender* sender) noexcept nogil:
                 send_undo_txn(sender)
             return OK
         else:
-            code = send_item(sender, &item, vector, count)
+            code = item_read_body(&sender.snapshot.txn, &item) or send_item(sender, &item, vector, count)
             if sender.plain and sender.version != FRAME_VERSION:
                 return send_stop_plain(sender)
             if send_overflows(sender):

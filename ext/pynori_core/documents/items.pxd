@@ -114,4 +114,6 @@ cdef class StreamItem:
 
 
 cdef StoredDocument stored_document(DocumentStore store, Snapshot* snapshot, const Item* item, ItemForm form)
+# The same for a copy of an Item that was read earlier.
+cdef StoredDocument stored_document_again(DocumentStore store, Snapshot* snapshot, Item item)
 cdef StreamItem stream_item(DocumentStore store, Snapshot* snapshot, const Item* item, ItemForm form)

@@ -13,11 +13,11 @@ from pynori_core.base import ForeignId
 from pynori_core.storage import check_if_overwritten
 
 cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from cpython.unicode cimport PyUnicode_DecodeASCII
 from libc.stddef cimport ptrdiff_t
 from libc.stdlib cimport calloc, free
-from libc.string cimport memcmp, memset
+from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
     COPY_NOGIL_BYTES, E_BUSY, E_CLOSED, E_CONFLICT, E_FOREIGN, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, OK,
@@ -680,22 +680,33 @@ cdef StoredDocument stored_document(DocumentStore store, Snapshot* snapshot, con
     cdef StoredDocument document = StoredDocument.__new__(StoredDocument)
     cdef const uint8_t* start = <const uint8_t*>item.header
     cdef ptrdiff_t moved
-    cdef size_t size = <size_t>(item.body - start)
-    if form != FORM_NONE:
-        size += item.body_size
-    document.row = copied_bytes(start, size)
+    cdef size_t head_size = <size_t>(item.name + item.name_size - start)
+    cdef size_t body_size = 0 if form == FORM_NONE else item.body_size
+    if item.compressed_size:
+        document.row = PyBytes_FromStringAndSize(NULL, <Py_ssize_t>(head_size + body_size))
+        memcpy(PyBytes_AS_STRING(document.row), start, head_size)
+        memcpy(PyBytes_AS_STRING(document.row) + head_size, item.body, body_size)
+    else:
+        document.row = copied_bytes(start, head_size + body_size)
     env_confirm_or_raise(store.env)    # a copy that is partly zeros must not be parsed
     moved = <const uint8_t*>PyBytes_AS_STRING(document.row) - start
     document.item.etag = item.etag
     document.item.header = <const ItemHeader*>(start + moved)
     document.item.vector = <const VectorEntry*>(<const uint8_t*>item.vector + moved)
     document.item.id = item.id + moved
-    document.item.body = item.body + moved
+    document.item.body = start + head_size + moved
     document.item.body_size = item.body_size
     document.form = form
     document.store = store
     document.collection = store_collection_name(store, snapshot, item.header.collection)
     return document
+
+
+cdef StoredDocument stored_document_again(DocumentStore store, Snapshot* snapshot, Item item):
+    cdef int code = item_expand(&snapshot.txn, &item)
+    if code != OK:
+        raise snapshot_exception(snapshot, code)
+    return stored_document(store, snapshot, &item, FORM_FULL)
 
 
 cdef StreamItem stream_item(DocumentStore store, Snapshot* snapshot, const Item* item, ItemForm form):

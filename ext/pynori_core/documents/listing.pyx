@@ -251,11 +251,11 @@ cdef int step_set(Walk* walk) noexcept nogil:
     while True:
         code = scan_next(&walk.scan)
         if code == OK:
-            code = item_decode(&walk.snapshot.txn, walk.scan.row_id, &walk.scan.row, &walk.item)
+            code = item_decode_head(&walk.snapshot.txn, walk.scan.row_id, &walk.scan.row, &walk.item)
         if code != OK or walk.item.header.kind == ITEM_DOCUMENT:
-            return code
+            return code or item_read_body(&walk.snapshot.txn, &walk.item)
         if not walk.documents_only and not kind_extends(walk.item.header.kind):
-            return OK
+            return item_read_body(&walk.snapshot.txn, &walk.item)
         passed += 1
         if passed == OTHER_ROWS_MAX and walk.scan.backwards and walk.scan.set_id == SET_ALL:
             code = scan_back_to_document(walk, walk.scan.row_id, 0)

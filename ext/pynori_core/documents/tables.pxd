@@ -23,10 +23,12 @@ cdef enum:
     # old_keys.pxd. Older databases get it with the first transaction.
     TABLES_FORMAT = 4
     TABLES_FORMAT_EXTENDED = 5         # from the first use of an extension on
-    TABLES_FORMAT_CONTENT = 6          # from the first row with a content version on; the latest format
+    TABLES_FORMAT_CONTENT = 6          # from the first row with a content version on
+    TABLES_FORMAT_COMPRESSED = 7       # from the first rule of compression on; the latest format
     TABLES_FORMAT_ALONE = 1            # nothing ever came from another instance: the state ends before `conflicts`
     INDEX_ID = 0                       # the unique index by key
     COLLECTION_NAME_SIZE_MAX = 512     # bytes
+    COMPRESSED_BODY_BYTES_MAX = 1048576  # A larger body is stored as it is. This bounds the buffers of readers.
 
 cdef enum ItemFlag:                    # part of the format, of rows and of frames
     ITEM_FROM_CLUSTER = 1              # "FromClusterTransaction": wins over versions that are not
@@ -52,13 +54,17 @@ cdef enum:
     ITEM_FLAGS_LISTS = 112             # its metadata lists attachments, counters, time series
     ITEM_FLAGS_LATE = 14338            # it was made after what its vector counts: resolved, conflicted, forced, old
 
+cdef enum BodyCoding:                  # part of the format
+    CODING_PLAIN = 0
+    CODING_ZSTD = 1                    # see bodies.pxd
+
 cdef packed struct ItemHeader:         # 40 bytes
     uint8_t kind                       # ItemKind
-    uint8_t reserved
+    uint8_t coding                     # BodyCoding
     uint16_t id_size
     uint32_t flags                     # ItemFlag
     uint32_t collection
-    uint32_t body_size
+    uint32_t body_size                 # before compression
     uint64_t last_modified             # ticks
     uint64_t user_txn                  # number of the user transaction that wrote it
     uint32_t tag                       # of the node that wrote it, in the entry of this database
@@ -168,10 +174,11 @@ cdef struct Item:                      # a row taken apart; pointers live as lon
     const ItemHeader* header
     const VectorEntry* vector          # header.vector_count entries
     const uint8_t* id
-    const uint8_t* body
+    const uint8_t* body                # If the row is compressed, it lives only as long as bodies.pxd says.
     size_t body_size
     const uint8_t* name                # of an extension, or a content version
     size_t name_size
+    size_t compressed_size             # of the bytes after the name; 0: the row holds the body as it is
 
 cdef int tables_create(Txn* txn, const uint8_t* database_id, uint32_t tag, DocumentTables* tables) noexcept nogil
 # E_CORRUPT when the environment holds no database, E_VERSION when it holds one of another format.
@@ -205,7 +212,8 @@ cdef inline void tables_bind(const DocumentTables* known, Txn* txn, DocumentTabl
 
 
 # E_CORRUPT, with the place in txn.error, when the row does not hold what its header says, or is of no known kind.
-cdef int item_decode(Txn* txn, uint64_t etag, const Value* row, Item* item) noexcept nogil
+# A compressed body is left NULL. Most callers want `item_decode` (bodies.pxd).
+cdef int item_decode_head(Txn* txn, uint64_t etag, const Value* row, Item* item) noexcept nogil
 # E_CORRUPT, and says so in txn.error: an index entry names a kind that kind_known does not know.
 cdef int entry_refuse(Txn* txn, const IndexEntry* entry) noexcept nogil
 # The change vector of an item in full: entries written to `entries` (VECTOR_ENTRIES_MAX).

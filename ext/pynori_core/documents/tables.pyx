@@ -15,7 +15,6 @@ from libc.string cimport memset, strlen
 from pynori_core.base cimport (
     E_CORRUPT, E_NOT_FOUND, E_TOO_LARGE, E_VERSION, OK, error_set, load32, load32_be, load64, store32_be, unlikely,
 )
-from pynori_core.encoding cimport blittable_validate
 from pynori_core.trees cimport (
     PUT_INSERT, PUT_UPSERT, SET_ALL, TableSchema, table_create, table_open, tree_create, tree_get, tree_open, tree_put,
     tree_update,
@@ -97,9 +96,9 @@ cdef int tables_open(Txn* txn, uint32_t tag, DocumentTables* tables) noexcept no
         return E_CORRUPT
     if code != OK:
         return code
-    if not TABLES_FORMAT_ALONE <= state.format <= TABLES_FORMAT_CONTENT:
+    if not TABLES_FORMAT_ALONE <= state.format <= TABLES_FORMAT_COMPRESSED:
         error_set(&txn.error, E_VERSION, b"the database's tables have format %u; this build supports 1 to %d",
-                  state.format, <int>TABLES_FORMAT_CONTENT)
+                  state.format, <int>TABLES_FORMAT_COMPRESSED)
         return E_VERSION
     memcpy(tables.database_id, state.database_id, DATABASE_ID_SIZE)
     tables.format = state.format
@@ -118,12 +117,24 @@ cdef inline bint tags_sound(const ItemHeader* header, const VectorEntry* vector)
     return all & 0x80808080U == 0
 
 
-cdef int item_decode(Txn* txn, uint64_t etag, const Value* row, Item* item) noexcept nogil:
+cdef inline bint may_be_compressed(uint8_t kind) noexcept nogil:
+    """Versions in conflict are not, because the writer holds any number of them at once."""
+    return kind == ITEM_DOCUMENT or kind == ITEM_REVISION
+
+
+cdef inline bint body_fits(const ItemHeader* header, uint64_t body_offset, uint64_t row_size) noexcept nogil:
+    if header.coding == CODING_PLAIN:
+        return body_offset + header.body_size == row_size
+    return (header.coding == CODING_ZSTD and may_be_compressed(header.kind)
+            and 0 < header.body_size <= COMPRESSED_BODY_BYTES_MAX and body_offset + sizeof(uint32_t) < row_size)
+
+
+cdef int item_decode_head(Txn* txn, uint64_t etag, const Value* row, Item* item) noexcept nogil:
     cdef const ItemHeader* header = <const ItemHeader*>row.data
     cdef uint64_t fixed
     if row.size >= sizeof(ItemHeader):
         fixed = sizeof(ItemHeader) + <uint64_t>header.vector_count * sizeof(VectorEntry) + header.id_size
-        if fixed + header.name_size + header.body_size == row.size \
+        if body_fits(header, fixed + header.name_size, row.size) \
                 and (header.vector_count < VECTOR_ENTRIES_MAX) & kind_known(header.kind) \
                 and tags_sound(header, <const VectorEntry*>(row.data + sizeof(ItemHeader))):
             item.etag = etag
@@ -134,8 +145,10 @@ cdef int item_decode(Txn* txn, uint64_t etag, const Value* row, Item* item) noex
             item.name_size = header.name_size
             item.body = item.name + header.name_size
             item.body_size = header.body_size
-            if unlikely(documents_verified) and header.body_size and KINDS[header.kind].body != BODY_BYTES:
-                return blittable_validate(item.body, item.body_size, &txn.error)
+            item.compressed_size = 0
+            if header.coding != CODING_PLAIN:
+                item.compressed_size = row.data + row.size - item.body
+                item.body = NULL
             return OK
         if not kind_known(header.kind):
             error_set(&txn.error, E_CORRUPT, b"row %llu of 'items', page %llu: unknown item kind %u",
@@ -282,7 +295,7 @@ cdef int state_read(DocumentTables* tables, DatabaseState* state) noexcept nogil
     if code != OK:
         return code
     # A later format's state may be longer; its number is what matters then.
-    if value.size < STATE_SIZE_ALONE or (load32(value.data) <= TABLES_FORMAT_CONTENT
+    if value.size < STATE_SIZE_ALONE or (load32(value.data) <= TABLES_FORMAT_COMPRESSED
                                          and value.size != state_size(load32(value.data))):
         error_set(&tables.database.txn.error, E_CORRUPT, b"the state of the database has a wrong size")
         return E_CORRUPT

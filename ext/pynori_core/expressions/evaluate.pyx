@@ -13,7 +13,9 @@ for.
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport E_CONFLICT, E_NOT_FOUND, OK, arena_take, error_clear
-from pynori_core.documents cimport ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_DOCUMENT, Item, identifier_key, snapshot_find
+from pynori_core.documents cimport (
+    ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_DOCUMENT, Item, identifier_key, item_keep, snapshot_find,
+)
 from pynori_core.encoding cimport (
     BLITTABLE_OBJECT, FIELD_ARRAY, FIELD_INTEGER, FIELD_MISSING, FIELD_OBJECT, FIELD_STRING, FIELD_TRUE, blittable_at,
     blittable_get, blittable_root,
@@ -564,6 +566,8 @@ cdef int load_one(Evaluation* e, const Node* node, const FieldValue* id, const F
         e.work.error = e.snapshot.txn.error
         e.work.error.code = code
         return code
+    if not item_keep(&item, &e.work.arena):
+        return work_no_memory(&e.work)
     if item.header.kind == ITEM_DOCUMENT and blittable_root(item.body, item.body_size, &root) == OK and (
             belongs_to(&root, collection)):
         document_input(out, &root, item.id, item.header.id_size, item.header.last_modified)

@@ -11,7 +11,7 @@ from pynori_core.base cimport (
     E_NOT_FOUND, E_NO_MEMORY, OK, Output, copied_bytes, load16, output_append, output_init, output_release,
     output_reserve,
 )
-from pynori_core.documents cimport ID_KEY_SIZE_MAX, ITEM_DOCUMENT, identifier_key, item_decode
+from pynori_core.documents cimport ID_KEY_SIZE_MAX, ITEM_DOCUMENT, identifier_key, item_decode_head
 from pynori_core.trees cimport Finger, RowScan, Tree, Value, finger_get, finger_init, scan_next, scan_start, tree_open
 
 cdef enum:
@@ -71,7 +71,7 @@ cdef int backlog_list(Backlog* backlog, Snapshot* view, uint64_t set_id, uint64_
     cdef Item item
     cdef int code = scan_start(&scan, &view.tables.items, set_id, since + 1, False)
     while code == OK and backlog.keys.size + backlog.count * LISTED_BYTES < bytes_max:
-        code = scan_next(&scan) or item_decode(&view.txn, scan.row_id, &scan.row, &item)
+        code = scan_next(&scan) or item_decode_head(&view.txn, scan.row_id, &scan.row, &item)
         if code == OK and item.header.kind == ITEM_DOCUMENT:
             size = <uint16_t>identifier_key(item.id, item.header.id_size, key)
             output_append(&backlog.etags, &item.etag, sizeof(uint64_t))

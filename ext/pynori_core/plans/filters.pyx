@@ -21,8 +21,8 @@ from pynori_core.base cimport (
 )
 from pynori_core.conditions cimport filter_passes
 from pynori_core.documents cimport (
-    FORM_FULL, ID_KEY_SIZE_MAX, ID_SIZE_MAX, DocumentSnapshot, Item, Snapshot, SnapshotScan, Text, Walk,
-    identifier_key, item_write, snapshot_exception, snapshot_find, snapshot_view, stored_document, walk_next,
+    FORM_FULL, ID_KEY_SIZE_MAX, ID_SIZE_MAX, DocumentSnapshot, Item, Snapshot, SnapshotScan, Text, Walk, identifier_key,
+    item_write, snapshot_exception, snapshot_find, snapshot_view, stored_document_again, walk_next,
 )
 from pynori_core.encoding cimport (
     FIELD_TRUE, BlittableValue, Builder, FieldValue, blittable_root, builder_init, builder_release, document_view,
@@ -129,7 +129,7 @@ cdef class DocumentFilter:
                 code = walk_test(&filtering, &scan.walk, count_max, &batch, &items)
             batch_check(&batch, &filtering, &scan.view, code)
             documents = [
-                stored_document(scan.owner.store, &scan.view, <const Item*>items.data + number, FORM_FULL)
+                stored_document_again(scan.owner.store, &scan.view, (<const Item*>items.data)[number])
                 for number in range(batch.positions.count)
             ]
             return batch_positions(&batch), documents, batch.tested_count

@@ -12,8 +12,8 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from pynori_core.base cimport E_BUSY, E_CLOSED, E_CONFLICT, E_NOT_FOUND, OK, error_clear
 from pynori_core.documents cimport (
-    FORM_FULL, ITEM_DOCUMENT, CollectionRecord, Cover, Item, Text, Walk, collection_find, collection_read, item_write,
-    monotonic_ns, snapshot_find, walk_collection, walk_next, walk_prefix,
+    FORM_FULL, ITEM_DOCUMENT, CollectionRecord, Cover, Item, Text, Walk, collection_find, collection_read, item_expand,
+    item_write, monotonic_ns, snapshot_find, walk_collection, walk_next, walk_prefix,
 )
 from pynori_core.index cimport EntryView, IdList, entry_read, ids_add, ids_init, ids_release, trees_in_time, trees_step
 from pynori_core.trees cimport Cursor, IndexEntry, Value, cursor_init, cursor_next, cursor_seek, cursor_value
@@ -135,6 +135,7 @@ cdef int batch_decide(Answering* answer, IdList* positions) noexcept nogil:
     """Run the script, and count the matches of the batch up to the end of the page. Note or write the results."""
     cdef ScriptBatch* batch = &answer.batch
     cdef const Candidate* candidate
+    cdef Item item
     cdef bint passes = False
     cdef size_t number
     cdef int code
@@ -152,7 +153,9 @@ cdef int batch_decide(Answering* answer, IdList* positions) noexcept nogil:
         if positions != NULL:
             ids_add(positions, candidate.position)
             continue
-        code = result_write(answer, &candidate.item, Text(NULL, 0), candidate.position)
+        item = candidate.item
+        code = item_expand(&answer.documents.txn, &item)
+        code = code or result_write(answer, &item, Text(NULL, 0), candidate.position)
         if code != OK:
             return E_BUSY if code == E_NOT_FOUND else code
     if not filter_is_done(answer):

@@ -5,6 +5,9 @@ the entries of the trees "collections" and "database". Rows never change, so row
 the bitmaps of the last snapshot select those to restore. A restore rebuilds the index of ids and the sets from the
 rows, using the Copier of compact.pyx.
 
+Rows are read out uncompressed, and dictionaries are left out. A restore compresses them again if it has already been
+given the records, which hold the rule.
+
 pynori/backup/FORMAT.md describes the bytes. All functions block, and those that handle rows release the GIL.
 """
 
@@ -13,10 +16,11 @@ from libc.string cimport memcpy, memset
 
 from pynori_core.base cimport E_CORRUPT, E_NOT_FOUND, E_TOO_LARGE, E_VERSION, OK, error_set, max64, raise_error
 from pynori_core.documents cimport (
-    COVER_DELETION, COVER_LARGE, COVER_SPELLING, DATABASE_ID_SIZE, ITEM_KEY_SIZE_MAX, TABLES_FORMAT,
-    TABLES_FORMAT_CONTENT, VECTOR_ENTRIES_MAX, VECTOR_TEXT_MAX, Cover, DatabaseState, DocumentSnapshot, Item,
-    ItemHeader, Snapshot, VectorEntry, cover_flags, identifier_spelling, item_body_valid, item_vector, known_write,
-    rows_counted_all, snapshot_exception, snapshot_view, state_write, tables_vector, vector_format, vector_parse,
+    CODING_PLAIN, COVER_DELETION, COVER_SPELLING, DATABASE_ID_SIZE, ITEM_KEY_SIZE_MAX, TABLES_FORMAT,
+    TABLES_FORMAT_COMPRESSED, TABLES_FORMAT_CONTENT, VECTOR_ENTRIES_MAX, VECTOR_TEXT_MAX, Cover, DatabaseState,
+    DocumentSnapshot, Item, ItemHeader, Snapshot, StoredBody, VectorEntry, compression_begin, compression_train,
+    cover_flags, identifier_spelling, is_dictionary_key, item_body_valid, item_vector, known_write, rows_counted_all,
+    snapshot_exception, snapshot_view, state_write, tables_vector, vector_format, vector_parse,
 )
 from pynori_core.storage cimport env_flush, env_seal
 from pynori_core.trees cimport cursor_seek
@@ -74,13 +78,13 @@ def backup_rows(DocumentSnapshot snapshot not None, uint64_t after, bytearray bu
                 code = item_decode(&view.txn, scan.row_id, &scan.row, &item)
             if code != OK or (count and scan.row_id // BLOCK_ETAGS != after // BLOCK_ETAGS):
                 break
-            if size + sizeof(RowHead) + scan.row.size > room:
-                size = size if count else sizeof(RowHead) + scan.row.size
+            head.size = <uint32_t>(item_head_size(&item) + item.body_size)
+            if size + sizeof(RowHead) + head.size > room:
+                size = size if count else sizeof(RowHead) + head.size
                 break
             head.etag = after = scan.row_id
-            head.size = <uint32_t>scan.row.size
             memcpy(target + size, &head, sizeof(RowHead))
-            memcpy(target + size + sizeof(RowHead), scan.row.data, head.size)
+            row_fill(target + size + sizeof(RowHead), &item, StoredBody(item.body, item.body_size, CODING_PLAIN))
             size += sizeof(RowHead) + head.size
             count += 1
             ticks = max64(ticks, item.header.last_modified)
@@ -127,6 +131,13 @@ def backup_bitmap(DocumentSnapshot snapshot not None, uint64_t number):
     return (number, (<char*>words)[:BLOCK_SIZE]) if code == OK else None
 
 
+cdef tuple plain_record(bytes key, bytes value):
+    """Return a record as a database without compressed rows would have it, so that earlier versions can restore it."""
+    if key == b"state" and value[0] == TABLES_FORMAT_COMPRESSED:
+        return key, bytes([TABLES_FORMAT_CONTENT]) + value[1:]
+    return key, value
+
+
 def backup_records(DocumentSnapshot snapshot not None, bint of_collections, bytes start not None, Py_ssize_t count):
     """Up to `count` keys and values of the tree `collections` or `database`, from a key on."""
     cdef list found = []
@@ -138,10 +149,11 @@ def backup_records(DocumentSnapshot snapshot not None, bint of_collections, byte
     cdef int code = cursor_seek(&cursor, <const char*>start, <size_t>len(start))
     try:
         while code == OK and len(found) < count:
-            code = cursor_value(&cursor, &value)
-            if code == OK:
-                found.append((cursor.key[:cursor.key_size], value.data[:value.size]))
-                code = cursor_next(&cursor)
+            if not is_dictionary_key(cursor.key, cursor.key_size):
+                code = cursor_value(&cursor, &value)
+                if code == OK:
+                    found.append(plain_record(cursor.key[:cursor.key_size], value.data[:value.size]))
+            code = code or cursor_next(&cursor)
     finally:
         view_leave(snapshot, &view, code)
     return found
@@ -160,7 +172,8 @@ cdef int restore_begin(DocumentStore store, Copier* copier) except -1:
     if code != OK:
         store_leave(store)
         raise_error(&copier.error)
-    return 0
+    code = compression_begin(&copier.compression, &copier.tables, &copier.tables)
+    return 0 if code == OK else restore_end(store, copier, code, False)
 
 
 cdef int restore_end(DocumentStore store, Copier* copier, int code, bint waits) except -1:
@@ -191,7 +204,10 @@ cdef int restore_row(Copier* copier, const Item* item) noexcept nogil:
     cdef uint64_t page = 0, spelling = 0
     cdef uint32_t offset = 0
     cdef size_t key_size = item_key(item, key) if item_body_valid(item) else 0
-    cdef size_t rest_size = header.id_size + item.name_size + item.body_size
+    cdef StoredBody body = target_body(copier, item)
+    cdef size_t names_size = header.id_size + item.name_size
+    cdef size_t rest_size = names_size + body.size
+    header.coding = body.coding
     header.vector_count = item_vector(&copier.tables, item, vector)
     cdef size_t head_size = sizeof(ItemHeader) + header.vector_count * sizeof(VectorEntry)
     cdef uint8_t* place = table_append(&copier.tables.items, item.etag, head_size + rest_size, &page, &offset)
@@ -199,7 +215,8 @@ cdef int restore_row(Copier* copier, const Item* item) noexcept nogil:
         return copier.txn.error.code if copier.txn.error.code != OK else E_CORRUPT
     memcpy(place, &header, sizeof(ItemHeader))
     memcpy(place + sizeof(ItemHeader), vector, head_size - sizeof(ItemHeader))
-    memcpy(place + head_size, item.id, rest_size)
+    memcpy(place + head_size, item.id, names_size)
+    memcpy(place + head_size + names_size, body.data, body.size)
     copier.txn.user_txn_last = header.user_txn  # these numbers grow with the etags
     copier.rows += 1
     memset(&entry, 0, sizeof(IndexEntry))
@@ -207,7 +224,8 @@ cdef int restore_row(Copier* copier, const Item* item) noexcept nogil:
     entry.page = page
     cover.kind = header.kind
     cover.collection = header.collection
-    cover.flags = cover_flags(header.flags) | (COVER_LARGE if head_size + rest_size + 8 > INLINE_SIZE_MAX else 0)
+    cover.flags = cover_flags(header.flags)
+    cover_set_size(cover, head_size + rest_size)
     cover_set_offset(cover, offset)
     if kind_extends(header.kind):
         cover.flags |= 0 if item.body_size else COVER_DELETION
@@ -236,7 +254,7 @@ cdef int restore_piece(Copier* copier, const uint8_t* rows, size_t size, const u
         if alive[head.etag % BLOCK_ETAGS // 8] >> (head.etag % 8) & 1:
             code = item_decode(&copier.txn, head.etag, &row, &item)
             if code == OK:
-                code = restore_row(copier, &item)
+                code = restore_row(copier, &item) or compression_train(&copier.compression)
     return code
 
 
@@ -295,7 +313,7 @@ def restore_state(DocumentStore store not None, bytes change_vector not None, ui
         error_set(&copier.txn.error, code, b"the chain has %llu of %llu rows", <unsigned long long>rows,
                   <unsigned long long>rows_counted_all(&state))
     if code == OK:
-        state.format = max64(state.format, TABLES_FORMAT)
+        state.format = target_format(&copier, max64(state.format, TABLES_FORMAT))
         memcpy(state.database_id, store.tables.database_id, DATABASE_ID_SIZE)
         code = state_write(&copier.tables, &state)
     if code == OK and count:

@@ -1,4 +1,4 @@
-"""Checks the tables of a document database against the invariants D1 to D10 of pynori/documents/TABLES.md.
+"""Checks the tables of a document database against the invariants D1 to D13 of pynori/documents/TABLES.md.
 
 The check reads one snapshot. It follows every index entry to its row, validates every body, and recomputes all counts
 to compare them with the stored ones, which the code calls `told`. Each problem becomes a *finding*, a line of text that
@@ -13,12 +13,13 @@ from pynori_core.base cimport E_NOT_FOUND, OK, ErrorDetail, error_exception, err
 from pynori_core.documents cimport (
     CONFLICT_VERSIONS_MAX, COVER_DELETION, COVER_LISTS, COVER_REVISED, COVER_SIMPLE_VECTOR, COVER_SPELLING,
     ID_KEY_SIZE_MAX, ID_SIZE_MAX, INDEX_ID, ITEM_CONFLICT, ITEM_KEY_SIZE_MAX, ITEM_KINDS, ITEM_REVISION, KEY_OF_VECTOR,
-    KINDS, REVISION_NAME_SIZE, SET_DELETIONS, TABLES_FORMAT_ALONE, VECTOR_CONFLICT, VECTOR_ENTRIES_MAX, VECTOR_KEY_SIZE,
-    CollectionRecord, Cover, DatabaseState, Departure, DocumentTables, Item, VectorEntry, collection_read,
-    conflict_read, conflict_seek, conflict_step, cover_flags, departure_find, departure_next, extensions_alive,
-    identifier_key, identifier_spelling, item_body_valid, item_decode, item_key, item_vector, kind_extends, kind_traits,
-    known_read, old_keys_equal, revision_name, revision_vector_key, rows_counted, state_read, tables_home, tables_key,
-    tables_open, tables_set, vector_compare,
+    KINDS, REVISION_NAME_SIZE, SET_DELETIONS, TABLES_FORMAT_ALONE, TABLES_FORMAT_COMPRESSED, VECTOR_CONFLICT,
+    VECTOR_ENTRIES_MAX, VECTOR_KEY_SIZE, CollectionRecord, Cover, DatabaseState, Departure, DocumentTables, Item,
+    VectorEntry, collection_read, conflict_read, conflict_seek, conflict_step, cover_flags, departure_find,
+    departure_next, dictionary_read, extensions_alive, identifier_key, identifier_spelling, item_body_valid,
+    item_decode, item_decode_head, item_dictionary, item_key, item_vector, kind_extends, kind_traits, known_read,
+    old_keys_equal, revision_name, revision_vector_key, rows_counted, state_read, tables_home, tables_key, tables_open,
+    tables_set, vector_compare,
 )
 from pynori_core.storage cimport Transaction, Txn
 from pynori_core.trees cimport (
@@ -33,6 +34,7 @@ cdef class DocumentChecker:
     cdef DatabaseState state
     cdef list findings
     cdef dict counts                   # (collection, kind) -> live rows
+    cdef set dictionary_ids            # that were checked
     cdef uint64_t live
     cdef uint64_t conflicts
     cdef uint64_t versions
@@ -103,6 +105,20 @@ cdef class DocumentChecker:
     cdef int body(self, const Item* item) except -1:
         if not item_body_valid(item):
             self.finding(f"D2: etag {item.etag}: this is not the body of a {name_of(item.header.kind)}")
+        return self.compressed_body(item) if item.compressed_size else 0
+
+    cdef int compressed_body(self, const Item* item) except -1:
+        """Check D13. A read may have used a cached dictionary, so both stored copies are looked up."""
+        cdef uint32_t id = item_dictionary(item)
+        cdef Value dictionary
+        if id in self.dictionary_ids:
+            return 0
+        self.dictionary_ids.add(id)
+        if self.state.format < TABLES_FORMAT_COMPRESSED:
+            self.finding(f"D13: etag {item.etag}: the row is compressed, and the format says that none is")
+        for tree in ("database", "collections"):
+            if id and not dictionary_read(self.txn, tree == "collections", id, &dictionary):
+                self.finding(f"D13: the copy of dictionary {id} in tree '{tree}' is missing or damaged")
         return 0
 
     cdef int extension(self, const uint8_t* key, size_t key_size, const Cover* cover, const Item* item) except -1:
@@ -266,7 +282,7 @@ cdef class DocumentChecker:
         while code == OK and len(self.findings) < FINDINGS_MAX:
             code = scan_next(&scan)
             if code == OK:
-                code = item_decode(self.txn, scan.row_id, &scan.row, &item)
+                code = item_decode_head(self.txn, scan.row_id, &scan.row, &item)
             if code == OK:
                 if item.header.user_txn < last:
                     self.finding(f"D5: etag {scan.row_id}: user transaction {item.header.user_txn} after {last}")
@@ -333,6 +349,7 @@ def check_documents(Transaction owner not None):
     checker.txn = owner.txn
     checker.findings = []
     checker.counts = {}
+    checker.dictionary_ids = set()
     if tree_open(owner.txn, b"database", 8, &tree) == E_NOT_FOUND:
         return checker.findings
     if tables_open(owner.txn, 0, &checker.tables) != OK or state_read(&checker.tables, &checker.state) != OK:

@@ -5,6 +5,8 @@ what was written since. That works because every change leaves a live row with a
 purges no such tombstones meanwhile. Erased extensions leave no row, and are found by comparing the bitmaps of live
 rows. A last `catch_up` after writes have stopped makes both databases equal.
 
+Bodies are compressed again by the database's current rule, with new dictionaries. The old ones are left behind.
+
 `finish` closes the new files, and `exchange` swaps the two directories atomically, so a crash leaves either the old or
 the new files under the name. The *source* is the old database and the *target* is the new one.
 """
@@ -21,10 +23,12 @@ from pynori_core.base cimport (
     load64_be, min64, raise_error, store64_be,
 )
 from pynori_core.documents cimport (
-    CONFLICT_VERSIONS_MAX, COVER_LARGE, INDEX_ID, ITEM_CONFLICT, ITEM_KEY_SIZE_MAX, Cover, DatabaseState, Item,
-    Snapshot, conflict_delete, conflict_read, cover_set_offset, departures_purge, extension_link, extension_retire,
-    extension_unlink, item_decode, item_key, kind_extends, snapshot_begin, snapshot_end, state_read,
-    store_enter_or_raise, store_leave, tables_bind, tables_create, tables_home, tables_listed, tables_set, tag_parse,
+    CONFLICT_VERSIONS_MAX, COVER_LARGE, INDEX_ID, ITEM_CONFLICT, ITEM_KEY_SIZE_MAX, TABLES_FORMAT_COMPRESSED,
+    TABLES_FORMAT_CONTENT, Compression, Cover, DatabaseState, Item, ItemHeader, Snapshot, StoredBody, body_compress,
+    compression_begin, compression_train, conflict_delete, conflict_read, cover_set_offset, departures_purge,
+    extension_link, extension_retire, extension_unlink, is_dictionary_key, item_decode, item_key, kind_extends,
+    snapshot_begin, snapshot_end, state_read, state_write, store_enter_or_raise, store_leave, tables_bind,
+    tables_create, tables_home, tables_listed, tables_set, tag_parse,
 )
 from pynori_core.storage cimport (
     EnvOptions, Txn, env_abort, env_begin_write, env_close, env_commit, env_confirm, env_create, env_key, env_user_txn,
@@ -33,7 +37,7 @@ from pynori_core.trees cimport (
     INLINE_SIZE_MAX, PUT_APPEND, PUT_INSERT, PUT_UPSERT, SET_ALL, SET_BITMAP_SIZE, SET_GROUP_ROWS, SET_GROUP_SHIFT,
     Cursor, IndexEntry, RowScan, Tree, Value, cursor_first, cursor_init, cursor_next, cursor_value, scan_next,
     scan_start, set_add, set_contains, set_members, set_next, set_remove, table_append, table_delete, table_find,
-    table_index_put, table_row_offset, tree_get, tree_get64, tree_put,
+    table_index_put, table_row_offset, tree_get, tree_get64, tree_put, tree_reserve,
 )
 
 cdef extern from *:
@@ -66,6 +70,7 @@ cdef struct Copier:
     uint64_t step_bytes                # since the last commit
     uint64_t rows
     uint64_t size_bytes
+    Compression compression
     ErrorDetail error
 
 
@@ -108,11 +113,56 @@ cdef int contradiction(Copier* copier, int code) noexcept nogil:
     return code
 
 
+# ---- rows
+
+cdef inline size_t item_head_size(const Item* item) noexcept nogil:
+    return item.name + item.name_size - <const uint8_t*>item.header
+
+
+cdef StoredBody target_body(Copier* copier, const Item* item) noexcept nogil:
+    return body_compress(&copier.compression, item.header.kind, item.header.collection, item.etag, item.body,
+                         item.body_size)
+
+
+cdef void row_fill(uint8_t* place, const Item* item, StoredBody body) noexcept nogil:
+    """Write the row of an item with another form of its body."""
+    memcpy(place, item.header, item_head_size(item))
+    memcpy(place + item_head_size(item), body.data, body.size)
+    (<ItemHeader*>place).coding = body.coding
+
+
+cdef void cover_set_size(Cover* cover, uint64_t row_size) noexcept nogil:
+    cover.flags &= ~COVER_LARGE
+    if row_size + 8 > INLINE_SIZE_MAX:
+        cover.flags |= COVER_LARGE
+
+
+cdef uint32_t target_format(const Copier* copier, uint32_t source_format) noexcept nogil:
+    if copier.compression.is_on:
+        return TABLES_FORMAT_COMPRESSED
+    return min(source_format, <uint32_t>TABLES_FORMAT_CONTENT)
+
+
 # ---- the copy of one snapshot
+
+cdef int copy_row(Copier* copier, uint64_t etag, const Value* row) noexcept nogil:
+    cdef uint8_t key[8]
+    cdef Item item
+    cdef int code = item_decode(&copier.source.txn, etag, row, &item)
+    if code != OK:
+        return code
+    cdef StoredBody body = target_body(copier, &item)
+    cdef size_t size = item_head_size(&item) + body.size
+    store64_be(key, etag)
+    cdef uint8_t* place = tree_reserve(&copier.tables.items.rows, key, sizeof(key), size, PUT_INSERT | PUT_APPEND)
+    if place == NULL:
+        return copier.txn.error.code or E_INVALID
+    row_fill(place, &item, body)
+    return compression_train(&copier.compression) or copier_wrote(copier, size)
+
 
 cdef int copy_rows(Copier* copier) noexcept nogil:
     """Copy the live rows in etag order. Their sets are copied separately, later."""
-    cdef uint8_t key[8]
     cdef RowScan scan
     cdef int code = scan_start(&scan, &copier.source.tables.items, SET_ALL, 0, False)
     while code == OK:
@@ -121,12 +171,8 @@ cdef int copy_rows(Copier* copier) noexcept nogil:
             return OK
         if code != OK:
             return code
-        store64_be(key, scan.row_id)
-        code = tree_put(&copier.tables.items.rows, key, sizeof(key), scan.row.data, scan.row.size,
-                        PUT_INSERT | PUT_APPEND)
+        code = copy_row(copier, scan.row_id, &scan.row)
         copier.rows += 1
-        if code == OK:
-            code = copier_wrote(copier, scan.row.size)
     return code
 
 
@@ -144,6 +190,7 @@ cdef int copy_index_entry(Copier* copier, Cursor* cursor, Value* value) noexcept
     if code != OK:
         return code
     entry.page = row.page
+    cover_set_size(<Cover*>entry.cover, row.size)
     cover_set_offset(<Cover*>entry.cover, table_row_offset(&copier.tables.items, row.page, row.data))
     return tree_put(&copier.tables.items.indexes[INDEX_ID], cursor.key, cursor.key_size, &entry, sizeof(IndexEntry),
                     PUT_INSERT | PUT_APPEND)
@@ -189,10 +236,14 @@ cdef int copy_tree(Copier* copier, Tree* source, CopyEntry copy_entry) noexcept 
 
 
 cdef int copy_collection_entry(Copier* copier, Cursor* cursor, Value* value) noexcept nogil:
+    if is_dictionary_key(cursor.key, cursor.key_size):
+        return OK
     return tree_put(&copier.tables.collections, cursor.key, cursor.key_size, value.data, value.size, PUT_UPSERT)
 
 
 cdef int copy_database_entry(Copier* copier, Cursor* cursor, Value* value) noexcept nogil:
+    if is_dictionary_key(cursor.key, cursor.key_size):
+        return OK
     return tree_put(&copier.tables.database, cursor.key, cursor.key_size, value.data, value.size, PUT_UPSERT)
 
 
@@ -289,13 +340,16 @@ cdef int follow_row(Copier* copier, uint64_t etag, const Value* row) noexcept no
             code = OK
     if code != OK:
         return code
-    place = table_append(&copier.tables.items, etag, row.size, &page, &offset)
+    cdef StoredBody body = target_body(copier, &item)
+    cdef size_t size = item_head_size(&item) + body.size
+    place = table_append(&copier.tables.items, etag, size, &page, &offset)
     if place == NULL:
         return copier.txn.error.code if copier.txn.error.code != OK else E_INVALID
-    memcpy(place, row.data, row.size)
+    row_fill(place, &item, body)
     code = OK
     if entry.row_id == etag:       # else it is a version, and a newer one follows
         entry.page = page
+        cover_set_size(<Cover*>entry.cover, size)
         cover_set_offset(<Cover*>entry.cover, offset)
         if kind_extends(item.header.kind):
             return extension_link(&copier.tables, key, key_size, &entry)
@@ -384,8 +438,12 @@ cdef int copier_run(Copier* copier, bint first, uint64_t* last_etag) noexcept no
     cdef int code = state_read(&copier.source.tables, &state)
     if code == OK:
         code = copier_begin(copier)
+    code = code or compression_begin(&copier.compression, &copier.source.tables, &copier.tables)
     if code == OK:
         code = copy_all(copier) if first else follow(copier, last_etag[0])
+    if code == OK and (first or copier.compression.is_on):  # A later pass must allow for the rows of an earlier one.
+        state.format = target_format(copier, state.format)
+        code = state_write(&copier.tables, &state)
     if code == OK:
         code = env_commit(&copier.txn, &copier.error)
     if code != OK:

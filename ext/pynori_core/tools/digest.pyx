@@ -84,7 +84,7 @@ cdef int digest_step(Snapshot* view, uint64_t* after, uint8_t* sums, const uint8
             break
         after[0] = entry.etag = item.etag
         rows += 1
-        size += scan.row.size
+        size += max(scan.row.size, item.body_size)
         if not digest_counts(&item, has_output):
             continue
         entry.key = digest_key(&item)

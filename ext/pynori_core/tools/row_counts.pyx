@@ -15,8 +15,8 @@ from pynori_core.base cimport (
     E_CORRUPT, E_NOT_FOUND, OK, Output, load64, load64_be, output_append, output_init, output_release, popcount64,
 )
 from pynori_core.documents cimport (
-    ITEM_KINDS, KINDS, DatabaseState, DocumentSnapshot, DocumentStore, Item, Snapshot, item_decode, rows_counted_all,
-    snapshot_exception, snapshot_view, state_read, store_collection_name,
+    ITEM_KINDS, KINDS, DatabaseState, DocumentSnapshot, DocumentStore, Item, Snapshot, item_decode_head,
+    rows_counted_all, snapshot_exception, snapshot_view, state_read, store_collection_name,
 )
 from pynori_core.trees cimport (
     SET_ALL, SET_BITMAP_SIZE, SET_GROUP_ROWS, SET_GROUP_SHIFT, Cursor, RowScan, Value, cursor_init, cursor_next,
@@ -204,7 +204,7 @@ cdef int read_group(Snapshot* snapshot, uint64_t group, uint32_t live_rows, Shar
     cdef uint32_t _row
     cdef int code = scan_start(&scan, &snapshot.tables.items, SET_ALL, group << SET_GROUP_SHIFT, False)
     for _row in range(live_rows):
-        code = code or scan_next(&scan) or item_decode(&snapshot.txn, scan.row_id, &scan.row, &item)
+        code = code or scan_next(&scan) or item_decode_head(&snapshot.txn, scan.row_id, &scan.row, &item)
         if code != OK:
             return E_CORRUPT if code == E_NOT_FOUND else code
         index = share_count[0]

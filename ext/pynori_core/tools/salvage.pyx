@@ -20,8 +20,8 @@ from pynori_core.base cimport (
 )
 from pynori_core.documents cimport (
     ID_SIZE_MAX, ITEM_CONFLICT, ITEM_DOCUMENT, ITEM_KEY_SIZE_MAX, ITEM_NOTE, ITEM_REVISION, KEY_OF_EXTENSION,
-    TIMESTAMP_TEXT_SIZE, VECTOR_TEXT_MAX, Cover, Item, flags_words, item_body_valid, item_decode, item_key,
-    timestamp_format, vector_format,
+    TIMESTAMP_TEXT_SIZE, VECTOR_TEXT_MAX, Cover, Item, dictionary_id, flags_words, is_dictionary_key, item_body_valid,
+    item_decode_head, item_dictionary, item_expand_with, item_key, timestamp_format, vector_format,
 )
 from pynori_core.encoding cimport MetadataOverlay, json_write_document
 from pynori_core.storage cimport (
@@ -54,6 +54,7 @@ cdef class Salvage:
     cdef dict index                    # key -> (row id, kind)
     cdef dict leaf_ranges              # leaf of the rows -> (first row id, row id behind the last)
     cdef dict values                   # (tree, key) -> (transaction, value): of trees that are no part of a database
+    cdef dict dictionaries             # id -> bytes; None until a row needs one
     cdef list lost_rows                # (etag, why)
     cdef list lost_pages
 
@@ -268,11 +269,57 @@ cdef class Salvage:
         kept = self.entry_value(content, position, &value)
         if kept is None or self.row_id(content, position) == 0:
             return None
-        if item_decode(self.decoding, self.row_id(content, position), &value, item) != OK:
+        if item_decode_head(self.decoding, self.row_id(content, position), &value, item) != OK:
             return None
-        if not 0 < item.header.id_size <= ID_SIZE_MAX:
+        if not 0 < item.header.id_size <= ID_SIZE_MAX or not self.expand(item):
             return None
         return kept if item_body_valid(item) else None
+
+    cdef bint expand(self, Item* item) except -1:
+        """Expand a compressed body, and return whether the item has its body."""
+        cdef uint32_t id = item_dictionary(item)
+        cdef bytes stored = None
+        cdef Value dictionary
+        if id:
+            stored = self.find_dictionaries().get(id)
+        if stored is None:
+            return item_expand_with(NULL, item, &self.decoding.error) == OK
+        dictionary = Value(stored, len(stored), 0)
+        return item_expand_with(&dictionary, item, &self.decoding.error) == OK
+
+    cdef dict find_dictionaries(self):
+        """Return all intact dictionaries. That takes a pass of its own, because rows may come before theirs."""
+        cdef const PageHeader* header
+        cdef bytearray content
+        if self.dictionaries is not None:
+            return self.dictionaries
+        self.dictionaries = {}
+        lost_pages = self.wreck.lost_pages  # of the survey, which this pass interrupts
+        blank_pages = self.wreck.blank_pages
+        for page, _, content in self.wreck.pages():
+            header = <const PageHeader*><const char*>content
+            if not page_traits(header.type).slotted or header.type == PAGE_TYPE_BRANCH:
+                continue
+            if self.trees.get(header.tree) not in (b"collections", b"database"):
+                continue
+            if page_sound(<const uint8_t*><const char*>content, page, header.tree, header.level):
+                self.survey_dictionaries(content)
+        self.wreck.lost_pages = lost_pages
+        self.wreck.blank_pages = blank_pages
+        return self.dictionaries
+
+    cdef int survey_dictionaries(self, bytearray content) except -1:
+        cdef const LeafEntry* entry
+        cdef uint32_t position
+        cdef Value value
+        for position in range((<const PageHeader*><const char*>content).count):
+            entry = leaf_entry(<const uint8_t*><const char*>content, position)
+            if entry == NULL or not is_dictionary_key(leaf_key(entry), entry.key_size):
+                continue
+            kept = self.entry_value(content, position, &value)
+            if kept is not None and dictionary_id(&value):
+                self.dictionaries[dictionary_id(&value)] = value.data[:value.size]
+        return 0
 
     # ---- pass two: what is brought out
 

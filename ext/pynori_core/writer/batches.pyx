@@ -10,7 +10,7 @@ from pynori_core.base cimport E_FOREIGN, E_TOO_LARGE, OK, error_set, output_clea
 from pynori_core.documents cimport (
     COMMAND_CHECK, COMMAND_DELETE, COMMAND_DELETE_PREFIX, COMMAND_DEPART, COMMAND_EXTEND, COMMAND_GUARD, COMMAND_KNOWN,
     COMMAND_POSITION, COMMAND_PUT, COMMAND_RECEIPT, COMMAND_RESOLVE, COMMAND_VERSION, ITEM_NOTE, Command,
-    ExtensionOrder, command_blamed, command_bucket, command_decode, has_bucket,
+    ExtensionOrder, command_blamed, command_bucket, command_decode, compression_train, has_bucket,
 )
 
 
@@ -83,6 +83,8 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             code = purge(writer, &command, results)
         if unlikely(writer.deferred.size != 0) and code == OK and position + command.header.size == size:
             code = owners_settle(writer, etag)
+        if unlikely(writer.compression.due_collection != 0) and code == OK:
+            code = compression_train(&writer.compression)
         if code == OK:
             code = results.failure
         if unlikely(code != OK):

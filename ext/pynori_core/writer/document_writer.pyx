@@ -19,8 +19,8 @@ from pynori_core.encoding import blittable_bytes
 
 from pynori_core.base cimport (
     E_BUSY, E_CLOSED, E_CONCURRENCY, OK, ErrorDetail, atomic_add32, atomic_load32, atomic_load64, atomic_load_pointer,
-    atomic_store32, atomic_store64, compare_swap_pointer, error_clear, error_exception, error_set, output_init,
-    sleep_us,
+    atomic_store32, atomic_store64, atomic_store_pointer, compare_swap_pointer, error_clear, error_exception, error_set,
+    output_init, sleep_us,
 )
 from pynori_core.documents cimport (
     STORE_FORKED, applied_results, command_exception, command_results, store_enter_or_raise, store_leave, tag_parse,
@@ -470,6 +470,17 @@ cdef class DocumentWriter:
         while not compare_swap_pointer(&merger.writer.unique.given, atomic_load_pointer(&merger.writer.unique.given),
                                        <char*>given):
             pass
+        atomic_add32(&self.inside, <uint32_t>-1)
+
+    def compress_by(self, bytes rule not None):
+        """Compress later rows by this rule (pynori/documents/TABLES.md), or not at all if it is empty.
+
+        The next commit stores the rule. A writer that is given none follows the stored one.
+        """
+        cdef bytes given = len(rule).to_bytes(4, "little") + rule
+        given = self.filter_keys.setdefault(given, given)
+        cdef Merger* merger = self.enter()
+        atomic_store_pointer(&merger.writer.compression_rule, <char*>given)
         atomic_add32(&self.inside, <uint32_t>-1)
 
     def enable_expiration(self, clock):

@@ -10,7 +10,9 @@ from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from pynori_core.base cimport ErrorDetail, Output
-from pynori_core.documents cimport CollectionRecord, Command, Cover, DatabaseState, DocumentTables, Item, VectorEntry
+from pynori_core.documents cimport (
+    CollectionRecord, Command, Compression, Cover, DatabaseState, DocumentTables, Item, VectorEntry,
+)
 from pynori_core.encoding cimport BlittableValue
 from pynori_core.storage cimport Txn
 from pynori_core.trees cimport Finger, IndexEntry
@@ -95,6 +97,8 @@ cdef struct Writer:
     Output* new_effects                # where the gate collects what `effects.pyx` lists
     Output* new_receipts               # where the gate collects the receipts of the transaction
     UniqueState unique
+    void* compression_rule             # the size (u32) and the bytes of the host's rule; atomic. NULL: the stored one
+    Compression compression
 
 cdef struct Subject:                   # the item a command is about, and what is stored of it
     const uint8_t* id                  # as it will be stored

@@ -20,18 +20,20 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CORRUPT, E_FOREIGN, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, atomic_load32, atomic_load64, atomic_store64,
-    error_set, likely, max64, min64, output_append, output_init, output_release, output_reserve, unlikely,
+    E_CORRUPT, E_FOREIGN, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, atomic_load32, atomic_load64, atomic_load_pointer,
+    atomic_store64, error_set, likely, load32, max64, min64, output_append, output_init, output_release, output_reserve,
+    unlikely,
 )
 from pynori_core.documents cimport (
     CONFLICT_VERSIONS_MAX, COVER_LARGE, COVER_SIMPLE_VECTOR, COVER_SPELLING, DATABASE_ID_SIZE, ETAG_MAX,
-    ID_NUMBER_DIGITS, INDEX_ID, ITEM_CONFLICT, ITEM_DOCUMENT, ITEM_TOMBSTONE, TABLES_FORMAT,
+    ID_NUMBER_DIGITS, INDEX_ID, ITEM_CONFLICT, ITEM_DOCUMENT, ITEM_TOMBSTONE, TABLES_FORMAT, TABLES_FORMAT_COMPRESSED,
     TABLES_FORMAT_CONTENT, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_OLDER, AgreedOrder, CommandHeader, ItemHeader,
-    KindTraits, ResultHeader, collection_create, collection_find, collection_read, collection_write, conflict_delete,
-    conflict_read, cover_flags, cover_offset, cover_set_offset, departure_add, entry_refuse, identifier_key,
-    identifier_spelling, is_foreign, item_decode, item_vector, kind_extends, kind_known, kind_traits, known_read,
-    known_write, prefix_head_size, rows_count, state_read, state_write, tables_bind, tables_home, tables_listed,
-    tables_set, tag_format, timestamp_now, vector_compare, vector_etag, vector_merge,
+    KindTraits, ResultHeader, StoredBody, body_compress, collection_create, collection_find, collection_read,
+    collection_write, compression_begin, compression_rule_write, conflict_delete, conflict_read, cover_flags,
+    cover_offset, cover_set_offset, departure_add, entry_refuse, identifier_key, identifier_spelling, is_foreign,
+    item_decode, item_vector, kind_extends, kind_known, kind_traits, known_read, known_write, prefix_head_size,
+    rows_count, state_read, state_write, tables_bind, tables_home, tables_listed, tables_set, tag_format, timestamp_now,
+    vector_compare, vector_etag, vector_merge,
 )
 from pynori_core.trees cimport (
     INLINE_SIZE_MAX, SET_ALL, Value, set_add, set_remove, table_append, table_delete, table_find, table_index_put,
@@ -123,7 +125,9 @@ cdef int writer_begin(Writer* writer, Txn* txn, const DocumentTables* known) noe
     tables_bind(known, txn, &writer.tables)
     table_use_fingers(&writer.tables.items, writer.fingers)
     writer.now = writer_clock(writer)
-    return writer_reload(writer)
+    cdef const uint8_t* rule = <const uint8_t*>atomic_load_pointer(&writer.compression_rule)
+    cdef int code = OK if rule == NULL else compression_rule_write(&writer.tables, rule + 4, load32(rule))
+    return code or writer_reload(writer)
 
 
 cdef int writer_reload(Writer* writer) noexcept nogil:
@@ -136,8 +140,9 @@ cdef int writer_reload(Writer* writer) noexcept nogil:
     writer.known_count = 0
     writer.known_dirty = False
     cdef int code = state_read(&writer.tables, &writer.state)
+    code = code or compression_begin(&writer.compression, &writer.tables, &writer.tables)
     if code == OK:
-        format_require(writer, TABLES_FORMAT)
+        format_require(writer, TABLES_FORMAT_COMPRESSED if writer.compression.is_on else TABLES_FORMAT)
         writer.known_count = known_read(&writer.tables, writer.known)
         if writer.known_count < 0:
             code = -writer.known_count
@@ -496,8 +501,10 @@ cdef int row_write(Writer* writer, Subject* subject, uint8_t kind, uint32_t coll
     cdef ItemHeader* header
     cdef uint8_t* row
     cdef int code
+    cdef StoredBody body = body_compress(&writer.compression, kind, collection, subject.etag, subject.body,
+                                         subject.body_size)
     size += subject.name_size
-    row = table_append(&writer.tables.items, subject.etag, size + subject.body_size, &page, &offset)
+    row = table_append(&writer.tables.items, subject.etag, size + body.size, &page, &offset)
     if unlikely(row == NULL):
         code = writer_txn(writer).error.code
         return code if code != OK else broken(writer, b"the last etag is behind the rows")
@@ -508,6 +515,7 @@ cdef int row_write(Writer* writer, Subject* subject, uint8_t kind, uint32_t coll
     header = <ItemHeader*>row
     memset(header, 0, sizeof(ItemHeader))
     header.kind = kind
+    header.coding = body.coding
     header.id_size = <uint16_t>subject.id_size
     header.flags = subject.flags
     header.collection = collection
@@ -523,8 +531,8 @@ cdef int row_write(Writer* writer, Subject* subject, uint8_t kind, uint32_t coll
         memcpy(row + size - subject.name_size, subject.name, subject.name_size)
         if not kind_extends(kind):
             format_require(writer, TABLES_FORMAT_CONTENT)
-    if subject.body_size:
-        memcpy(row + size, subject.body, subject.body_size)
+    if body.size:
+        memcpy(row + size, body.data, body.size)
     writer.state.last_etag = subject.etag
     subject.fresh.kind = kind
     subject.fresh.collection = collection
@@ -532,7 +540,7 @@ cdef int row_write(Writer* writer, Subject* subject, uint8_t kind, uint32_t coll
     subject.fresh.flags |= cover_flags(subject.flags)
     if vector_count == 0:
         subject.fresh.flags |= COVER_SIMPLE_VECTOR
-    if size + subject.body_size + 8 > INLINE_SIZE_MAX:
+    if size + body.size + 8 > INLINE_SIZE_MAX:
         subject.fresh.flags |= COVER_LARGE
     entry.row_id = subject.etag
     entry.page = page

@@ -124,6 +124,11 @@ cdef int versions_load(Writer* writer, Subject* subject, Version* versions, int*
             count[0] = 1
             if item.header.flags & ITEM_FLAGS_LISTS:
                 code = body_relist(&versions[0].body, &versions[0].body_size, NULL, &writer.unlisted)
+            elif item.compressed_size:  # The body has to outlast `item`.
+                output_clear(&writer.unlisted)
+                output_append(&writer.unlisted, item.body, item.body_size)
+                versions[0].body = writer.unlisted.data
+                code = writer.unlisted.failure
         return code
     code = conflict_read(&writer.tables, subject.key, subject.key_size, etags, count)
     for index in range(count[0]):

@@ -128,14 +128,21 @@ class SpooledImage:
         """Fill a new store, which has no writer yet and keeps its own id."""
         if (ending := self._ending) is None:
             raise Corrupt("the copy of the database has no end")
-        row_count = 0
-        self._file.seek(0)
-        while size := self._file.read(_NUMBER.size):
-            check()
-            piece: Rows | Records = _decode_spooled(self._file.read(*_NUMBER.unpack(size)))
+        # The records come first, because they say which rows to compress.
+        for piece in self._read_pieces(check):
             if isinstance(piece, Records):
                 entries = [(key, value) for key, value in piece.entries if not key.startswith(_OF_THE_SOURCE)]
                 restore_records(store, piece.of_collections, piece.entries if piece.of_collections else entries)
-            elif bitmap := self._bitmaps.get(_NUMBER.unpack_from(piece.data)[0] // ETAGS_PER_BITMAP):
+        row_count = 0
+        for piece in self._read_pieces(check):
+            if isinstance(piece, Records):
+                continue
+            if bitmap := self._bitmaps.get(_NUMBER.unpack_from(piece.data)[0] // ETAGS_PER_BITMAP):
                 row_count += restore_rows(store, ending.source_id, [(piece.data, bitmap)])
         restore_state(store, ending.change_vector.encode(), row_count)
+
+    def _read_pieces(self, check: Check) -> Iterator[Rows | Records]:
+        self._file.seek(0)
+        while size := self._file.read(_NUMBER.size):
+            check()
+            yield _decode_spooled(self._file.read(*_NUMBER.unpack(size)))
