@@ -51,6 +51,7 @@ nav:
       - counters.md
       - revisions.md
       - schemas.md
+      - compression.md
       - expiration.md
       - subscriptions.md
       - key-value.md

@@ -11,6 +11,7 @@ Errors of the engine leave as those of `pynori.errors`. Only the methods of a Ba
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import threading
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
@@ -42,7 +43,7 @@ from pynori_core.documents import (
     format_database_id,
     outgoing,
 )
-from pynori_core.tools import Compaction, RowCounts, count_rows, scrub
+from pynori_core.tools import Compaction, RowCounts, backup_records, count_rows, scrub
 from pynori_core.writer import Dispatcher, DocumentWriter
 
 from pynori import limits
@@ -93,6 +94,7 @@ __all__ = [
 
 PAGE_SIZE_MAX = 2**31 - 1
 REPLICATION_POSITION = "replication/"  # Prefix of the position that is stored for each sending instance.
+_COMPRESSION_KEY = b"compression"  # in the tree `database`
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +150,8 @@ class Database:
         self.query_memory = QueryMemory()
         self.claim_windows: LruCache[bytes, Window] = LruCache(WINDOWS_SIZE_BYTES)
         self.unique_rules: tuple[UniqueRule, ...] = ()  # that the writer enforces
+        self._compression_rule: bytes | None = None  # that the writer follows; None until it is needed
+        self._compression_commit: asyncio.Future[Any] | None = None  # stores that rule
         self.may_expire = True  # until the host says that expiration is disabled
         self._loop = asyncio.get_running_loop()
         self.owner = OwningThread(f"database {name}")  # other threads may only read, through snapshots
@@ -297,6 +301,8 @@ class Database:
         # The copy has some tombstones already, and has yet to read others: none of them may be dropped.
         self.tombstones.hold("compaction", 0)
         try:
+            if self._compression_commit is not None:  # The copy follows the stored rule.
+                await asyncio.shield(self._compression_commit)
             await self.tombstones.wait_for_purge()
             compaction: Compaction = await _in_thread(start_compaction)
         except BaseException:
@@ -601,6 +607,20 @@ class Database:
         """Check all later batches against these rules. The next one waits until a new rule's documents are read."""
         self._writer.enforce_unique(encode_rules(rules))
         self.unique_rules = tuple(rules)
+
+    @with_our_errors
+    def compress_by(self, rule: bytes) -> None:
+        """Compress later writes by a rule (TABLES.md), or not at all if it is empty, and store it in the files."""
+        if self._compression_rule is None:
+            with self.snapshot() as snapshot:
+                records = dict(backup_records(snapshot, False, _COMPRESSION_KEY, 1))
+            self._compression_rule = records.get(_COMPRESSION_KEY, b"")
+        if rule == self._compression_rule:
+            return
+        self._writer.compress_by(rule)
+        self._compression_rule = rule
+        with contextlib.suppress(PynoriError):  # If this commit fails, the next one stores the rule.
+            self._compression_commit = asyncio.gather(self.finish_writes(), return_exceptions=True)
 
     @with_our_errors
     def enable_expiration(self, is_enabled: bool) -> None:

@@ -28,6 +28,8 @@ def merge_configuration(field: str, stored: object, imported: Configuration) -> 
         return imported
     if field == "Client":
         return _merge_client(stored, imported)
+    if field == "DocumentsCompression":
+        return _merge_compression(stored, imported)
     if field == "SchemaValidation" and bool(stored.get("Disabled")) != bool(imported.get("Disabled")):
         stored, imported = _disable_one_by_one(stored), _disable_one_by_one(imported)
     merged = dict(imported)
@@ -62,6 +64,14 @@ def _disable_one_by_one(schemas: Configuration) -> Configuration:
     table = _table(schemas, "ValidatorsPerCollection")
     disabled = {name: {**definition, "Disabled": True} for name, definition in table.items()}
     return {"Disabled": False, "ValidatorsPerCollection": disabled}
+
+
+def _merge_compression(stored: Configuration, imported: Configuration) -> Configuration:
+    """Return a setting that compresses the collections of both. Versions up to 0.3.0 stored it unchecked."""
+    stored_names = stored["Collections"] if isinstance(stored.get("Collections"), list) else []
+    names = {name.lower(): name for name in (*stored_names, *imported["Collections"]) if isinstance(name, str)}
+    has_all = imported["CompressAllCollections"] or stored.get("CompressAllCollections") is True
+    return {**imported, "Collections": list(names.values()), "CompressAllCollections": has_all}
 
 
 def _merge_client(stored: Configuration, imported: Configuration) -> Configuration:

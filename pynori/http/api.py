@@ -66,7 +66,7 @@ part must not exist yet. When the condition does not hold, the status is 412 and
 | `kind` | `name` | of |
 | --- | --- | --- |
 | `revisions`, `conflict-revisions`, `revisions-bin`, `conflict-solver` | | a database |
-| `expiration`, `refresh`, `data-archival`, `time-series`, `settings` | | a database |
+| `expiration`, `refresh`, `data-archival`, `documents-compression`, `time-series`, `settings` | | a database |
 | `index` | its name | a database |
 | `task`, `subscription` | its id | a database |
 | `connection-string` | its type and name, such as `Sql/warehouse` | a database |

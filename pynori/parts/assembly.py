@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 from pynori.documents.database import Database
 from pynori.documents.time_rules import TIME_RULES
+from pynori.parts.compression import DatabaseCompression, checked_compression
 from pynori.parts.expiration import TimeRules, checked_configuration, rules_of
 from pynori.parts.part import Part
 from pynori.parts.revisions import REVISION_FIELDS, DatabaseRevisions
@@ -28,6 +29,7 @@ CONFIGURATIONS: Mapping[str, Callable[[Mapping[str, Any]], dict[str, Any]]] = {
     **REVISION_FIELDS,
     "TimeSeries": checked_series,
     "SchemaValidation": checked_schemas,
+    "DocumentsCompression": checked_compression,
 }
 
 
@@ -39,6 +41,7 @@ class Parts:
         self._parts: list[Part] = []
         self.tasks = TaskRunner(host, database.name)
         self.add(DatabaseSchemas(database))
+        self.add(DatabaseCompression(database))
         self.revisions = self.add(DatabaseRevisions(database, self.tasks))
         self.time_rules = self.add(TimeRules(database, self.tasks))
         self.add(SeriesPolicies(database, self.tasks))

@@ -1,8 +1,8 @@
 """Makes the golden database of the current format of tables: python -m tests.compat.make_tables. Once for each format.
 
 A database that was replicated, as a crash leaves it: versions in conflict, resolved ones, cluster-wide transactions,
-dropped deletions, positions and a vector. Do not make the file of a released version again: nothing else shows what
-that version wrote.
+dropped deletions, positions, a vector, and rows that are compressed with and without a dictionary. Do not make the file
+of a released version again: nothing else shows what that version wrote.
 """
 
 from __future__ import annotations
@@ -31,12 +31,13 @@ from pynori_core.writer import DocumentWriter
 
 from pynori.documents.kinds import Flag
 from pynori.documents.revisions import RevisionRule, RevisionRules
+from pynori.parts.compression import encode_rule
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from tests.core.carrying import batch_with, one_of_each, rows_of, values_of
 from tests.robustness.damage.sample import read_files
 
 HERE = Path(__file__).resolve().parent / "tables"
-FORMAT = 6  # TABLES_FORMAT_CONTENT of the engine
+FORMAT = 7  # TABLES_FORMAT_COMPRESSED of the engine
 SIZE_BYTES_MAX = 100 * 1024
 GROUP = f"{'R' * 21}A"
 
@@ -81,6 +82,14 @@ class Side:
 
 def fill(here: Side, there: Side) -> None:
     """Write and replicate until `here` holds everything that the module's docstring lists."""
+    here.writer.compress_by(encode_rule({"Collections": ["Users", "Events"], "CompressRevisions": True}))
+    for number in range(90):
+        here.put(f"events/{number}", "Events", n=number)
+    batch = Batch()
+    for number in range(80):  # These were only needed for a dictionary.
+        batch.delete(f"events/{number}")
+    batch.purge_tombstones(here.store.last_etag + 80, 80)
+    here.writer.execute(batch)
     for number in range(20):
         here.put(f"users/{number}", "Users", n=number, text="x" * 50 * number)
         there.put(f"orders/{number}", "Orders", n=number)

@@ -206,6 +206,7 @@ CONFIGURATION_REPORTS = [
     "sorters",
     "configuration/client",
     "data-archival/config",
+    "documents-compression/config",
     "expiration/config",
     "refresh/config",
     "timeseries/config",

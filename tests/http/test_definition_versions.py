@@ -66,6 +66,12 @@ CASES = [
     ),
     ("expiration", "", f"POST {DB}/admin/expiration/config", lambda n, id: {"DeleteFrequencyInSec": n}),
     ("refresh", "", f"POST {DB}/admin/refresh/config", lambda n, id: {"RefreshFrequencyInSec": n}),
+    (
+        "documents-compression",
+        "",
+        f"POST {DB}/admin/documents-compression/config",
+        lambda n, id: {"Collections": [f"C{n}"]},
+    ),
     ("data-archival", "", f"POST {DB}/admin/data-archival/config", lambda n, id: {"ArchiveFrequencyInSec": n}),
     ("time-series", "", f"POST {DB}/admin/timeseries/config", lambda n, id: {"NamedValues": {"As": {"T": [f"v{n}"]}}}),
     ("settings", "", f"PUT {DB}/admin/configuration/settings", lambda n, id: {"Limits.MaxSizeInMb": f"{n}00"}),

@@ -161,6 +161,7 @@ DATABASE_KINDS: dict[str, Kind] = {
     "conflict-solver": Kind(partial(_record_field, "ConflictSolverConfig"), READ),
     "connection-string": Kind(_connection_string, DATABASE_ADMIN, is_named=True, has_secrets=True),
     "data-archival": Kind(partial(_record_field, "DataArchival"), READ),
+    "documents-compression": Kind(partial(_record_field, "DocumentsCompression"), READ),
     "expiration": Kind(partial(_record_field, "Expiration"), READ),
     "index": Kind(_index, READ, ("index.put", "index.delete"), is_named=True),
     "refresh": Kind(partial(_record_field, "Refresh"), READ),

@@ -41,7 +41,6 @@ FEATURES: dict[str, tuple[str, str]] = {
     ),
     "unused database ids": ("", "/admin/databases/unused-ids ~/admin/validate-unused-ids"),
     "remote attachments": ("", "~/admin/attachments/remote"),
-    "document compression": ("", "~/admin/documents-compression ~/documents-compression"),
     "the PostgreSQL protocol": ("", "~/admin/integrations/postgresql"),
     "the adoption of orphaned revisions": ("", "~/admin/revisions/orphaned"),
     "revision statistics by collection": ("/revisions/count", "~/revisions/collections ~/revisions/size"),

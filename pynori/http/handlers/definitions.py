@@ -182,6 +182,7 @@ CHANGES: dict[tuple[str, str], Change] = {
     ("DELETE", "/databases/{db}/admin/connection-strings"): Change("connection-string", connection_string),
     ("PUT", "/databases/{db}/admin/connection-strings"): Change("connection-string", connection_string),
     ("POST", "/databases/{db}/admin/data-archival/config"): Change("data-archival"),
+    ("POST", "/databases/{db}/admin/documents-compression/config"): Change("documents-compression"),
     ("PUT", "/databases/{db}/admin/etl"): Change("task", in_query("id")),
     ("POST", "/databases/{db}/admin/expiration/config"): Change("expiration"),
     ("PUT", "/databases/{db}/admin/indexes"): Change("index", only_item("Indexes")),

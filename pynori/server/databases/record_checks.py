@@ -16,6 +16,7 @@ from pynori.documents.time_rules import TIME_RULES
 from pynori.errors import InvalidArgument, OperationFailed
 from pynori.indexes.settings import check_database_settings
 from pynori.indexes.tables import checked_tables
+from pynori.parts.compression import checked_compression
 from pynori.parts.expiration import checked_configuration
 from pynori.parts.revisions import REVISION_FIELDS
 from pynori.parts.schemas import checked_schemas
@@ -72,6 +73,9 @@ def checked_record(given: Mapping[str, Any]) -> Record:
     check_separator(record.get("Client") or {})
     if record.get("SchemaValidation") is not None:
         record["SchemaValidation"] = checked_schemas(record["SchemaValidation"])
+    misspelt = typed(record, DocumentCompression=OBJECT).get("DocumentCompression")  # by the official Python client
+    if compression := record.get("DocumentsCompression") or misspelt:
+        record["DocumentsCompression"] = checked_compression(compression)
     return {**record, "RollingIndexes": {}, **checked_tables(record)}
 
 

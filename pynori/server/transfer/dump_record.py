@@ -25,6 +25,7 @@ from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import REFUSALS
 from pynori.errors import InvalidArgument
 from pynori.indexes.settings import SETTING_NAMES
+from pynori.parts.compression import checked_compression
 from pynori.parts.expiration import checked_configuration
 from pynori.parts.revisions import REVISION_FIELDS
 from pynori.parts.schemas import checked_schemas
@@ -51,6 +52,7 @@ CONFIGURATIONS: dict[str, Callable[[Any], Any]] = {
     **{rule.record_field: partial(checked_configuration, rule) for rule in TIME_RULES},
     "TimeSeries": checked_series,
     "SchemaValidation": checked_schemas,
+    "DocumentsCompression": checked_compression,
     "Client": checked_client,
 }
 CODE = ("Analyzers", "Sorters")
