@@ -57,6 +57,8 @@ class AsyncDatabase:
     reset_index = awaited(Database.reset_index, "write", in_thread=True)
     subscriptions = awaited(Database.subscriptions)
     delete_subscription = awaited(Database.delete_subscription, "write", in_thread=True)
+    set_compression = awaited(Database.set_compression, "write", in_thread=True)
+    compression = awaited(Database.compression)
     backup = awaited(Database.backup)
     studio = immediate(Database.studio)
 

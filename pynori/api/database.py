@@ -10,7 +10,7 @@ the GIL while it waits, so the writes of several threads share commits. Errors a
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from types import UnionType
@@ -512,6 +512,26 @@ class Database(Closing):
     def reset_index(self, name: str) -> None:
         """Rebuild an index from the documents, which also clears its errors."""
         self.backend.operations.reset_index(name)
+
+    def set_compression(self, collections: bool | Iterable[str], *, revisions: bool = True) -> None:
+        """Choose the collections whose documents are stored compressed from now on, by any program.
+
+        Args:
+            collections: Their names, which replace the earlier ones. True means all collections, and False none.
+            revisions: Compress their revisions too.
+        """
+        if isinstance(collections, str) or not isinstance(collections, bool | Iterable):
+            raise InvalidArgument(f"collections must be True, False or a list of names, got {collections!r:.60}")
+        names = [] if isinstance(collections, bool) else list(collections)
+        if not all(isinstance(name, str) for name in names):
+            raise InvalidArgument(f"the names of collections must be strings, got {names!r:.60}")
+        setting = {"Collections": names, "CompressAllCollections": collections is True, "CompressRevisions": revisions}
+        self.backend.operations.configure("DocumentsCompression", setting)
+
+    def compression(self) -> bool | list[str]:
+        """Return the names of the compressed collections, True if all are compressed, or False if none is."""
+        setting = self.backend.operations.configuration("DocumentsCompression") or {}
+        return bool(setting.get("CompressAllCollections")) or setting.get("Collections") or False
 
     def backup(self, folder: str | os.PathLike[str], *, incremental: bool = False) -> str:
         """Back up the database while it is in use, and return the path of the new file. See `pynori.restore`.

@@ -8,7 +8,8 @@ from typing import Any
 from pynori.api.backend import Backend
 from pynori.client.backend import ServerBackend
 from pynori.cluster.model.task_definitions import all_tasks
-from pynori.errors import PynoriError
+from pynori.dumps.catalog import is_set
+from pynori.errors import PynoriError, RouteNotFound
 from pynori.parts.revisions import CONFLICTS_DEFAULT, checked_rule
 
 # The configurations that both folders and servers follow, by their fields in a database record.
@@ -21,6 +22,7 @@ TITLES = {
     "Refresh": "refresh",
     "DataArchival": "archival",
     "SchemaValidation": "schemas",
+    "DocumentsCompression": "compression",
 }
 # The fields of a record that only a server follows.
 SERVER_TITLES = {
@@ -60,10 +62,21 @@ def copy_configurations(source: Backend, target: Backend) -> list[str]:
 
 def _read_configuration(backend: Backend, field: str) -> dict[str, Any] | None:
     """Return a configuration, or None if it is not set. A server reports the default for conflict revisions."""
+    if field == "DocumentsCompression":
+        return _read_compression(backend)
     configuration = backend.operations.configuration(field)
     if field == "RevisionsForConflicts" and configuration == checked_rule(CONFLICTS_DEFAULT):
         return None
     return configuration
+
+
+def _read_compression(backend: Backend) -> dict[str, Any] | None:
+    """Return the setting of compression, or None if it selects no collection."""
+    try:
+        configuration = backend.operations.configuration("DocumentsCompression")
+    except RouteNotFound:  # The server has version 0.3.0.
+        return None
+    return configuration if is_set("DocumentsCompression", configuration) else None
 
 
 def describe_omissions(source: Backend) -> list[str]:

@@ -28,6 +28,7 @@ VERBS: dict[str, tuple[str, str]] = {
     "database": ("database", "Show and change databases, and the nodes that hold them."),
     "subscription": ("subscription", "Show and change data subscriptions."),
     "schema": ("schema", "Show and change the schemas of collections, and check stored documents."),
+    "compression": ("compression", "Show and change which collections are stored compressed."),
     "kv": ("keyvalue", "Read, write and watch the keys of the key-value service."),
     "etl": ("etl", "Create, test and watch ETL tasks, which feed SQL, Parquet, queues and other databases."),
     "certificate": ("certificate", "Create TLS certificates for a cluster, and manage client certificates."),

@@ -53,6 +53,7 @@ CONFIGURATION_PATHS = {
     "RevisionsBin": "revisions/bin-cleaner",
     "TimeSeries": "timeseries",
     "SchemaValidation": "schema-validation",
+    "DocumentsCompression": "documents-compression",
 }
 
 

@@ -35,6 +35,7 @@ from pynori.indexes.tables import with_stated_rule
 from pynori.indexes.worker import IndexThreads
 from pynori.parts import expiration
 from pynori.parts.assembly import CONFIGURATIONS
+from pynori.parts.compression import DatabaseCompression
 from pynori.parts.runner import Host, TaskRunner
 from pynori.parts.schemas import DatabaseSchemas
 from pynori.runtime.scheduling.loop_thread import LoopThread
@@ -127,6 +128,7 @@ class _FolderTarget(CatalogTarget):
         self._is_restore = is_restore
         self._directory = directory
         self._key = database.options.key
+        self._compression = DatabaseCompression(database)
         store = FolderStore(read_configuration(directory, self._key).get(RECORD_FIELD, ()), self._save_subscriptions)
         tasks = TaskRunner(Host(SystemClock(), ClockWatch(SystemClock())))
         self._subscriptions = Subscriptions(database, tasks, store)
@@ -146,6 +148,7 @@ class _FolderTarget(CatalogTarget):
             replaced = None if self._is_restore else record.get(name)
             merged = merge_configuration(name, replaced, CONFIGURATIONS[name](value))
             save_configuration(self._directory, record | {name: merged}, self._key)
+            self._compression.follow({name: merged})  # before the dump's documents arrive
         else:
             await super().put_record_part(name, value)
 

@@ -20,6 +20,7 @@ from pynori.backup.order import RestoreOrder
 from pynori.backup.restoring import Restoration
 from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.cluster.model.records import DEFAULTS
+from pynori.dumps.catalog import is_set
 from pynori.embed.definitions import data_directory_of, save_configuration, save_definitions
 from pynori.embed.store import INDEXES, make_store
 from pynori.errors import AlreadyExists, InvalidArgument, NotSupportedInSharding, with_our_errors
@@ -60,7 +61,8 @@ def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
         save_definitions(hidden, record.get("Indexes", {}), record.get("AutoIndexes", {}), restoration.key)
         if not isinstance(record.get("SchemaValidation"), dict):  # versions up to 0.2.0 stored any value
             record = {**record, "SchemaValidation": None}
-        if configured := {field: record[field] for field in (*CONFIGURATIONS, RECORD_FIELD) if record.get(field)}:
+        fields = (*CONFIGURATIONS, RECORD_FIELD)
+        if configured := {field: record[field] for field in fields if is_set(field, record.get(field))}:
             save_configuration(hidden, configured, restoration.key)
     return {**restoration.result(), "LeftOut": list(_left_out(restoration))}
 
