@@ -281,7 +281,6 @@ REASONS = {
     "POST /smuggler/import": "It moves a whole database, which dumps.py measures.",
     "POST /studio/sample-data": "It works once, on an empty database.",
     "GET /info/tcp": "A subscription's worker calls it once, and subscriptions.py measures those.",
-    "GET /documents-compression/config": "It returns a configuration, not data.",
     "GET /schema-validation/config": "It returns a configuration, not data.",
     "POST /schema-validation/validate": "It is a check of a whole collection that an operator starts.",
     "GET /task": "It returns the definition of a task, not data.",

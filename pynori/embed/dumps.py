@@ -148,7 +148,7 @@ class _FolderTarget(CatalogTarget):
             replaced = None if self._is_restore else record.get(name)
             merged = merge_configuration(name, replaced, CONFIGURATIONS[name](value))
             save_configuration(self._directory, record | {name: merged}, self._key)
-            self._compression.follow({name: merged})  # before the dump's documents arrive
+            self._compression.follow({name: merged})  # stores the rule, for a compaction
         else:
             await super().put_record_part(name, value)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+import ravendb
 
 import pynori
 from pynori.errors import InvalidArgument
@@ -53,9 +54,19 @@ def test_the_command_line(tmp_path: Path, url: str) -> None:
     dump = tmp_path / "shop.ravendbdump"
     run("export", *target_options(url), "--output", dump)
     run("import", dump, "--folder", tmp_path / "imported", "--create")
+    run("compact", tmp_path / "imported")
     assert sum(codings(tmp_path / "imported")) == len(ORDERS)
 
     run("compression", "disable", folder)
     assert run("compression", "show", folder).stdout == "no collection\n"
     run("compact", folder)
     assert sum(codings(folder)) == 0
+
+
+def test_the_official_client_changes_the_setting(url: str) -> None:
+    server, _, name = url.rpartition("/")
+    with pynori.open(url) as db, ravendb.DocumentStore(server, name) as store:
+        store.initialize()
+        setting = ravendb.DocumentsCompressionConfiguration(collections=["Orders"])
+        store.maintenance.send(ravendb.UpdateDocumentsCompressionConfigurationOperation(setting))
+        assert db.compression() == ["Orders"]

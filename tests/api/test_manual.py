@@ -71,3 +71,9 @@ def test_the_tutorial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_the_page_of_schemas() -> None:
     (block,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/schemas.md").read_text(), re.DOTALL)
     exec(block, {"__name__": "__main__"})
+
+
+def test_the_example_of_compression(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (block,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/compression.md").read_text(), re.DOTALL)
+    monkeypatch.chdir(tmp_path)
+    exec(block, {})

@@ -94,6 +94,7 @@ def test_a_copy_follows_the_rules_of_its_source(tmp_path: Path, url: str) -> Non
         users.put({"name": "Ada"}, id="users/ada", ttl=timedelta(hours=1))
         users.update("users/ada", age=36)
         users.set_schema({"required": ["name"]})
+        db.set_compression(["Users"])
         for field in ("Refresh", "DataArchival", "RevisionsBin"):
             db.backend.operations.configure(field, {"Disabled": False})
         db.backend.operations.configure("RevisionsForConflicts", {"MinimumRevisionsToKeep": 7})

@@ -6,14 +6,24 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.backup.served import back_up, restore
 from tests.http.test_revisions import Shop
-from tests.http.test_schemas import in_shop  # noqa: F401
 
 CONFIGURE = "/admin/documents-compression/config"
 ORDERS = {"Collections": ["Orders"], "CompressRevisions": False, "CompressAllCollections": False}
 COUNT = 150
 TEXT = "some words " * 200
+
+
+@pytest.fixture
+def in_shop(run, open_api, tmp_path: Path):
+    async def main(steps: Any) -> None:
+        async with open_api(data_dir=tmp_path / "data") as api:
+            await steps(Shop(api))
+
+    return lambda steps: run(main(steps))
 
 
 def order(number: int) -> dict[str, Any]:
@@ -33,7 +43,7 @@ async def is_compressed(api: Any, name: str = "db") -> bool:
     return report["Collections"]["Orders"]["Size"]["SizeInBytes"] < COUNT * len(TEXT) / 2
 
 
-def test_the_setting_is_validated_and_survives_a_restore(in_shop, tmp_path: Path) -> None:  # noqa: F811
+def test_the_setting_is_validated_and_survives_a_restore(in_shop, tmp_path: Path) -> None:
     async def steps(shop: Shop) -> None:
         await fill(shop.api)
         assert not await is_compressed(shop.api)
@@ -52,7 +62,7 @@ def test_the_setting_is_validated_and_survives_a_restore(in_shop, tmp_path: Path
     in_shop(steps)
 
 
-def test_a_new_record_may_have_the_setting_in_both_spellings(in_shop) -> None:  # noqa: F811
+def test_a_new_record_may_have_the_setting_in_both_spellings(in_shop) -> None:
     async def steps(shop: Shop) -> None:
         for field in ("DocumentsCompression", "DocumentCompression"):
             await shop.api.json("PUT", f"/admin/databases?name={field}", {field: {"Collections": [1]}}, 400)
@@ -63,7 +73,7 @@ def test_a_new_record_may_have_the_setting_in_both_spellings(in_shop) -> None:  
     in_shop(steps)
 
 
-def test_readers_that_hold_many_documents_keep_them_apart(in_shop) -> None:  # noqa: F811
+def test_readers_that_hold_many_documents_keep_them_apart(in_shop) -> None:
     names = [f"name {number}" for number in range(COUNT)]
     loading = 'from o in docs.Orders let all = LoadDocument(o.Others, "Orders")'
     index = loading + " select new { First = all.First().Name, o.Name }"
