@@ -94,6 +94,7 @@ nav:
       - upgrading.md
   - Reference:
       - python-reference.md
+      - expressions-reference.md
       - asyncio-reference.md
       - cli.md
       - settings.md

@@ -1,4 +1,4 @@
-"""Generates the reference of the Python API from the docstrings: `python -m pynori.testing.reference [asyncio]`."""
+"""Generates the reference of the Python API from the docstrings: `python -m pynori.testing.reference [PAGE]`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ INTRODUCTION = """\
 <!-- Generated from the docstrings: python -m pynori.testing.reference > docs/python-reference.md -->
 
 These names are attributes of `pynori`, and exceptions are in `pynori.errors`. The [guide](python.md) shows their use.
-The classes for asyncio have [their own page](asyncio-reference.md).
+The classes for [field expressions](expressions-reference.md) and [asyncio](asyncio-reference.md) have their own pages.
 """
 ASYNCIO_INTRODUCTION = """\
 # Python API reference: asyncio
@@ -26,6 +26,15 @@ ASYNCIO_INTRODUCTION = """\
 
 [`pynori.aopen`](python-reference.md#aopen) leads to these classes. The [guide](python.md#asyncio) shows their use.
 """
+EXPRESSIONS_INTRODUCTION = """\
+# Python API reference: field expressions
+
+<!-- Generated from the docstrings: python -m pynori.testing.reference expressions > docs/expressions-reference.md -->
+
+These names are attributes of `pynori`. The [guide](expressions.md) shows their use.
+"""
+_MAIN_PAGE = "python-reference.md"
+_EXPRESSIONS_PAGE = "expressions-reference.md"
 # Members that the modules of the API call on each other.
 INTERNAL = {
     "Batch": {"add"}, "Database": {"backend"}, "Document": {"note", "of"},
@@ -41,10 +50,23 @@ def page() -> str:
     for name, function in public.items():
         if inspect.isfunction(function):
             parts += [f"## {name}\n", _signature(f"pynori.{name}", function), _described(name, function)]
-    for name, kind in public.items():
-        if inspect.isclass(kind) and not name.startswith("Async"):
-            parts += _class(name, kind, None)
+    parts += _blocking_classes(_MAIN_PAGE)
     return "\n".join(parts)
+
+
+def expressions_page() -> str:
+    return "\n".join([EXPRESSIONS_INTRODUCTION, *_blocking_classes(_EXPRESSIONS_PAGE)])
+
+
+def _page_of(kind: type) -> str:
+    return _EXPRESSIONS_PAGE if kind.__module__.startswith("pynori.api.querying.") else _MAIN_PAGE
+
+
+def _blocking_classes(page_name: str) -> Iterator[str]:
+    for name in pynori.__all__:
+        kind = getattr(pynori, name)
+        if inspect.isclass(kind) and not name.startswith("Async") and _page_of(kind) == page_name:
+            yield from _class(name, kind, None)
 
 
 def asyncio_page() -> str:
@@ -67,7 +89,7 @@ def _class(name: str, kind: type, blocking: type | None) -> Iterator[str]:
         if attribute.startswith("_") or attribute in INTERNAL.get(name, ()):
             continue
         if is_method and blocking is not None and member.__doc__ == getattr(blocking, attribute, len).__doc__:
-            link = f"[`{attribute}`](python-reference.md#{blocking.__name__.lower()}{attribute})"
+            link = f"[`{attribute}`]({_page_of(blocking)}#{blocking.__name__.lower()}{attribute})"
             shared[inspect.iscoroutinefunction(member)].append(link)
         elif is_method or isinstance(member, property | cached_property):
             yield f"### {name}.{attribute}"
@@ -98,4 +120,6 @@ def _described(name: str, member: object) -> str:
 
 
 if __name__ == "__main__":
-    print(asyncio_page() if sys.argv[1:] == ["asyncio"] else page(), end="")
+    other_pages = {"asyncio": asyncio_page, "expressions": expressions_page}
+    generate = other_pages.get(sys.argv[-1], page)
+    print(generate(), end="")

@@ -13,6 +13,7 @@ def test_the_reference_is_that_of_the_docstrings() -> None:
     """After a change: python -m pynori.testing.reference > docs/python-reference.md"""
     assert (ROOT / "docs/python-reference.md").read_text() == reference.page()
     assert (ROOT / "docs/asyncio-reference.md").read_text() == reference.asyncio_page()
+    assert (ROOT / "docs/expressions-reference.md").read_text() == reference.expressions_page()
 
 
 def test_the_fixtures_leave_nothing(tmp_path: Path) -> None:
