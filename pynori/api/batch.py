@@ -106,11 +106,12 @@ def put_command(id: str, value: Any, collection: str | None, expected: str | Non
 def write(database: Connected, transaction: Transaction) -> Sequence[Written]:
     """Write a transaction. If a guessed collection is refused, write it again with the stored collections."""
     try:
-        return database.write(transaction)
+        return database.write_if_free(transaction)
     except CollectionMismatch:
         if not any(each.keeps_collection for each in transaction.commands):
             raise
-    return database.write(with_stored_collections(database.backend, transaction.commands))
+    corrected = with_stored_collections(database.backend, transaction.commands)
+    return database.write_if_free(Transaction(corrected.commands, transaction.checks))
 
 
 def with_stored_collections(backend: Backend, commands: Sequence[Command]) -> Transaction:

@@ -251,7 +251,7 @@ class BulkPut:
         """Write a transaction and note the ids of its rows. If an error leaves them stored, note their number."""
         database = self._documents.database
         # The fast path has not read the other ids, so it cannot do without its checks.
-        write = database.write if isinstance(transaction, BulkTransaction) else database.write_short_keys
+        write = database.write if isinstance(transaction, BulkTransaction) else database.write_if_free
         try:
             self._sent_count = len(transaction.commands)
             self.ids += map(attrgetter("id"), write(transaction))

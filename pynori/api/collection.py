@@ -26,6 +26,7 @@ from pynori.api.document import METADATA, Document, Members, decode
 from pynori.api.documents import Documents
 from pynori.api.increments import add_amounts, check_amounts, decode_exactly
 from pynori.api.mapping import shapes
+from pynori.api.member_deletes import MemberDelete, write_with_members
 from pynori.api.models import DICTS, Key, Model, model_of
 from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument
@@ -39,6 +40,7 @@ from pynori.api.write_order import ordered
 from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import (
     AlreadyExists,
+    CollectionMismatch,
     ConcurrencyError,
     Conflict,
     DocumentDoesNotFit,
@@ -302,7 +304,7 @@ class Collection(Generic[T]):
         for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
             command = Command(id, documents.body_for(value, members, id), expected)
             try:
-                return self._database.write_short_keys(Transaction([command], {free_id: ""} if free_id else {}))[0].id
+                return self._database.write_if_free(Transaction([command], {free_id: ""} if free_id else {}))[0].id
             except ConcurrencyError as error:
                 if not (free_id and folded(error.document_id) == folded(free_id) and tries_left):
                     raise
@@ -553,16 +555,23 @@ class Collection(Generic[T]):
             edited = edits.delete(self._database, self.name, self.documents.ids_for(id))
             if edited is not None:
                 return edited.match_count > 0
+        backend = self._database.backend
         command = Command(self.documents.existing_id(id, is_for_write=True), None, expected_change_vector)
-        stored = self._database.backend.head(command.id)
+        stored = backend.head(command.id)
         if stored is not None and folded(stored.collection) != folded(self.name):
             return False
+        if expected_change_vector is None:
+            version = "" if stored is None else stored.change_vector
+            command = MemberDelete(command.id, None, collection=self.name, seen_version=version)
         if batch is None:
             self._database.refuse_in_transaction([command.id])
             if stored is None and expected_change_vector is None:
-                self._database.backend.await_replicas()
+                backend.await_replicas()
                 return False
-            return self._database.backend.write(Transaction([command]))[0].deleted
+            try:
+                return write_with_members(backend, Transaction([command]), backend.write)[0].deleted
+            except CollectionMismatch:
+                return False
         batch.add(command)
         return stored is not None
 

@@ -294,9 +294,8 @@ class Connected(Locked):
         if not self._checks:
             self.backend.stage(transaction)
 
-    def write_short_keys(self, transaction: Transaction) -> Sequence[Written]:
-        """Write a transaction whose only checks are that the alternative ids of its short keys are free
-        (`documents.py`).
+    def write_if_free(self, transaction: Transaction) -> Sequence[Written]:
+        """Write a transaction whose only checks are that ids are free, such as the other ids of its short keys.
 
         If the backend does not support checks, write it without them.
         """

@@ -16,7 +16,15 @@ from pynori_core.base import EngineError
 from pynori_core.bulk import put_changed
 from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, StoredDocument, guid
 
-from pynori.documents.patch import DOCUMENT_DOES_NOT_EXIST, NOT_MODIFIED, PATCHED, PatchResult, PatchScript, patch_realm
+from pynori.documents.patch import (
+    DOCUMENT_DOES_NOT_EXIST,
+    NOT_MODIFIED,
+    PATCHED,
+    PatchResult,
+    PatchScript,
+    is_outside,
+    patch_realm,
+)
 from pynori.documents.script_reads import ScriptReads, read_checks
 from pynori.documents.view import PreparedView, key
 from pynori.errors import JavaScriptError, WrongShard
@@ -50,7 +58,8 @@ class PatchedPart:
 class MassPatch:
     """Prepares the patches of one script for one database, a part at a time."""
 
-    def __init__(self, database: Database, script: PatchScript) -> None:
+    def __init__(self, database: Database, script: PatchScript, collection: str | None = None) -> None:
+        self._collection = collection  # as that of a `PatchCommand`
         self._database = database
         self._script = script
         self._program = script.program(patch_realm(database.id))
@@ -97,6 +106,8 @@ class MassPatch:
         size_bytes = 0
         for id in ids:
             document = snapshot.get(id, conflict_raises=True)
+            if document is not None and is_outside(self._collection, document.collection):
+                document = None
             documents.append(document)
             size_bytes += 0 if document is None else len(document.json)
             if size_bytes > PREPARE_GROUP_SIZE_BYTES_MAX:

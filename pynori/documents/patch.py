@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 from pynori_core.base import EngineError
+from pynori_core.documents import key_of
 from pynori_core.encoding import FLAGS, Document, JsonCodec
 
 from pynori.documents.extension_lists import CARRIES, list_members
@@ -109,6 +110,7 @@ class PatchCommand(msgspec.Struct, frozen=True):
     create: the JSON to store if the document does not exist. It takes precedence over `if_missing`.
     skip_on_mismatch: do nothing, instead of failing, if the document does not have the expected change vector.
     is_test: return the result, but write nothing.
+    collection: skip the document unless it is in this collection. None stands for any.
     """
 
     id: str
@@ -118,6 +120,7 @@ class PatchCommand(msgspec.Struct, frozen=True):
     expected_change_vector: str | None = None
     skip_on_mismatch: bool = False
     is_test: bool = False
+    collection: str | None = None
 
 
 @dataclass(slots=True)
@@ -195,6 +198,11 @@ def overlaid(
     codec.parse(document, FLAGS["document"])
     fields = [field.encode() or None for field in (id, change_vector, flags, last_modified)]
     return codec.write_document(codec.document(), fields[0], fields[1], fields[2], fields[3], lists)
+
+
+def is_outside(collection: str | None, actual: str) -> bool:
+    """Return whether a write through a collection, or None for any, must skip a document of the collection `actual`."""
+    return collection is not None and actual != collection and key_of(actual or "@empty") != key_of(collection)
 
 
 def is_modified(before: bytes, after: bytes) -> bool:

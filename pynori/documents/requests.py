@@ -34,6 +34,7 @@ from pynori.documents.patch import (
     PatchScript,
     PutCommand,
     is_modified,
+    is_outside,
     patch_realm,
 )
 from pynori.documents.receipts import Receipt
@@ -140,6 +141,8 @@ class Patcher:
                 if command.skip_on_mismatch and not (actual is None and view.saw_unwritten):
                     return PatchResult(command.id, SKIPPED)
                 raise mismatch(command.id, command.expected_change_vector, actual)
+        if current is not None and _has_left(view, command, current):
+            return PatchResult(command.id, DOCUMENT_DOES_NOT_EXIST)
         if current is None and command.create is not None:
             return written(request, view, command, PatchResult(command.id, CREATED, document=command.create))
         script = command.if_missing if current is None else command.patch
@@ -236,6 +239,14 @@ class Patcher:
             return outcome
         self.long += 1
         return await self._scripts.call_in_child(program, input, load, self._value_of, job)
+
+
+def _has_left(view: PreparedView, command: PatchCommand, current: ViewedDocument) -> bool:
+    """Return whether a document is outside the command's collection. Only a stored version can tell that."""
+    if command.collection is None:
+        return False
+    view.missed_unwritten |= view.has_unwritten_version(command.id)
+    return current.change_vector is not None and is_outside(command.collection, current.collection)
 
 
 def run_steps(script: PatchScript, found: ViewedDocument) -> bytes:

@@ -81,7 +81,6 @@ class HeldOperations:
 
     def change_matching(self, query: bytes, patches: bool) -> int:
         from pynori.queries import by_query
-        from pynori.queries.plan.parsing import parsed
         from pynori.queries.request import from_body
         from pynori.queries.threads import QueryThreads
 
@@ -90,11 +89,7 @@ class HeldOperations:
 
         async def change() -> int:
             with closing(QueryThreads()) as threads:
-                work = (
-                    by_query.patching(parts.database, parsed(request), request.exact_parameters, threads, False)
-                    if patches
-                    else by_query.deletion(parts.database)
-                )  # fmt: skip
+                work = by_query.work_for(parts.database, request, threads, details=False)
                 planned = await queries.plan(request)
                 options = by_query.ByQueryOptions()
                 return int((await by_query.run(planned, threads, work, options, _Unwatched(), parts.clock))["Total"])

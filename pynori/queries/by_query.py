@@ -3,6 +3,9 @@
 The query runs once. Its ids are processed in batches, and each batch is a transaction of its own, so other writes can
 run between them. A document that is gone by then is listed as such; one that cannot be written ends the operation.
 Memory holds some ids, two batches, and the details if the client asked for them.
+
+A document that has left the query's collection, as in a rename, counts as gone. Each write expects the version whose
+collection was tested.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Protocol
 
 from pynori.documents.mass_patch import MassPatch, PatchedPart
-from pynori.documents.patch import PatchCommand, PatchResult, PatchScript
+from pynori.documents.patch import DOCUMENT_DOES_NOT_EXIST, PatchCommand, PatchResult, PatchScript, is_outside
 from pynori.errors import (
     ConcurrencyError,
     Conflict,
@@ -30,13 +33,15 @@ from pynori.errors import (
 from pynori.limits import BY_QUERY_AHEAD_SIZE_BYTES, BY_QUERY_BATCH, BY_QUERY_DETAILS_MAX
 from pynori.queries.json_text import decode, encode
 from pynori.queries.pipeline.planned import PlannedQuery
+from pynori.queries.plan.parsing import parsed
 from pynori.queries.threads import QueryThreads
-from pynori.rql.ast import FunctionDeclaration, Path, Query
+from pynori.rql.ast import FunctionDeclaration, Path, Query, SourceKind
 from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
     from pynori.queries.facts import Facts
+    from pynori.queries.request import QueryRequest
     from pynori.queries.results.execution import Execution
     from pynori.runtime.time.clock import Clock
 
@@ -44,6 +49,7 @@ if TYPE_CHECKING:
 SHRINKING_AFTER_RACE = 8
 # The .NET client makes an object of this class of each entry of `Details`.
 DETAILS_CLASS = "Raven.Client.Documents.Operations.BulkOperationResult+{}Details, Raven.Client"
+_DELETE_SCRIPT = PatchScript("del(id(this))")
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,44 +164,84 @@ async def keep_pace(count: int, operations_max: int, passed_ms: float) -> None:
         await asyncio.sleep(max(0.0, count / operations_max - passed_ms / 1_000))
 
 
-def deletion(database: Database) -> Work:
-    """Return the Work that deletes a batch of documents."""
-    kind = DETAILS_CLASS.format("Delete")
+def work_for(database: Database, request: QueryRequest, threads: QueryThreads | None, details: bool) -> Work:
+    """Return the Work of a request, confined to the collection that its query names. See `patching` for the rest."""
+    query = parsed(request)
+    collection = query.source.name if query.source.kind is SourceKind.COLLECTION else None
+    if request.patches:
+        return patching(database, query, request.exact_parameters, threads, details, collection)
+    return deletion(database, collection)
+
+
+def deletion(database: Database, collection: str | None = None) -> Work:
+    """Return the Work that deletes a batch of documents from a collection, or for None from any."""
 
     async def work(ids: list[str]) -> list[dict[str, Any]]:
-        batch = database.batch()
-        for id in ids:
-            batch.delete(id)
         try:
-            results = await database.submit(batch)
+            return await _delete_together(database, collection, ids)
         except LimitExceeded:  # With their revisions and extensions, they exceed a commit of a strong database.
             if len(ids) == 1:
                 raise
-            middle = len(ids) // 2
-            return await work(ids[:middle]) + await work(ids[middle:])
-        return [
-            {
-                "$type": kind,
-                "Id": result.id,
-                "Etag": result.etag,
-                "Status": "Deleted" if result.deleted else "DocumentDoesNotExist",
-            }
-            for result in results
-        ]
+        except ConcurrencyError:
+            if len(ids) == 1:
+                return [await _delete_contended(database, collection, ids[0])]
+        middle = len(ids) // 2
+        return await work(ids[:middle]) + await work(ids[middle:])
 
     return work
 
 
+async def _delete_together(database: Database, collection: str | None, ids: list[str]) -> list[dict[str, Any]]:
+    versions = dict.fromkeys(ids) if collection is None else _versions_in(database, collection, ids)
+    batch = database.batch()
+    for id, version in versions.items():
+        batch.delete(id, version)
+    results = await database.submit(batch) if versions else []
+    details = {
+        id: _delete_details(result.id, result.deleted, result.etag)
+        for id, result in zip(versions, results, strict=True)
+    }
+    return [details.get(id) or _delete_details(id, False) for id in ids]
+
+
+def _versions_in(database: Database, collection: str, ids: list[str]) -> dict[str, str]:
+    """Return the change vectors by id, with "" for a missing document. Those of other collections are left out."""
+    versions = {}
+    with database.snapshot() as snapshot:
+        for id in ids:
+            if (head := snapshot.head(id)) is None:
+                versions[id] = ""
+            elif not is_outside(collection, head.collection):
+                versions[id] = head.change_vector
+    return versions
+
+
+async def _delete_contended(database: Database, collection: str | None, id: str) -> dict[str, Any]:
+    """Delete a document by a patch, which takes its turn among other patches and is repeated if it loses a race."""
+    (result,) = await database.patches.submit([PatchCommand(id, _DELETE_SCRIPT, collection=collection)])
+    assert isinstance(result, PatchResult)
+    return _delete_details(result.id, result.status != DOCUMENT_DOES_NOT_EXIST)
+
+
+def _delete_details(id: str, is_deleted: bool, etag: int = 0) -> dict[str, Any]:
+    status = "Deleted" if is_deleted else DOCUMENT_DOES_NOT_EXIST
+    return {"$type": DETAILS_CLASS.format("Delete"), "Id": id, "Etag": etag, "Status": status}
+
+
 def patching(
-    database: Database, query: Query, parameters: Mapping[str, Any], threads: QueryThreads | None = None,
+    database: Database,
+    query: Query,
+    parameters: Mapping[str, Any],
+    threads: QueryThreads | None = None,
     details: bool = True,
-) -> Work:  # fmt: skip
+    collection: str | None = None,
+) -> Work:
     """Return the Work that runs the query's `update` script on documents. Raises InvalidQuery if there is none.
 
     With `threads`, many documents are prepared at once in a thread (`mass_patch.py`). Without `details`, the Work need
     not return an entry for each document.
     """
-    return _Patching(database, patch_script(query, parameters), threads, details)
+    return _Patching(database, patch_script(query, parameters), threads, details, collection)
 
 
 def patch_script(query: Query, parameters: Mapping[str, Any]) -> PatchScript:
@@ -222,12 +268,20 @@ class _Patching:
     `run` sets `following` to the ids of the next batch, so that they can be prepared while this one is written.
     """
 
-    def __init__(self, database: Database, script: PatchScript, threads: QueryThreads | None, details: bool) -> None:
+    def __init__(
+        self,
+        database: Database,
+        script: PatchScript,
+        threads: QueryThreads | None,
+        details: bool,
+        collection: str | None,
+    ) -> None:
         self._database = database
         self._script = script
         self._threads = threads
         self._details = details
-        self._mass = MassPatch(database, script)
+        self._collection = collection
+        self._mass = MassPatch(database, script, collection)
         self._ahead: PatchedPart | None = None  # the next part, if it was prepared during the last write
         self.following: list[str] = []
         self.processed = 0
@@ -287,7 +341,7 @@ class _Patching:
         results: list[object] = []
         while len(results) < len(ids):
             part = ids[len(results) : len(results) + self._transaction_size]
-            commands = [PatchCommand(id, self._script) for id in part]
+            commands = [PatchCommand(id, self._script, collection=self._collection) for id in part]
             try:
                 results += await self._database.patches.submit(commands, job, repeats=len(part) == 1)
             except (LimitExceeded, ConcurrencyError) as error:

@@ -10,6 +10,7 @@ import pytest
 import pynori
 from pynori.client.http import HttpClient
 from pynori.errors import AlreadyExists, CollectionMismatch, DuplicateValue, InvalidArgument
+from pynori.queries import by_query
 from tests.dumps.remote import Remote
 
 TIMES = np.arange(3_000).astype("datetime64[s]")  # several segments
@@ -308,3 +309,39 @@ def test_asyncio_renames_and_drops(url):
             assert await items.drop() == 2
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("update", ["", "update { this.number = 9 }", "update { del(id(this)) }"])
+def test_a_write_by_query_spares_what_has_moved_since_the_query(url, monkeypatch, update):
+    batches_of = by_query.batches_of
+
+    async def overtaken(*arguments):
+        async for ids in batches_of(*arguments):
+            await asyncio.to_thread(parts.rename, "Items")
+            await asyncio.to_thread(other.delete, "p/3")
+            await asyncio.to_thread(parts.put, {"number": 3}, id="p/3")
+            yield ids
+
+    with pynori.open(url) as db, pynori.open(url) as other:
+        parts = fill(other)
+        monkeypatch.setattr(by_query, "batches_of", overtaken)
+        db.backend.operations.change_matching(b'{"Query": "from parts %b"}' % update.encode(), bool(update))
+        assert sorted(item["number"] for item in db.collection("Items")) == [0, 1, 2]
+        assert list(parts) == ([{"number": 9}] if "9" in update else [])
+
+
+@pytest.mark.parametrize("moves", [False, True])
+def test_a_drop_that_loses_every_race_deletes_only_what_has_stayed(db, monkeypatch, moves):
+    parts = fill(db)
+    versions = {part.id: part.change_vector for part in parts}
+    parts.where().update(number=9)
+    if moves:
+        parts.rename("Items")
+
+    async def outdated_batches(*arguments):
+        yield list(versions)
+
+    monkeypatch.setattr(by_query, "batches_of", outdated_batches)
+    monkeypatch.setattr(by_query, "_versions_in", lambda database, name, ids: {id: versions[id] for id in ids})
+    db.backend.operations.change_matching(b'{"Query": "from Parts"}', False)
+    assert (len(parts), len(db.collection("Items"))) == (0, 4 * moves)

@@ -59,7 +59,6 @@ from pynori.queries.pipeline.held import stamp_of
 from pynori.queries.pipeline.planned import PlannedQuery, plan_query
 from pynori.queries.pipeline.stages import QueryResponse
 from pynori.queries.pipeline.streams import as_lines, as_object
-from pynori.queries.plan.parsing import parsed
 from pynori.queries.plan.planner import explanation
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest, from_body, parameters_from_text
 from pynori.queries.results import tables
@@ -422,8 +421,7 @@ def chain(first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
 def delete_by_query(request: Request) -> Answer:
     """Start an operation that deletes the documents that a query finds."""
     query = from_body(request.json_object(), request.body)
-    parsed(query)
-    work = by_query.deletion(request.open_database().database)
+    work = by_query.work_for(request.open_database().database, query, None, request.flag("details"))
     return start_by_query(request, query, work, "DeleteByQuery")
 
 
@@ -432,7 +430,7 @@ def patch_by_query(request: Request) -> Answer:
     query = patch_in_body(request)
     database = request.open_database().database
     threads = request.server.query_threads
-    work = by_query.patching(database, parsed(query), query.exact_parameters, threads, request.flag("details"))
+    work = by_query.work_for(database, query, threads, request.flag("details"))
     return start_by_query(request, query, work, "UpdateByQuery")
 
 

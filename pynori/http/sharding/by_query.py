@@ -249,11 +249,9 @@ class _Batches:
     ) -> Details:
         request = decode_request(request_json)
         database = opened.database
-        work = by_query.deletion(database)
-        if request.patches:
-            # An ordered batch may have documents of other shards, and the threads can prepare only this shard's.
-            threads = None if _keeps_order(request) else self._server.query_threads
-            work = by_query.patching(database, parsed(request), request.exact_parameters, threads, wants_details)
+        # An ordered batch may have documents of other shards, and the threads can prepare only this shard's.
+        threads = None if _keeps_order(request) else self._server.query_threads
+        work = by_query.work_for(database, request, threads, wants_details)
         self._jobs[token, opened.name] = job = Job(database.id)
         opened.shard.request_count += 1
         try:

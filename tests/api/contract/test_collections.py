@@ -7,7 +7,7 @@ from decimal import Decimal
 import pytest
 
 import pynori
-from pynori.errors import DocumentDoesNotExist, DuplicateValue, SchemaViolation, SeveralMatches
+from pynori.errors import CollectionMismatch, DocumentDoesNotExist, DuplicateValue, SchemaViolation, SeveralMatches
 
 
 @dataclass
@@ -89,3 +89,21 @@ def test_a_renamed_collection_keeps_everything_until_it_is_dropped(db):
     assert items.revisions(ids[0], skip=2) == history
     items.put_many([{"sku": 2}, {"sku": 2}])
     assert items.counters(items.put({}, id=ids[0])).all() == {}
+
+
+def test_a_batched_delete_follows_changes_but_not_a_move(db):
+    old = db.collection("Old")
+    changed, replaced, moved = old.put_many({"n": n} for n in range(3))
+    with db.batch() as batch:
+        old.put({"n": 7}, id=replaced, batch=batch)
+        for id in (changed, changed, replaced, "late/1", "never/1"):
+            old.delete(id, batch=batch)
+        old.update(changed, n=8)
+        old.put({"n": 9}, id="late/1")
+    assert [result.deleted for result in batch.results[1:]] == [True, False, True, True, False]
+    batch = db.batch()
+    old.delete(moved, batch=batch)
+    old.rename("New")
+    with pytest.raises(CollectionMismatch, match="now in 'New'"):
+        batch.commit()
+    assert list(db.collection("New")) == [{"n": 2}]
