@@ -53,3 +53,12 @@ def test_a_wrong_argument_is_refused_before_an_index_is_built(memory, wrong):
     with pytest.raises(InvalidArgument):
         notes.search(**{"text": "tea", "field": notes.fields.text, "language": "english"} | wrong)
     assert memory.indexes() == {}
+
+
+@pytest.mark.parametrize("language", [None, "english"])
+def test_words_without_a_blank_between_them_are_not_a_phrase(memory, language):
+    notes = memory.collection("Notes")
+    notes.put_many({"text": text} for text in ("check the oil", "it stalls", "东京是日本的首都", "ann@example.com 3.5"))
+    counts = {"oil,stalls": 2, '"oil/stalls"': 2, "日本首都": 1, "ann@example.com": 1, "3.5": 1, "oi*": 0, "?": 0}
+    for text, count in counts.items():
+        assert len(notes.search(text, field=notes.fields.text, language=language, vector_weight=0)) == count, text

@@ -32,7 +32,6 @@ T = TypeVar("T")
 _RANK_OFFSET: Final = 60  # the usual constant of reciprocal rank fusion
 _RANKS_MIN: Final = 100  # Each search ranks at least so many, since two middling ranks can beat a single good one.
 _NAME_LENGTH_MAX: Final = 60  # of each readable part of an index's name
-_SEARCH_SYNTAX: Final = re.compile(r'[*?"\\]')  # A question must not end with a wildcard.
 _BY_SCORE: Final = " order by score()"
 
 
@@ -40,7 +39,7 @@ class WordSearch:
     """A full-text search in some fields. Raises InvalidArgument."""
 
     def __init__(self, text: str, paths: Sequence[FieldPath], language: str | None) -> None:
-        self._words = _SEARCH_SYNTAX.sub(" ", text)
+        self._words = _separate_words(text)
         self._paths = paths
         self._language = None if language is None else _validate_language(language)
         if language is not None and any(path.is_fanned_out for path in paths):
@@ -121,6 +120,13 @@ def _name_part(text: str) -> str:
     """Return a readable part of an index's name, with a hash that tells apart what such a name cannot spell."""
     words = "_".join(re.findall("[A-Za-z0-9]+", text))
     return f"{words[:_NAME_LENGTH_MAX]}-{blake2b(text.encode(), digest_size=4).hexdigest()}"
+
+
+def _separate_words(text: str) -> str:
+    """Return only the words of a text, between blanks, so that RQL finds neither phrases nor wildcards in it."""
+    from pynori.text.tokenizers import standard
+
+    return " ".join(token.text for token in standard(text))
 
 
 def _validate_language(language: object) -> str:
