@@ -218,9 +218,37 @@ def test_wrong_expressions_are_refused(memory):
         "cannot be computed from 1": lambda: rows.where().group_by(month=Month(P.n)),
         "the same list": lambda: rows.where().sum(P.n * P.lines.n),
         "numeric": lambda: rows.where().sum(Substring(P.n, 1)),
-        "hashable": lambda: rows.where().group_by(P.n, lines=CountDistinct(P.lines)),
         "from 0": lambda: Substring(P.n, -1),
     }
     for message, call in refusals.items():
         with pytest.raises(InvalidArgument, match=message):
             call()
+
+
+@dataclass
+class Size:
+    sides: list[int]
+    unit: str
+
+
+@dataclass
+class Crate:
+    size: Size
+    count: int
+
+
+@dataclass
+class Shipment:
+    port: str
+    crates: list[Crate]
+
+
+@pytest.mark.parametrize(("kind", "size_of"), [("Shipments", dict), (Shipment, Size)])
+def test_objects_are_grouped_by_their_contents(memory, kind, size_of):
+    sizes = [{"sides": [1], "unit": "m"}, {"sides": [2], "unit": "m"}, {"unit": "m", "sides": [1]}]
+    memory.collection("Shipments").put({"port": "Kiel", "crates": [{"size": size, "count": 2} for size in sizes]})
+    shipments = memory.collection(kind)
+    P = shipments.fields
+    assert shipments.where().distinct(P.crates.size) == [size_of(**size) for size in sizes[:2]]
+    assert [row["n"] for row in shipments.where().group_by(P.crates.size, n=Sum(P.crates.count))] == [4, 2]
+    assert shipments.where().group_by(P.port, n=CountDistinct(P.crates.size)) == [{"port": "Kiel", "n": 2}]

@@ -12,7 +12,7 @@ group for each item. Keys and aggregates that lead through the same list must th
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from decimal import Context, Decimal
 from itertools import product
 from typing import Any, ClassVar
@@ -30,6 +30,44 @@ from pynori.errors import InvalidArgument
 _EXACT = Context(prec=limits.DECIMAL_SUM_DIGITS)
 NestedKeys = Mapping[int, Sequence[Step]]  # The remaining steps of each key's path, by the key's position.
 Combination = dict[int, Any]  # values of keys, by their positions
+
+
+class _Box:
+    """Lets a value without a hash, such as a dict, be a key. Boxes are equal if their contents are."""
+
+    def __init__(self, value: Any) -> None:
+        self.value = value
+        self._contents = _contents_of(value)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _Box) and self._contents == other._contents
+
+    def __hash__(self) -> int:
+        return hash(self._contents)
+
+
+def _contents_of(value: Any) -> Hashable:
+    if isinstance(value, Mapping):
+        return frozenset((name, _hashable(member)) for name, member in value.items())
+    if isinstance(value, set):
+        return frozenset(value)
+    if isinstance(value, LISTS):
+        return tuple(map(_hashable, value))
+    if (shape := shapes.shape_of(type(value))) is None:
+        raise InvalidArgument(f"values of the type {type(value).__name__} cannot be grouped or counted as distinct")
+    return type(value), *(_hashable(shape.value_of(value, field)) for field in shape.fields)
+
+
+def _hashable(value: Any) -> Any:
+    try:
+        hash(value)
+    except TypeError:
+        return _Box(value)
+    return value
+
+
+def _unboxed(key: Any) -> Any:
+    return key.value if type(key) is _Box else key
 
 
 class Tally:
@@ -143,10 +181,7 @@ class _DistinctTally(Tally):
         self._seen: set[Any] = {None}
 
     def add(self, values: Iterable[Any]) -> None:
-        try:
-            self._seen.update(items_of(values))
-        except TypeError as error:
-            raise InvalidArgument(f"the values of CountDistinct must be hashable: {error}") from error
+        self._seen.update(map(_hashable, items_of(values)))
         self.distinct_count = len(self._seen) - 1
 
 
@@ -214,8 +249,8 @@ class Grouping:
         """Return a row with the keys and aggregates of each group, sorted by the keys."""
         rows = []
         no_tally = Tally(self._root)
-        for key_values in sorted(groups, key=rank_of):
-            group = groups[key_values]
+        unboxed = ((tuple(map(_unboxed, key_values)), group) for key_values, group in groups.items())
+        for key_values, group in sorted(unboxed, key=lambda pair: rank_of(pair[0])):
             row = dict(zip(self._titles, key_values, strict=True))
             for name, aggregate in self.aggregates.items():
                 row[name] = aggregate._result(group.count, group.tallies.get(name, no_tally))
@@ -233,10 +268,8 @@ def _keys_of(record: Any, keys: Sequence[Column], nested: NestedKeys) -> Iterabl
     for position, key in enumerate(keys):
         if position not in nested and isinstance(key, FieldPath):
             choices.append([{position: value} for value in items_of(key.values_of(record))])
-    try:
-        return dict.fromkeys(tuple(values[position] for position in range(len(keys))) for values in _crossed(choices))
-    except TypeError as error:
-        raise InvalidArgument(f"the key of a group must be hashable: {error}") from error
+    positions = range(len(keys))
+    return dict.fromkeys(tuple(_hashable(values[position]) for position in positions) for values in _crossed(choices))
 
 
 def _combinations(holder: Any, keys: NestedKeys) -> list[Combination]:
@@ -279,7 +312,7 @@ def _values_in_group(holder: Any, steps: Sequence[Step], keys: NestedKeys, group
         yield len(holder)
     else:
         keys = {position: rest for position, rest in keys.items() if not (rest and is_size_of(holder, rest[0]))}
-        wanted = {position: group[position] for position in keys}
+        wanted = {position: _unboxed(group[position]) for position in keys}
         for item in holder:
             if wanted in _combinations(item, keys):
                 yield from _values_in_group(item, steps, keys, group)
