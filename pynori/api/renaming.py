@@ -17,7 +17,7 @@ Every step can be repeated. These hold:
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -27,7 +27,7 @@ from pynori import limits
 from pynori.api import schemas
 from pynori.api.backend import Command, Operations, Transaction
 from pynori.api.connected import Connected
-from pynori.api.document import METADATA, Document, body_of, own_metadata, stored_members
+from pynori.api.document import METADATA, Document, body_of, members_of, own_metadata, stored_members
 from pynori.api.documents import Documents
 from pynori.api.long_writes import next_transaction
 from pynori.api.migrations import MIGRATIONS
@@ -40,11 +40,20 @@ from pynori.api.querying.rql import ALWAYS
 from pynori.api.querying.selection import Selection
 from pynori.api.querying.writing import pause
 from pynori.api.records import ReceivedDocument, Stored
+from pynori.api.unique_values import quick_value_of
 from pynori.documents.numbers import id_prefix
 from pynori.documents.unique_rules import UniqueRule
-from pynori.errors import AlreadyExists, CollectionMismatch, ConcurrencyError, InvalidArgument, LimitExceeded
+from pynori.errors import (
+    AlreadyExists,
+    CollectionMismatch,
+    ConcurrencyError,
+    DuplicateValue,
+    InvalidArgument,
+    LimitExceeded,
+)
 
 _FORMER_COLLECTIONS: Final = "@former-collections"
+_COMPRESSION: Final = "DocumentsCompression"
 _MARKS: Final = "@renames"  # in the id of a mark, in place of a collection's name
 _GENERATED_KEY: Final = re.compile(r"\d+-[a-z]{1,4}(\$.*)?")  # folded, and with the suffix that chooses a shard
 # The settings by collection that decide how long data is kept or what it means: a configuration, and its property.
@@ -83,9 +92,12 @@ def rename(
         _refuse_short_keys(documents, new_name)
     if has_documents:
         _refuse_other_settings(database.backend.operations, old_name, new_name, is_taken)
+    if is_taken and has_documents and not has_begun:
+        _refuse_shared_values(database, old_name, new_name)
     _require_right_to_rules(database, old_name)
     if not is_taken:
         _copy_settings(database.backend.operations, old_name, new_name)
+        _copy_compression(database.backend.operations, old_name, new_name)
         _copy_migrations(database, old_name, new_name, new_records if has_documents else {})
     if has_documents:
         database.put(Command(mark_id, body_of({"Names": [folded(old_name), folded(new_name)]}, MIGRATIONS)))
@@ -146,6 +158,27 @@ def _refuse_short_keys(documents: Documents[Any], new_name: str) -> None:
                 f"rename() keeps the ids, so short keys such as '{key}' would not find '{id}' in '{new_name}', and "
                 "a put would create a second document. If your programs use only full ids, pass full_ids=True."
             )
+
+
+def _refuse_shared_values(database: Connected, old_name: str, new_name: str) -> None:
+    """Refuse to merge collections that both have the same value in a field that is unique in either."""
+    for rule in (*database.unique_rules(old_name), *database.unique_rules(new_name)):
+        owners = dict(_unique_values(database, old_name, rule))
+        for value, id in _unique_values(database, new_name, rule):
+            if owners.get(value, id) != id:
+                raise DuplicateValue(
+                    f"the collections cannot be merged, because '{owners[value]}' and '{id}' have the same value "
+                    f"under the unique rule '{rule.name}'. Change or delete one of them.",
+                    id,
+                    list(rule.fields),
+                )
+
+
+def _unique_values(database: Connected, name: str, rule: UniqueRule) -> Iterator[tuple[Hashable, str]]:
+    """Yield each value that a collection has under a rule, with the id of its document."""
+    for row in _everything_in(database, name).stream():
+        if (value := quick_value_of(rule, members_of(row.stored.json))) is not None:
+            yield value, row.stored.id
 
 
 # ---- documents
@@ -268,6 +301,13 @@ def _copy_settings(operations: Operations, old_name: str, new_name: str) -> None
         if field == "Revisions":
             configuration["OnlyCollection"] = new_name
         operations.configure(field, configuration)
+
+
+def _copy_compression(operations: Operations, old_name: str, new_name: str) -> None:
+    configuration = operations.configuration(_COMPRESSION) or {}
+    names = configuration.get("Collections") or []
+    if folded(old_name) in map(folded, names) and folded(new_name) not in map(folded, names):
+        operations.configure(_COMPRESSION, configuration | {"Collections": [*names, new_name]})
 
 
 def _schema_of(operations: Operations, name: str) -> Any:

@@ -106,6 +106,8 @@ def _values_are_unchanged(backend: Backend, puts: list[_RuledPut]) -> bool:
         stored = versions.get((folded(put.id), put.command.expected or ""))
         if stored is None:
             return False
+        if folded(metadata_of(stored).collection or "@empty") != folded(put.rules[0].collection):
+            return False  # The values of a document that moves are new to this collection.
         if is_due(stored) and not is_due(put.command.body or b"{}"):
             return False
         stored_members = members_of(stored)

@@ -345,3 +345,9 @@ def test_a_drop_that_loses_every_race_deletes_only_what_has_stayed(db, monkeypat
     monkeypatch.setattr(by_query, "_versions_in", lambda database, name, ids: {id: versions[id] for id in ids})
     db.backend.operations.change_matching(b'{"Query": "from Parts"}', False)
     assert (len(parts), len(db.collection("Items"))) == (0, 4 * moves)
+
+
+def test_compression_follows_a_rename(db):
+    db.set_compression(["parts"])
+    fill(db).rename("Items")
+    assert db.compression() == ["parts", "Items"]

@@ -107,3 +107,25 @@ def test_a_batched_delete_follows_changes_but_not_a_move(db):
     with pytest.raises(CollectionMismatch, match="now in 'New'"):
         batch.commit()
     assert list(db.collection("New")) == [{"n": 2}]
+
+
+@pytest.mark.parametrize("ruled", ["Old", "New"])
+def test_a_merge_stores_no_duplicate(db, ruled):
+    old, new = (db.collection(name, unique=["n"] if name == ruled else []) for name in ("Old", "New"))
+    old.put_many([{"n": 1}, {"n": 2}])
+    rival = new.put({"n": 2})
+    with pytest.raises(DuplicateValue, match="cannot be merged"):
+        old.rename("New", merge=True)
+    new.update(rival, n=3)
+    assert old.rename("New", merge=True) == 2
+    with pytest.raises(DuplicateValue):
+        new.put({"n": 1})
+
+
+def test_a_move_obeys_the_unique_fields_of_its_new_collection(db):
+    old = db.collection("Old")
+    old.put_many([{"n": 1}, {"n": 1}])
+    new = db.collection("New", unique=["n"])
+    with pytest.raises(DuplicateValue):
+        old.rename("New")
+    assert (len(old), len(new)) == (1, 1)
