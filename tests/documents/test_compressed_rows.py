@@ -161,11 +161,11 @@ def test_a_dictionary_that_was_rolled_back_is_not_used(tmp_path: Path) -> None:
 
 
 def test_threads_read_more_collections_than_they_cache_dictionaries(tmp_path: Path) -> None:
-    names = [f"c{number}" for number in range(40)]
+    names = [f"c{number}" for number in range(270)]
     with opened(tmp_path / "db", ALL) as (store, writer), ThreadPoolExecutor(3) as pool:
         for name in names:
             writer.execute(orders(range(120), name))
-        assert list(pool.map(lambda name: content(store, f"{name}/119"), names * 9)) == [order(119)] * 360
+        assert list(pool.map(lambda name: content(store, f"{name}/119"), names * 3)) == [order(119)] * 810
     assert len(dictionary_keys(tmp_path / "db")) == len(names)
 
 
@@ -222,6 +222,42 @@ def test_a_compaction_compresses_old_rows_and_those_written_meanwhile(tmp_path: 
     assert set(codings(target)) == {1}
     assert dictionary_keys(target)
     assert_intact(target, 2 * COUNT)
+
+
+def test_switching_off_during_a_compaction_reaches_the_new_files(folder: Path, tmp_path: Path) -> None:
+    target = tmp_path / "new"
+    with opened(folder) as (store, writer), closing(Compaction(store, str(target), "A")) as compaction:
+        compaction.copy()
+        writer.compress_by(b"")
+        writer.execute(orders(range(1)))
+        compaction.catch_up()
+        compaction.finish()
+    with opened(target) as (_, writer):
+        writer.execute(orders(range(1)))
+    assert codings(target)[-1] == 0
+    assert stored_format(target) == 7
+    assert_intact(target)
+
+
+@pytest.mark.parametrize("find_copy", [bytearray.index, bytearray.rindex])
+def test_a_compaction_repairs_a_damaged_page_of_a_dictionary(folder: Path, find_copy: Any) -> None:
+    compact_closed(folder)
+    stored = entries(folder, b"database")
+    dictionary = max((stored[key] for key in dictionary_keys(folder)), key=len)
+    pages = bytearray((folder / "data.pynori").read_bytes())
+    pages[find_copy(pages, dictionary[:40]) + 300] ^= 0xFF
+    (folder / "data.pynori").write_bytes(pages)
+    assert check_of_database(folder)
+    compact_closed(folder)
+    assert_intact(folder)
+
+
+def test_a_compaction_keeps_an_id_that_looks_like_the_key_of_a_dictionary(folder: Path) -> None:
+    with opened(folder) as (_, writer):
+        writer.execute(orders(range(1000, 1001), "Dictionary"))
+    compact_closed(folder)
+    with opened(folder) as (store, _):
+        assert content(store, "dictionary/1000") == order(1000)
 
 
 def test_a_compressed_document_keeps_its_content_in_a_conflict(tmp_path: Path) -> None:

@@ -25,7 +25,8 @@ cdef extern from "<pthread.h>" nogil:
     int pthread_setspecific(pthread_key_t key, const void* value)
 
 cdef enum:
-    CACHED_DICTIONARIES = 32           # of one thread
+    CACHED_DICTIONARIES = 256          # of one thread
+    CACHE_SET_SIZE = 16                # The id of a dictionary selects this many entries, and only those are searched.
     BUFFER_BYTES_MIN = 16384           # most documents then fit any buffer
     BUFFER_SLACK_BYTES = 64            # after the content: zstd copies faster while it may write beyond the end
     ZSTD_MAGIC_SIZE = 4
@@ -182,10 +183,11 @@ cdef void dictionary_forget(CachedDictionary* cached) noexcept nogil:
 
 cdef CachedDictionary* dictionary_place(Workspace* workspace, uint64_t origin, uint32_t id) noexcept nogil:
     """Return the cache's entry for a dictionary. It is free if the dictionary has yet to be loaded."""
-    cdef CachedDictionary* oldest = &workspace.dictionaries[0]
+    cdef int first = id % CACHED_DICTIONARIES // CACHE_SET_SIZE * CACHE_SET_SIZE
+    cdef CachedDictionary* oldest = &workspace.dictionaries[first]
     cdef CachedDictionary* cached
     cdef int index
-    for index in range(<int>CACHED_DICTIONARIES):
+    for index in range(first, first + CACHE_SET_SIZE):
         cached = &workspace.dictionaries[index]
         if cached.id == id and cached.origin == origin:
             cached.last_use = workspace_tick(workspace)

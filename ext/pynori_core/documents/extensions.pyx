@@ -279,7 +279,7 @@ cdef int revision_find(DocumentTables* tables, const VectorEntry* vector, int co
             return code
         if vector_compare(walk.item.vector, walk.item.header.vector_count, vector, count) == VECTOR_EQUAL:
             item[0] = walk.item
-            return OK
+            return item_expand(tables.items.txn, item)  # An expanded body ends with the Item of the walk.
 
 
 cdef bint revision_valid(const uint8_t* name, size_t name_size, const uint8_t* body, size_t body_size) noexcept nogil:

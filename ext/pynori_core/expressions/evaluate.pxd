@@ -13,7 +13,8 @@ document, keeps no state from one to the next, and may be run by several threads
 from libc.stddef cimport size_t
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 
-from pynori_core.documents cimport Snapshot
+from pynori_core.base cimport Arena
+from pynori_core.documents cimport Item, Snapshot
 from pynori_core.encoding cimport BlittableValue, Builder, FieldSink, FieldValue
 
 cdef enum Operation:
@@ -157,6 +158,11 @@ cdef struct Remembered:            # of an OP_INVOKE with INVOKE_ONCE
     uint32_t routine
     FieldValue value
 
+cdef struct ExpandedDocument:      # a compressed document that a run has loaded; its key follows
+    ExpandedDocument* children[2]  # of a search tree, which branches on successive bits of the key's hash
+    Item item
+    size_t key_size
+
 cdef struct Evaluation:
     Work work                      # work.error tells what failed
     const ProgramCode* code
@@ -174,6 +180,8 @@ cdef struct Evaluation:
     uint32_t call_depth
     FieldValue* spare_frames       # variables of calls that have ended
     Remembered* remembered
+    ExpandedDocument* expanded     # the root; until the next run
+    Arena expanded_arena           # outside the limit of `work`, like the pages from which plain documents are read
 
 # The value of a node, within `program_run` or `program_value`. Not OK: the evaluation tells what failed.
 cdef int evaluate(Evaluation* e, uint32_t index, FieldValue* out) noexcept nogil

@@ -12,7 +12,7 @@ for.
 
 from libc.string cimport memcmp, memcpy, memset
 
-from pynori_core.base cimport E_CONFLICT, E_NOT_FOUND, OK, arena_take, error_clear
+from pynori_core.base cimport E_CONFLICT, E_NOT_FOUND, E_NO_MEMORY, OK, arena_take, error_clear, error_set, hash64
 from pynori_core.documents cimport (
     ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_DOCUMENT, Item, identifier_key, item_keep, snapshot_find,
 )
@@ -542,6 +542,38 @@ cdef int note_reference(Evaluation* e, const FieldValue* id, const FieldValue* c
     return OK
 
 
+cdef ExpandedDocument** expanded_link(Evaluation* e, const uint8_t* key, size_t key_size) noexcept nogil:
+    """Return the link to the expanded document with a key, or the empty link where it belongs."""
+    cdef ExpandedDocument** link = &e.expanded
+    cdef uint64_t path = hash64(key, key_size, 0)
+    while link[0] != NULL and (link[0].key_size != key_size or memcmp(link[0] + 1, key, key_size) != 0):
+        link = &link[0].children[path & 1]
+        path >>= 1
+    return link
+
+
+cdef int load_item(Evaluation* e, const uint8_t* key, size_t key_size, Item* item) noexcept nogil:
+    """As `snapshot_find`, with a body that lasts until the next run. A run expands each document only once."""
+    cdef ExpandedDocument** link = expanded_link(e, key, key_size)
+    cdef ExpandedDocument* document = link[0]
+    if document != NULL:
+        item[0] = document.item
+        return OK
+    cdef int code = snapshot_find(e.snapshot, key, key_size, item)
+    if code != OK or item.compressed_size == 0:
+        return code
+    document = <ExpandedDocument*>arena_take(&e.expanded_arena, sizeof(ExpandedDocument) + key_size, 8)
+    if document == NULL or not item_keep(item, &e.expanded_arena):
+        error_set(&e.snapshot.txn.error, E_NO_MEMORY, b"no memory to decompress a document")
+        return E_NO_MEMORY
+    memset(document, 0, sizeof(ExpandedDocument))
+    document.item = item[0]
+    document.key_size = key_size
+    memcpy(document + 1, key, key_size)
+    link[0] = document
+    return OK
+
+
 cdef int load_one(Evaluation* e, const Node* node, const FieldValue* id, const FieldValue* collection,
                   FieldValue* out) noexcept nogil:
     cdef uint8_t key[ID_KEY_SIZE_MAX + 8]
@@ -558,7 +590,7 @@ cdef int load_one(Evaluation* e, const Node* node, const FieldValue* id, const F
         return code
     if collection.kind == FIELD_STRING and is_word(collection, b"@compare-exchange", 17):
         return OK                  # its key is no id, and may fall into the bucket of another shard
-    code = snapshot_find(e.snapshot, key, identifier_key(id.text, id.size, key), &item)
+    code = load_item(e, key, identifier_key(id.text, id.size, key), &item)
     if code == E_NOT_FOUND or code == E_CONFLICT:
         error_clear(&e.snapshot.txn.error)
         return OK
@@ -566,8 +598,6 @@ cdef int load_one(Evaluation* e, const Node* node, const FieldValue* id, const F
         e.work.error = e.snapshot.txn.error
         e.work.error.code = code
         return code
-    if not item_keep(&item, &e.work.arena):
-        return work_no_memory(&e.work)
     if item.header.kind == ITEM_DOCUMENT and blittable_root(item.body, item.body_size, &root) == OK and (
             belongs_to(&root, collection)):
         document_input(out, &root, item.id, item.header.id_size, item.header.last_modified)

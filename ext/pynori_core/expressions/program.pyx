@@ -311,7 +311,7 @@ cdef Evaluation* take_evaluation(Program program) except NULL:
 
 
 cdef void keep_evaluation(Program program, Evaluation* evaluation) noexcept:
-    if evaluation.work.arena.chunk_bytes > KEPT_BYTES_MAX or (
+    if evaluation.work.arena.chunk_bytes + evaluation.expanded_arena.chunk_bytes > KEPT_BYTES_MAX or (
             not compare_swap_pointer(&program.kept, NULL, evaluation)):
         evaluation_close(evaluation)
         free(evaluation)

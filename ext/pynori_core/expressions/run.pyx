@@ -331,6 +331,7 @@ cdef int build_entry(Evaluation* e, const Node* node) noexcept nogil:
 cdef int evaluation_open(Evaluation* evaluation, const ProgramCode* code) noexcept nogil:
     memset(evaluation, 0, sizeof(Evaluation))
     arena_init(&evaluation.work.arena, MEMORY_BYTES_MAX)
+    arena_init(&evaluation.expanded_arena, <size_t>-1)
     error_clear(&evaluation.work.error)
     evaluation.code = code
     evaluation.steps_max = STEPS_MAX
@@ -341,6 +342,7 @@ cdef int evaluation_open(Evaluation* evaluation, const ProgramCode* code) noexce
 cdef void evaluation_close(Evaluation* evaluation) noexcept nogil:
     free(evaluation.variables)
     arena_release(&evaluation.work.arena)
+    arena_release(&evaluation.expanded_arena)
     if evaluation.builder != NULL:
         builder_release(evaluation.builder)
         free(evaluation.builder)
@@ -359,6 +361,9 @@ cdef void begin_run(Evaluation* e, const FieldValue* input, const FieldValue* pa
     e.jump = e.call_depth = 0
     e.spare_frames = NULL
     e.remembered = NULL
+    e.expanded = NULL
+    if e.expanded_arena.chunk_bytes:
+        arena_release(&e.expanded_arena)
     e.snapshot = snapshot
     # Clear the variables. A malformed program could read one before binding it, and so reach a document of an
     # earlier run, which has been freed.

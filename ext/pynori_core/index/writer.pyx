@@ -20,8 +20,8 @@ from pynori_core.base cimport (
     E_CLOSED, E_NOT_FOUND, E_NO_MEMORY, OK, Output, let_others_run, load16, output_init, output_release,
 )
 from pynori_core.documents cimport (
-    ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_DOCUMENT, ITEM_TOMBSTONE, DocumentSnapshot, collection_find, identifier_key,
-    kind_traits, snapshot_exception, snapshot_view, tables_set,
+    ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_DOCUMENT, ITEM_TOMBSTONE, DocumentSnapshot, ItemHeader, collection_find,
+    identifier_key, kind_traits, snapshot_exception, snapshot_view, tables_set,
 )
 from pynori_core.encoding cimport (
     BLITTABLE_ARRAY, BLITTABLE_OBJECT, BlittableValue, FieldSink, blittable_get, blittable_root,
@@ -511,9 +511,9 @@ cdef bint feed_is_small(const Feed* feed, uint64_t set_id) noexcept:
     if scan_start(&scan, &feed.snapshot.tables.items, set_id, feed.since + 1, False) != OK:
         return True
     for _count in range(FEW_DOCUMENTS + 1):
-        if scan_next(&scan) != OK:
+        if scan_next(&scan) != OK or scan.row.size < sizeof(ItemHeader):
             return True
-        size_bytes += scan.row.size
+        size_bytes += (<const ItemHeader*>scan.row.data).body_size
         if size_bytes > FEW_BODY_BYTES:
             break
     return False

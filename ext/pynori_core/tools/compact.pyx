@@ -25,9 +25,9 @@ from pynori_core.base cimport (
 from pynori_core.documents cimport (
     CONFLICT_VERSIONS_MAX, COVER_LARGE, INDEX_ID, ITEM_CONFLICT, ITEM_KEY_SIZE_MAX, TABLES_FORMAT_COMPRESSED,
     TABLES_FORMAT_CONTENT, Compression, Cover, DatabaseState, Item, ItemHeader, Snapshot, StoredBody, body_compress,
-    compression_begin, compression_train, conflict_delete, conflict_read, cover_set_offset, departures_purge,
-    extension_link, extension_retire, extension_unlink, is_dictionary_key, item_decode, item_key, kind_extends,
-    snapshot_begin, snapshot_end, state_read, state_write, store_enter_or_raise, store_leave, tables_bind,
+    compression_begin, compression_rule_write, compression_train, conflict_delete, conflict_read, cover_set_offset,
+    departures_purge, extension_link, extension_retire, extension_unlink, is_dictionary_key, item_decode, item_key,
+    kind_extends, snapshot_begin, snapshot_end, state_read, state_write, store_enter_or_raise, store_leave, tables_bind,
     tables_create, tables_home, tables_listed, tables_set, tag_parse,
 )
 from pynori_core.storage cimport (
@@ -218,13 +218,17 @@ cdef int copy_set_entry(Copier* copier, Cursor* cursor, Value* value) noexcept n
 ctypedef int (*CopyEntry)(Copier* copier, Cursor* cursor, Value* value) noexcept nogil
 
 
-cdef int copy_tree(Copier* copier, Tree* source, CopyEntry copy_entry) noexcept nogil:
+cdef int copy_tree(Copier* copier, Tree* source, CopyEntry copy_entry, bint has_dictionaries=False) noexcept nogil:
+    """Copy the entries of a tree. Its dictionaries are not even read, since one of their copies may be damaged."""
     cdef Cursor cursor
     cdef Value value
     cdef int code
     cursor_init(&cursor, source)
     code = cursor_first(&cursor)
     while code == OK:
+        if has_dictionaries and is_dictionary_key(cursor.key, cursor.key_size):
+            code = cursor_next(&cursor)
+            continue
         code = cursor_value(&cursor, &value)
         if code == OK:
             code = contradiction(copier, copy_entry(copier, &cursor, &value))
@@ -236,28 +240,24 @@ cdef int copy_tree(Copier* copier, Tree* source, CopyEntry copy_entry) noexcept 
 
 
 cdef int copy_collection_entry(Copier* copier, Cursor* cursor, Value* value) noexcept nogil:
-    if is_dictionary_key(cursor.key, cursor.key_size):
-        return OK
     return tree_put(&copier.tables.collections, cursor.key, cursor.key_size, value.data, value.size, PUT_UPSERT)
 
 
 cdef int copy_database_entry(Copier* copier, Cursor* cursor, Value* value) noexcept nogil:
-    if is_dictionary_key(cursor.key, cursor.key_size):
-        return OK
     return tree_put(&copier.tables.database, cursor.key, cursor.key_size, value.data, value.size, PUT_UPSERT)
 
 
 cdef int copy_records(Copier* copier) noexcept nogil:
-    """Copy the trees "collections" and "database". The target's departures are purged first, as they may be stale."""
+    """Copy the trees "collections" and "database". The target's departures and rule go first, as they may be stale."""
     cdef uint32_t gone = COPY_STEP_ENTRIES
-    cdef int code = OK
+    cdef int code = compression_rule_write(&copier.tables, NULL, 0)
     while code == OK and gone == COPY_STEP_ENTRIES:
         code = contradiction(copier, departures_purge(&copier.tables, <uint64_t>-1, COPY_STEP_ENTRIES, &gone))
         if code == OK:
             code = copier_wrote(copier, gone * sizeof(IndexEntry))
     if code == OK:
-        code = copy_tree(copier, &copier.source.tables.collections, copy_collection_entry)
-    return code if code != OK else copy_tree(copier, &copier.source.tables.database, copy_database_entry)
+        code = copy_tree(copier, &copier.source.tables.collections, copy_collection_entry, has_dictionaries=True)
+    return code or copy_tree(copier, &copier.source.tables.database, copy_database_entry, has_dictionaries=True)
 
 
 cdef int copy_all(Copier* copier) noexcept nogil:
