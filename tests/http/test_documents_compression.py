@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 
@@ -69,6 +70,17 @@ def test_a_new_record_may_have_the_setting_in_both_spellings(in_shop) -> None:
             await shop.api.json("PUT", f"/admin/databases?name={field}", {field: ORDERS}, 201)
             await fill(shop.api, field)
             assert await is_compressed(shop.api, field)
+
+    in_shop(steps)
+
+
+def test_a_compressed_revision_is_found_by_its_change_vector(in_shop) -> None:
+    async def steps(shop: Shop) -> None:
+        await shop.ask("POST", CONFIGURE, ORDERS | {"CompressRevisions": True})
+        await shop.ask("POST", "/admin/revisions/config", {"Default": {"Disabled": False}})
+        vector = (await shop.ask("PUT", "/docs?id=orders/1", order(1), 201))["ChangeVector"]
+        (revision,) = (await shop.ask("GET", f"/revisions?changeVector={quote(vector)}"))["Results"]
+        assert revision["Text"] == TEXT
 
     in_shop(steps)
 

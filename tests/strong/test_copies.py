@@ -48,6 +48,16 @@ def test_a_member_that_joins_under_load_gets_everything_and_can_replace_its_sour
     wait_until(lambda: not list(cluster.nodes[0].directory.glob(f"Databases/{database.name}")))
 
 
+def test_a_new_member_compresses_its_copy_of_compressed_documents(cluster):
+    database = converted_database(cluster, DocumentsCompression={"CompressAllCollections": True})
+    add_node(database, "B")
+    wait_for_members(database, "AB")
+    second = database.through(cluster.nodes[1])
+    assert documents_of(second) == documents_of(database)
+    collections = second.ask("GET", "/collections/stats/detailed")["Collections"]
+    assert 0 < sum(collection["Size"]["SizeInBytes"] for collection in collections.values()) < 2_000 * 3_000
+
+
 def test_a_repair_and_a_drain_under_load_fail_no_write(cluster, db):
     third = db.through(cluster.nodes[2])
     with writing(db):
