@@ -118,6 +118,7 @@ def test_a_report_finds_what_an_index_finds(desk):
         "lines[].sku all in ('a', 'b')", "lines[].price between 10 and 20", "lines.Count = 2", "at.Month = 1",
         "at < '2024-02-01'", "at = '2024-02-01T01:30:00Z'", "at < now()", "startsWith(id(), 'ORDERS/1')",
         "'@metadata'.'@collection' = 'Orders'", "when($absent != null, rank = 1) and rank > 1",
+        "total between '20' and '90'",
     ]  # fmt: skip
 
     async def test(desk: Desk) -> None:
@@ -126,9 +127,6 @@ def test_a_report_finds_what_an_index_finds(desk):
         for condition in conditions:
             count = len(await desk.ids(f"from Orders where {condition}", WaitForNonStaleResults=True))
             assert count and await rows(desk, f"from Orders where {condition} select count()") == [[count]], condition
-        # An index would compare the spelling of the numbers with such bounds.
-        by_value = await rows(desk, "from Orders where total between 20 and 90 select count()")
-        assert await rows(desk, "from Orders where total between '20' and '90' select count()") == by_value
         for keys in ("state", "lines[].sku", "ship.city, at.Year"):
             text = f"from Orders group by {keys} select key(), count(), sum(lines[].units)"
             indexed = await desk.results(text)
@@ -378,5 +376,30 @@ def test_wrong_reports_are_refused(desk):
         for plan in plans:
             text = to_json({"objects": Objects('["and"]', "null")} | plan).decode()
             assert "report" in (await desk.ask("from Orders select pynori.report($p)", 400, p={"p": text}))["Message"]
+
+    desk(test)
+
+
+def test_a_condition_selects_the_same_values_of_any_type_with_and_without_aggregates(desk):
+    values = [
+        None, True, False, 0, 1, -1, 1.0, 0.1, 2.5, 2024, 2**53 + 1, 1e30, 1e-7, "", "a", "B", "10", "12:30", [1, "c"],
+        "x" * 600 + "b", "é" * 200 + "b", "2024-01-01", "2024-01-01T00:30:00+02:00", "2023-12-31T23:00:00-02:00",
+        "2024-01-01T06:00:00", "2024-01-01T06:00:00.5Z", "2024-01-01 06:00", "01:00:00", "25:00:00", "-1.02:00:00.5",
+    ]  # fmt: skip
+    strings = ["b", "2", "1", "t", "Z", "00", "2024-01", "2024-01-01T01", "2024-01-01T06:00:00.5000000Z", "1.01:00:00"]
+    forms = ["a < {}", "a >= {}", "a = {}", "startsWith(a, {})", "exact(startsWith(a, {}))", "endsWith(a, {})"]
+    conditions = [form.format(repr(string)) for form in forms for string in strings]
+    conditions += ["a > 0.1", "a <= 0", "a in (36000000000, 'a')", "a != '25:00:00'", "a between 1 and 40000000000"]
+    conditions += ["a between '2023-12' and '2024-01-01'", "a between '*' and 1", "a between '2024-01-01' and 'NULL'"]
+
+    async def test(desk: Desk) -> None:
+        await store(desk, [{"n": n, "a": value} for n, value in enumerate(values)] + [{"n": len(values)}])
+        differences = {}
+        for condition in conditions:
+            plain = await rows(desk, f"from Orders where {condition} select n")
+            report = await rows(desk, f"from Orders group by n where {condition} select max(n)")
+            if positions := {n for (n,) in plain} ^ {n for (n,) in report}:
+                differences[condition] = positions
+        assert not differences
 
     desk(test)

@@ -12,7 +12,7 @@ from pynori.documents.edits import PLAN_SIZE_BYTES_MAX
 from pynori.documents.scan_plans import ONE, REPORT_FUNCTION, ScanPlan, Tree
 from pynori.errors import InvalidQuery
 from pynori.indexes.auto import COUNT_FIELD
-from pynori.queries.reports.expressions import RowScope, Scope, check_argument_count
+from pynori.queries.reports.expressions import RowScope, Scope, WhereScope, check_argument_count
 from pynori.queries.reports.names import Names, is_aggregate
 from pynori.queries.values import Values
 from pynori.rql.ast import (
@@ -164,13 +164,14 @@ class _Compiler(Scope):
         """Give each part of `where` and `filter` to the groups if it uses an aggregate, and otherwise to the rows."""
         query = self._query
         names = Names(query, self._selected, self._named, self._plan.keys)
-        rows = RowScope(query, self.values, self._plan.loops, names.of_keys)
         of_rows = []
-        for part in (*_parts_of(query.where), *_parts_of(query.filter)):
-            if names.tests_groups(part):
-                report.having.append(self.condition(part))
-            else:
-                of_rows.append(rows.condition(part))
+        for clause, scope_class in ((query.where, WhereScope), (query.filter, RowScope)):
+            rows = scope_class(query, self.values, self._plan.loops, names.of_keys)
+            for part in _parts_of(clause):
+                if names.tests_groups(part):
+                    report.having.append(self.condition(part))
+                else:
+                    of_rows.append(rows.condition(part))
         self._plan.where = "and", *of_rows
 
     def _for_any(self, operands: Sequence[Expression], test: Callable[..., Tree]) -> Tree:

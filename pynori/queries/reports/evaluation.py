@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from pynori.documents.scan_plans import Tree
 from pynori.errors import InvalidQuery
+from pynori.queries.reports.spellings import duration_ticks, spelling_of
 from pynori.queries.reports.values import (
     EXACT,
     MISSING,
@@ -221,6 +222,8 @@ _FUNCTIONS: Final[dict[str, Callable[..., Any]]] = {
     "floor": lambda value: Decimal(value).to_integral_value(ROUND_FLOOR) if type(value) in NUMBERS else None,
     "lower": lambda value: lower(value) if type(value) is str else value,
     "time": _time,
+    "spelling": spelling_of,
+    "duration": duration_ticks,
     "not": operator.not_,
     "exists": lambda value: value is not MISSING,
     "in": _is_among,
