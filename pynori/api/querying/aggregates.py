@@ -55,7 +55,7 @@ def _contents_of(value: Any) -> Hashable:
         return tuple(map(_hashable, value))
     if (shape := shapes.shape_of(type(value))) is None:
         raise InvalidArgument(f"values of the type {type(value).__name__} cannot be grouped or counted as distinct")
-    return type(value), *(_hashable(shape.value_of(value, field)) for field in shape.fields)
+    return type(value).__qualname__, tuple(_hashable(shape.value_of(value, field)) for field in shape.fields)
 
 
 def _hashable(value: Any) -> Any:
