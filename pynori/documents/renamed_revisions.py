@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import takewhile
 
 import msgspec
 from pynori_core.documents import DocumentSnapshot, StreamItem
 
-from pynori.documents.revisions import history, json_of, members_of
+from pynori.documents.kinds import Flag
+from pynori.documents.revisions import history, is_deletion, json_of, members_of
 from pynori.text.filters import lower
 
 
@@ -34,6 +36,20 @@ def history_with_collections(snapshot: DocumentSnapshot, id: str) -> Iterator[tu
 def present_collection(snapshot: DocumentSnapshot, revision: StreamItem) -> str:
     """Return the name that the collection of a revision has now."""
     return next(name for head, name in history_with_collections(snapshot, revision.id) if head.name == revision.name)
+
+
+def collection_for_revert(snapshot: DocumentSnapshot, revision: StreamItem) -> str:
+    """Return the collection that a revert to a revision leaves its document in.
+
+    A change of the collection deletes the document's time series, which no revision holds. A missing mark does not
+    justify that, since its revision may have been deleted. Only a recorded deletion of the document does.
+    """
+    newest = snapshot.newest(revision.id)
+    if newest and newest.kind == "DOCUMENT" and newest.item_flags & Flag.HAS_SERIES:
+        later = takewhile(lambda head: head.name != revision.name, history(snapshot, revision.id))
+        if not any(map(is_deletion, later)):
+            return newest.collection
+    return present_collection(snapshot, revision)
 
 
 def _document_json(snapshot: DocumentSnapshot, id: str) -> bytes:

@@ -23,7 +23,7 @@ from pynori.documents.database import Database
 from pynori.documents.flagged_revisions import is_in_bin
 from pynori.documents.handovers import Handovers
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind
-from pynori.documents.renamed_revisions import present_collection
+from pynori.documents.renamed_revisions import collection_for_revert, present_collection
 from pynori.documents.revisions import (
     NO_LIMIT,
     RevisionRules,
@@ -327,7 +327,7 @@ def _add_revert(batch: Batch, snapshot: DocumentSnapshot, id: str, target: Strea
     json = json_of(snapshot, target)
     members = members_of(json)
     metadata = members_of(members["@metadata"])
-    collection = present_collection(snapshot, target)
+    collection = collection_for_revert(snapshot, target)
     if collection != target.collection:
         metadata["@collection"] = msgspec.Raw(msgspec.json.encode(collection))
     if present is not None and present.collection != collection:

@@ -158,6 +158,23 @@ def test_a_revert_to_before_the_rename_keeps_the_name_and_the_time_series(server
         assert_moved(db)
 
 
+def test_a_revert_keeps_the_time_series_after_the_revision_of_the_move_is_deleted(server, url):
+    with pynori.open(url) as db, HttpClient(server.url) as client:
+        db.collection("Parts").keep_revisions()
+        parts = fill(db)
+        vector = parts.revisions("p/0")[0].change_vector
+        parts.rename("Items")
+        items = db.collection("Items")
+        items.put({"number": 9}, id="p/0")
+        moved = items.revisions("p/0")[1].change_vector
+        choice = {"DocumentIds": ["p/0"], "RevisionsChangeVectors": [moved]}
+        client.call("DELETE", f"/databases/{db.name}/admin/revisions", choice)
+        assert moved not in [revision.change_vector for revision in items.revisions("p/0")]
+        revert(server, db, "p/0", vector)
+        assert db.get("p/0") == {"number": 0}
+        assert_moved(db)
+
+
 def test_a_revert_restores_the_collection_that_a_cluster_wide_put_has_replaced(server, url):
     with pynori.open(url) as db, HttpClient(server.url) as client:
         parts = db.collection("Parts")
