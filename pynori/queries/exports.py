@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 from io import BytesIO
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -11,16 +13,17 @@ import msgspec
 from pynori_core import reports
 
 from pynori.documents.column_batches import PART_MARK, Head, frame_of
-from pynori.limits import MIB, TABLE_COLUMNS_MAX
+from pynori.limits import REPORT_THREADS_MAX, TABLE_COLUMNS_MAX
+from pynori.queries.export_batches import BatchReader
 from pynori.queries.json_text import cut, fields_of
 from pynori.queries.match.without_index import without_index
 from pynori.queries.plan.planner import Access, Page, Plan
 from pynori.queries.request import PAGE_SIZE_MAX, ProjectionBehavior, QueryRequest
 from pynori.queries.results.names import names_of
+from pynori.queries.scan_threads import run_step
 from pynori.queries.serializable import read_response
 from pynori.rql.ast import Expression, Path, is_id
 from pynori.rql.members import computed_name
-from pynori.runtime.files.zstd import zstd
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
@@ -30,8 +33,6 @@ if TYPE_CHECKING:
     from pynori.queries.pipeline.planned import PlannedQuery
 
 DOCUMENTS_MIN: Final = 5_000  # The engine mostly writes the JSON of fewer at once.
-BATCH_SIZE_BYTES: Final = MIB
-_ZSTD_LEVEL: Final = 1
 
 
 class Field(NamedTuple):
@@ -89,12 +90,13 @@ def write_part(context: QueryContext, fields: dict[str, Field]) -> Iterator[byte
 
     context.result_count = _count_results(context.documents, context.plan)
     context.matched_ms = context.clock.monotonic_ms()
-    scan = reports.ColumnScan(context.documents, context.plan.collection or "", columns, cut_field)
+    new_scan = partial(reports.ColumnScan, context.documents, context.plan.collection or "", columns, cut_field)
     yield PART_MARK + frame_of([msgspec.json.encode(Head(list(fields), context.facts.index_name))])
-    while buffers := scan.next_batch(BATCH_SIZE_BYTES):
-        context.job.check()
-        metadata, version_steps, *cells = buffers
-        yield frame_of([zstd.compress(metadata, _ZSTD_LEVEL), zstd.compress(version_steps, _ZSTD_LEVEL), *cells])
+    with ThreadPoolExecutor(REPORT_THREADS_MAX, "pynori-export") as further_threads:
+        reader = BatchReader(new_scan, further_threads)
+        while not reader.has_ended:
+            context.job.check()
+            yield from run_step(reader.step, context.result_count)
     yield frame_of([])
 
 

@@ -13,7 +13,7 @@ from pynori.api.results import read_answer
 from pynori.documents.column_batches import PART_MARK, start_of_shards
 from pynori.documents.wire import OFFERS_COLUMNS
 from pynori.errors import InvalidQuery, OperationFailed, PynoriError
-from pynori.queries import exports
+from pynori.queries import export_batches, exports
 from tests.api.exports import EXPORT, ITEM_COUNT, fill, in_json, is_columnar, small_exports  # noqa: F401
 from tests.embed.compile import ROOT
 
@@ -32,7 +32,7 @@ def test_other_queries_get_json(db: pynori.Database) -> None:
 
 
 def test_no_beginning_of_a_response_passes_for_the_whole(memory: pynori.Database, monkeypatch) -> None:
-    monkeypatch.setattr(exports, "BATCH_SIZE_BYTES", 500)
+    monkeypatch.setattr(export_batches, "BATCH_SIZE_BYTES_MAX", 500)
     fill(memory)
     part = memory.backend.ask_json(msgspec.json.encode({"Query": EXPORT})[:-1] + OFFERS_COLUMNS)
     for part_count, body in ((1, part), (2, start_of_shards(2) + part + part)):

@@ -48,5 +48,12 @@ class ColumnScan:
         fields: Sequence[tuple[Sequence[str], bool]],
         cut: Callable[[bytes, int], bytes | None],
     ) -> None: ...
-    def next_batch(self, size_bytes: int) -> list[bytes]:
-        """Return the buffers of a batch of about this size, none of them compressed, or nothing at the end."""
+    @property
+    def size_bytes(self) -> int:
+        """The size of the last batch, as `read_batch` counts it."""
+
+    def read_batch(self, first_etag: int, end_etag: int, size_bytes: int) -> tuple[list[bytes], int | None]:
+        """Read a range of etags, which excludes its end, until the batch has about `size_bytes`.
+
+        Return its buffers, or none without rows, and the etag of the next document, or None if there is none.
+        """

@@ -169,8 +169,7 @@ cdef class ColumnScan:
     cdef object cut
     cdef Column* columns
     cdef size_t column_count
-    cdef uint64_t etag                 # of the last document that was read
-    cdef size_t size_bytes             # of the batch, roughly
+    cdef readonly size_t size_bytes    # of the batch, roughly
     cdef Output metadata
     cdef Output version_steps
     cdef uint64_t version[2]           # the etag and the time of the batch's last row
@@ -216,11 +215,10 @@ cdef class ColumnScan:
         output_release(&self.pattern)
         output_release(&self.scratch)
 
-    def next_batch(self, size_t size_bytes):
+    def read_batch(self, uint64_t first_etag, uint64_t end_etag, size_t size_bytes):
         cdef Text collection = text_of(self.collection)
         cdef Walk walk
         cdef int code
-        cdef size_t position
         self.size_bytes = 0
         memset(self.version, 0, sizeof(self.version))
         output_clear(&self.pattern)
@@ -228,15 +226,18 @@ cdef class ColumnScan:
         try:
             with nogil:
                 snapshot_view(&self.snapshot.snapshot, &self.view)
-                code = walk_collection_since(&walk, &self.view, collection.data, collection.size, self.etag, UINT64_MAX)
-                while code == OK and self.size_bytes < size_bytes:
-                    code = walk_next(&walk)
-                    if code == OK:
-                        code = self.add_row(&walk.item)
+                code = walk_collection_since(&walk, &self.view, collection.data, collection.size, first_etag - 1,
+                                             UINT64_MAX) or walk_next(&walk)
+                while code == OK and walk.item.etag < end_etag and self.size_bytes < size_bytes:
+                    code = self.add_row(&walk.item) or walk_next(&walk)
             if code != OK and code != E_NOT_FOUND:
                 raise snapshot_exception(&self.view, code)
         finally:
             self.snapshot.leave()
+        return self.take_buffers(), walk.item.etag if code == OK else None
+
+    cdef list take_buffers(self):
+        cdef size_t position
         if not self.size_bytes:
             return []
         buffers = [output_take(&self.metadata), output_take(&self.version_steps)]
@@ -256,7 +257,6 @@ cdef class ColumnScan:
             size_before = column.texts.size
             output_byte(&column.tags, self.add_cell(column, item, &root))
             self.size_bytes += CELL_SIZE_BYTES + column.texts.size - size_before
-        self.etag = item.etag
         size_before = self.metadata.size
         code = self.add_metadata(item, &root)
         self.size_bytes += self.metadata.size - size_before + item.body_size // READ_BYTES_PER_BYTE
