@@ -11,7 +11,8 @@ of a plan are trees of arrays:
   position in TIME_PARTS]`, `["substring", value, start, count]`, or `[name, value]` with "length", "floor", "lower",
   "time" (a timestamp as a point in time), "float" or "decimal" (a stored number as that type of Python).
 - A *condition* is `["and", ...]`, `["or", ...]`, `["not", condition]`, `["exists", value]`, `["in", value, ...]`,
-  `[test, value, value]` with "<", "<=", "starts" or "ends", or the loop `["any", stored value, condition]`.
+  `[test, value, value]` with "<", "<=", "starts" or "ends", `["indexed", stored value, json]` with a
+  `pynori_core.sieve.FieldTest`, or the loop `["any", stored value, condition]`.
 - An *input* is a value, or the loop `["each", stored value, input]`.
 
 A loop takes anything but an array for its only item.

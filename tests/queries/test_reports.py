@@ -385,12 +385,16 @@ def test_a_condition_selects_the_same_values_of_any_type_with_and_without_aggreg
         None, True, False, 0, 1, -1, 1.0, 0.1, 2.5, 2024, 2**53 + 1, 1e30, 1e-7, "", "a", "B", "10", "12:30", [1, "c"],
         "x" * 600 + "b", "é" * 200 + "b", "2024-01-01", "2024-01-01T00:30:00+02:00", "2023-12-31T23:00:00-02:00",
         "2024-01-01T06:00:00", "2024-01-01T06:00:00.5Z", "2024-01-01 06:00", "01:00:00", "25:00:00", "-1.02:00:00.5",
+        1e-5, 1e16, -0.0, 2**63, 10**22 + 1, Decimal("1.00000000000000000000001"), "true", [[1, "b"]], [[]], {"b": 1},
     ]  # fmt: skip
     strings = ["b", "2", "1", "t", "Z", "00", "2024-01", "2024-01-01T01", "2024-01-01T06:00:00.5000000Z", "1.01:00:00"]
+    strings += ["1e", "{"]
     forms = ["a < {}", "a >= {}", "a = {}", "startsWith(a, {})", "exact(startsWith(a, {}))", "endsWith(a, {})"]
     conditions = [form.format(repr(string)) for form in forms for string in strings]
     conditions += ["a > 0.1", "a <= 0", "a in (36000000000, 'a')", "a != '25:00:00'", "a between 1 and 40000000000"]
     conditions += ["a between '2023-12' and '2024-01-01'", "a between '*' and 1", "a between '2024-01-01' and 'NULL'"]
+    conditions += ["a between '1' and 50", "a > false", "a = true", "exists(a)", "a all in (1, 'b')", "a != null"]
+    conditions += [f"a {sign} {number}" for sign in ("=", ">") for number in (10**22, 10**22 + 1, f"'{10**22}'")]
 
     async def test(desk: Desk) -> None:
         await store(desk, [{"n": n, "a": value} for n, value in enumerate(values)] + [{"n": len(values)}])

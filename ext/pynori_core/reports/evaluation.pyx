@@ -13,6 +13,7 @@ from pynori_core.encoding cimport (
     blittable_count, blittable_decimal, blittable_double, blittable_get, blittable_root, blittable_string,
     json_write_double,
 )
+from pynori_core.sieve cimport value_passes
 
 cdef enum:
     LOAD_STEPS = 32
@@ -28,7 +29,7 @@ cdef struct Evaluator:
     bint is_undecided                  # Once it is set, all results for this document are meaningless.
     int64_t steps_left                 # for this document
     Arena scratch                      # is reset for each document
-    Output number_text
+    Output text_scratch
     const uint8_t* loaded_id           # where the id of `loaded` is stored; NULL before this document's first load
     BlittableValue loaded
     HashTable kept                     # the bodies of loaded documents by their ids as written, while the arena lasts
@@ -210,7 +211,7 @@ cdef void document_load(Evaluator* evaluator, const BlittableValue* id, Blittabl
 
 cdef void real_to_number(Evaluator* evaluator, double real, Cell* cell) noexcept nogil:
     """Give the shortest decimal that stands for a double."""
-    cdef Output* text = &evaluator.number_text
+    cdef Output* text = &evaluator.text_scratch
     output_clear(text)
     json_write_double(text, real)
     if not isfinite(real) or text.failure != OK or not number_parse(text.data, text.size, cell):
@@ -436,6 +437,8 @@ cdef bint holds(Evaluator* evaluator, const Node* node) noexcept nogil:
             if not item_bind(evaluator, node.numbers[0], &items, index) or holds(evaluator, operand.next):
                 return True
         return False
+    if node.operator == OP_INDEXED:
+        return index_finds(evaluator, node)
     if node.operator > OP_OR:
         return test_holds(evaluator, node)
     while operand != NULL:
@@ -443,6 +446,19 @@ cdef bint holds(Evaluator* evaluator, const Node* node) noexcept nogil:
             return node.operator == OP_OR
         operand = operand.next
     return node.operator == OP_AND
+
+
+cdef bint index_finds(Evaluator* evaluator, const Node* node) noexcept nogil:
+    cdef BlittableValue value
+    cdef const uint8_t* text = NULL
+    cdef size_t size = 0
+    locate(evaluator, node.first, &value)
+    blittable_string(&value, &text, &size)
+    output_clear(&evaluator.text_scratch)
+    cdef bint has_passed = value_passes(node.test, &value, &evaluator.text_scratch)
+    evaluator.is_undecided |= evaluator.text_scratch.failure != OK
+    evaluator.steps_left -= blittable_count(&value) + (size + evaluator.text_scratch.size) // TEXT_BYTES_PER_STEP
+    return has_passed
 
 
 cdef bint test_holds(Evaluator* evaluator, const Node* node) noexcept nogil:

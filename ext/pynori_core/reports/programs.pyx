@@ -7,6 +7,7 @@ from libc.string cimport memset
 from pynori_core.base cimport Arena, arena_init, arena_release, arena_take
 from pynori_core.conditions cimport member_of
 from pynori_core.encoding cimport BlittableValue, document_view
+from pynori_core.sieve cimport FieldTest
 
 from pynori_core.encoding import Document
 
@@ -14,6 +15,7 @@ cdef enum:
     SLOTS_MAX = 32                     # the document, and the items of the loops within each other
     TREE_DEPTH_MAX = 200
     COLUMNS_MAX = 256                  # keys, inputs or aggregates
+    FIELD_TESTS_MAX = 16384            # Each takes over 4 KB.
     PROGRAM_SIZE_BYTES_MAX = 67108864
 
 cdef enum Operator:
@@ -23,15 +25,15 @@ cdef enum Operator:
     OP_ID, OP_FLOAT, OP_DECIMAL, OP_TIME, OP_LOWER, OP_PART, OP_LENGTH, OP_SUBSTRING, OP_FLOOR, OP_COALESCE
     OP_ADD, OP_SUBTRACT, OP_MULTIPLY, OP_DIVIDE
     # These are conditions.
-    OP_AND, OP_OR, OP_NOT, OP_ANY, OP_EXISTS, OP_IN, OP_LESS, OP_AT_MOST, OP_STARTS, OP_ENDS
+    OP_AND, OP_OR, OP_NOT, OP_ANY, OP_INDEXED, OP_EXISTS, OP_IN, OP_LESS, OP_AT_MOST, OP_STARTS, OP_ENDS
     # This gives an input several cells.
     OP_EACH
 
 cdef enum Function:
     COUNT_NUMBERS, SUM, MINIMUM, MAXIMUM, DISTINCT
 
-# The operands of each operator: a stored value, any value, a condition, an input, a number, a name (text) or JSON.
-# A star repeats the letter before it any number of times.
+# The operands of each operator: a stored value, any value, a condition, an input, a number, a name (text), JSON,
+# or the JSON of a FieldTest. A star repeats the letter before it any number of times.
 cdef dict OPERATORS = {
     "constant": (OP_CONSTANT, "j"), "slot": (OP_SLOT, "n"), "member": (OP_MEMBER, "st"), "at": (OP_AT, "sn"),
     "entries": (OP_ENTRIES, "s"), "load": (OP_LOAD, "s"), "attribute": (OP_ATTRIBUTE, "stj*"),
@@ -41,7 +43,7 @@ cdef dict OPERATORS = {
     "+": (OP_ADD, "vv"), "-": (OP_SUBTRACT, "vv"), "*": (OP_MULTIPLY, "vv"), "/": (OP_DIVIDE, "vv"),
     "and": (OP_AND, "c*"), "or": (OP_OR, "c*"), "not": (OP_NOT, "c"), "any": (OP_ANY, "sc"),
     "exists": (OP_EXISTS, "v"), "in": (OP_IN, "vv*"), "<": (OP_LESS, "vv"), "<=": (OP_AT_MOST, "vv"),
-    "starts": (OP_STARTS, "vv"), "ends": (OP_ENDS, "vv"), "each": (OP_EACH, "si"),
+    "starts": (OP_STARTS, "vv"), "ends": (OP_ENDS, "vv"), "indexed": (OP_INDEXED, "sf"), "each": (OP_EACH, "si"),
 }
 cdef dict FUNCTIONS = {"numbers": COUNT_NUMBERS, "sum": SUM, "min": MINIMUM, "max": MAXIMUM, "distinct": DISTINCT}
 
@@ -54,6 +56,7 @@ cdef struct Node:
     size_t name_size
     size_t first_size                  # of the name up to its first dot
     BlittableValue constant            # has the type 0 if there is none
+    void* test                         # a FieldTest
     bint is_known                      # `cell` is its value for every document
     Cell cell
 
@@ -94,6 +97,7 @@ cdef class Compiled:
     cdef Arena arena
     cdef list kept                     # the objects into which the nodes point
     cdef uint64_t slot_sources[SLOTS_MAX]  # for each loop of the plan, the slots from which it takes its items
+    cdef int test_count
     cdef uint64_t read_slots           # by the tree that is being compiled
 
     def __cinit__(self):
@@ -154,6 +158,14 @@ cdef class Compiled:
         document_view(document, &root)
         return member_of(&root, b"value")
 
+    cdef void* test_of(self, str json) except NULL:
+        self.test_count += 1
+        if self.test_count > FIELD_TESTS_MAX:
+            raise ValueError(f"expected at most {<int>FIELD_TESTS_MAX} conditions")
+        test = FieldTest(json)
+        self.kept.append(test)
+        return <void*>test
+
     cdef Node* node_of(self, tree, str role, uint32_t last_slot, int depth) except NULL:
         """Compile a tree that must have a role of OPERATORS, and may read the slots up to `last_slot`."""
         if not isinstance(tree, (list, tuple)) or not tree or type(tree[0]) is not str or tree[0] not in OPERATORS:
@@ -194,7 +206,9 @@ cdef class Compiled:
                 node.first_size = len(name.partition(b".")[0])
             elif role == "j" and type(operand) is str:
                 node.constant = self.constant_of(operand)
-            elif role in "ntj":
+            elif role == "f" and type(operand) is str:
+                node.test = self.test_of(operand)
+            elif role in "ntjf":
                 raise ValueError("an operand has a wrong type or is out of range")
             else:
                 if node.first != NULL and (node.operator == OP_ANY or node.operator == OP_EACH):

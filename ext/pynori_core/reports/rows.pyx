@@ -56,7 +56,7 @@ cdef void reader_init(Reader* reader, const Program* program, Text collection) n
     arena_init(&reader.evaluator.scratch, BUFFER_SIZE_BYTES_MAX)
     arena_init(&reader.evaluator.kept_arena, BUFFER_SIZE_BYTES_MAX)
     reader.evaluator.kept.key_offset = sizeof(Entry) + sizeof(Text)
-    output_init(&reader.evaluator.number_text, 0)
+    output_init(&reader.evaluator.text_scratch, 0)
     output_init(&reader.rows, BUFFER_SIZE_BYTES_MAX)
     output_init(&reader.undecided_ids, 0)
 
@@ -65,7 +65,7 @@ cdef void reader_release(Reader* reader) noexcept nogil:
     arena_release(&reader.evaluator.scratch)
     arena_release(&reader.evaluator.kept_arena)
     table_release(&reader.evaluator.kept)
-    output_release(&reader.evaluator.number_text)
+    output_release(&reader.evaluator.text_scratch)
     output_release(&reader.rows)
     output_release(&reader.undecided_ids)
 

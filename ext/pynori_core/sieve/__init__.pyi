@@ -36,3 +36,13 @@ class Sieve:
 
     def finish(self) -> tuple[memoryview, int]:
         """Return the ascending etags of the kept documents, and the number of the matches that are left out."""
+
+class FieldTest:
+    """One leaf, as the JSON of `[is case-sensitive, name, *arguments]`. Threads may share it. Raises ValueError.
+
+    Unlike in an index, a range of times never finds other strings.
+    """
+
+    def __init__(self, json: str) -> None: ...
+    def passes(self, json: bytes) -> bool:
+        """Return whether a value, or an item of its arrays at any depth, passes the test."""

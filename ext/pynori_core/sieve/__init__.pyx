@@ -10,5 +10,6 @@ The parts of this extension module are listed from the bottom up: a part uses on
 """
 
 include "conditions.pyx"
+include "field_tests.pyx"
 include "readers.pyx"
 include "sieves.pyx"

@@ -4,11 +4,13 @@ cimport cython
 from libc.stdint cimport uint8_t, uint32_t
 from libc.stdlib cimport calloc, free
 
-from pynori_core.base cimport compare_bytes
+from pynori_core.base cimport Output, compare_bytes
 from pynori_core.documents cimport Text, identifier_key
+from pynori_core.encoding cimport FIELD_STRING, FieldValue
 from pynori_core.index cimport (
     REACH_BOTH, REACH_ELSE, REACH_OWN, REACH_WRITTEN, TERM_NULL, TERM_ROOM, TERM_STRING, TEXT_SUFFIX, Interval,
-    TermTest, bound_beginning, bound_range, bound_terms, interval_field, term_written, test_begin, text_matches,
+    TermTest, bound_beginning, bound_range, bound_terms, flags_lower, interval_field, term_of_value, term_time,
+    term_written, test_begin, text_matches,
 )
 
 cdef enum Verdict:                     # `and` takes the least, and `or` the greatest
@@ -125,6 +127,13 @@ cdef class Condition:
         test.text = suffix
         test.text_size = len(suffix)
         return 0
+
+
+cdef inline size_t field_term(const Field* field, const FieldValue* value, uint8_t* term,
+                              Output* scratch) noexcept nogil:
+    """Write the term that an index makes of a value. Return its size, or 0 if there is none."""
+    cdef size_t size = term_time(value.text, value.size, term) if value.kind == FIELD_STRING else 0
+    return size or term_of_value(value, flags_lower(field.flags), term, scratch)
 
 
 cdef inline bint is_within(const Interval* interval, const uint8_t* term, size_t size) noexcept nogil:

@@ -10,10 +10,8 @@ from pynori_core.base cimport (
     output_release, output_reserve, store32,
 )
 from pynori_core.documents cimport ITEM_ARCHIVED, Item, Snapshot, Text, Walk, walk_collection_since, walk_next
-from pynori_core.encoding cimport FIELD_STRING, FieldSink, FieldValue, blittable_root
-from pynori_core.index cimport (
-    TERM_ROOM, EvaluateFunction, FeedDocument, FieldPaths, flags_lower, term_of_value, term_time, tie_prefix,
-)
+from pynori_core.encoding cimport FieldSink, FieldValue, blittable_root
+from pynori_core.index cimport TERM_ROOM, EvaluateFunction, FeedDocument, FieldPaths, tie_prefix
 
 cdef enum:
     # A range is cut short after this many bytes of documents, so that a scan soon notices that it has been cancelled.
@@ -216,9 +214,7 @@ cdef int term_add(void* context, uint32_t number, const FieldValue* value) noexc
         return reader.terms.failure
     cdef uint8_t* head = reader.terms.data + reader.terms.size
     cdef uint8_t* term = head + sizeof(uint32_t)
-    cdef size_t size = term_time(value.text, value.size, term) if value.kind == FIELD_STRING else 0
-    if size == 0:
-        size = term_of_value(value, flags_lower(reader.fields[number].flags), term, &reader.scratch)
+    cdef size_t size = field_term(&reader.fields[number], value, term, &reader.scratch)
     if size == 0:
         return reader.scratch.failure
     store32(head, <uint32_t>size)

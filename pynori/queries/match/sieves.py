@@ -119,23 +119,11 @@ class _Translator:
         field = self._field(left, exact)
         if long_numbers(node, self._values):
             return MAYBE
-        if isinstance(node, Between):
-            bounds = bounds_of(node, self._values)
-            return NEVER if bounds is None else ("range", field, *bounds, True, True)
-        if isinstance(node, In):
-            options = self._values.scalars(node.options)
-            if node.every and options:
-                self._count_nodes(len(options))
-                return ("and", *(_among(field, [option]) for option in options))
-            return _among(field, options)
-        value = self._values.scalar(node.right)
-        if node.operator not in RANGES:
-            return _among(field, [value])
-        if value is None:
-            return NEVER
-        if node.operator in (">", ">="):
-            return ("range", field, value, None, node.operator == ">=", True)
-        return ("range", field, None, value, True, node.operator == "<=")
+        leaves = [(name, field, *arguments) for name, *arguments in term_tests(node, self._values)]
+        if len(leaves) == 1:
+            return leaves[0]
+        self._count_nodes(len(leaves))
+        return ("and", *leaves)
 
     def _call(self, call: Call, exact: bool, verbatim: bool) -> Tree:
         if call.name in ("exact", "verbatim"):
@@ -164,5 +152,23 @@ class _Translator:
         return self.fields.setdefault((path.without(self._alias).auto_name, exact), len(self.fields))
 
 
-def _among(field: int, values: list[Scalar]) -> Tree:
-    return ("in", field, [spelling for value in values for spelling in written_as(value)])
+def term_tests(node: Terms, values: Values) -> list[Tree]:
+    """Return leaves without their field. The condition holds if each finds some term. It must not be "!="."""
+    if isinstance(node, Between):
+        bounds = bounds_of(node, values)
+        return [_among([]) if bounds is None else ("range", *bounds, True, True)]
+    if isinstance(node, In):
+        options = values.scalars(node.options)
+        return [_among([option]) for option in options] if node.every and options else [_among(options)]
+    value = values.scalar(node.right)
+    if node.operator not in RANGES:
+        return [_among([value])]
+    if value is None:
+        return [_among([])]
+    if node.operator in (">", ">="):
+        return [("range", value, None, node.operator == ">=", True)]
+    return [("range", None, value, True, node.operator == "<=")]
+
+
+def _among(values: list[Scalar]) -> Tree:
+    return ("in", [spelling for value in values for spelling in written_as(value)])

@@ -12,8 +12,9 @@ from pynori.documents.edits import PLAN_SIZE_BYTES_MAX
 from pynori.documents.scan_plans import ONE, REPORT_FUNCTION, ScanPlan, Tree
 from pynori.errors import InvalidQuery
 from pynori.indexes.auto import COUNT_FIELD
-from pynori.queries.reports.expressions import RowScope, Scope, WhereScope, check_argument_count
+from pynori.queries.reports.expressions import RowScope, Scope, check_argument_count
 from pynori.queries.reports.names import Names, is_aggregate
+from pynori.queries.reports.where import WhereScope
 from pynori.queries.values import Values
 from pynori.rql.ast import (
     And,

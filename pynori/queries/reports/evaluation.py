@@ -14,9 +14,10 @@ from decimal import ROUND_FLOOR, Context, Decimal
 from functools import partial
 from typing import Any, Final
 
+from pynori_core.sieve import FieldTest
+
 from pynori.documents.scan_plans import Tree
 from pynori.errors import InvalidQuery
-from pynori.queries.reports.spellings import duration_ticks, spelling_of
 from pynori.queries.reports.values import (
     EXACT,
     MISSING,
@@ -63,6 +64,9 @@ def evaluator_of(tree: Tree, load: Load = lambda id: MISSING, is_single: bool = 
     if name in ("and", "or"):
         combine = all if name == "and" else any
         return lambda slots: combine(part(slots) for part in parts)
+    if name == "indexed":
+        test = FieldTest(operands[1])
+        return lambda slots: (value := parts[0](slots)) is not MISSING and test.passes(to_json(value))
     if name == "any":
         return lambda slots: any(map(parts[1], rows_of(parts[:1], slots)))
     function = partial(_loaded, load) if name == "load" else _FUNCTIONS[name]
@@ -222,8 +226,6 @@ _FUNCTIONS: Final[dict[str, Callable[..., Any]]] = {
     "floor": lambda value: Decimal(value).to_integral_value(ROUND_FLOOR) if type(value) in NUMBERS else None,
     "lower": lambda value: lower(value) if type(value) is str else value,
     "time": _time,
-    "spelling": spelling_of,
-    "duration": duration_ticks,
     "not": operator.not_,
     "exists": lambda value: value is not MISSING,
     "in": _is_among,

@@ -15,9 +15,6 @@ from typing import Any, Final
 from pynori.documents.scan_plans import DOCUMENT, LENGTH_MAX, TIME_PARTS, Tree, position_in
 from pynori.errors import InvalidQuery
 from pynori.limits import RQL_DEPTH_MAX
-from pynori.queries.match.matcher import OPEN_HIGH, OPEN_LOW
-from pynori.queries.reports.field_tests import constant_tree, duration_test, sign_test, spelling_test, string_test
-from pynori.queries.reports.spellings import duration_ticks
 from pynori.queries.reports.values import decimal_of, from_json, ticks_of, to_json
 from pynori.queries.values import FUNCTIONS, Values
 from pynori.rql import ast
@@ -27,15 +24,18 @@ from pynori.rql.format import format_expression
 from pynori.rql.functions import OPERATORS, REPORT_VALUES
 from pynori.text.filters import lower
 
-_STORED: Final = ("slot", "member", "at", "load", "metadata")  # the operators whose value may be an array
+STORED: Final = ("slot", "member", "at", "load", "metadata")  # the operators whose value may be an array
 _NUMBER: Final = re.compile(r"-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d{1,3})?", re.ASCII)
 _BRACKETS: Final = re.compile(r"\[(\d{0,9})\]", re.ASCII)
-_OPEN_ENDS: Final = ((">=", OPEN_LOW), ("<=", OPEN_HIGH))
 _STRING_TESTS: Final = {"startsWith": "starts", "endsWith": "ends"}
 
 
 def is_constant(node: Expression) -> bool:
     return isinstance(node, Literal | Parameter) or (isinstance(node, Call) and node.name in FUNCTIONS)
+
+
+def constant_tree(value: Any) -> Tree:
+    return "constant", to_json(value).decode()
 
 
 def check_argument_count(call: Call, counts: Sequence[int], takes: str) -> None:
@@ -112,78 +112,51 @@ class Scope(ABC):
                 return self._for_any([ast.as_path(field) or field], lambda tree: ("exists", tree))
             case Call(arguments=(field, part)) if node.name in _STRING_TESTS:
                 text = self.values.text(part, f"the second argument of {node.name}()")
-                test = partial(self._test_of_string, _STRING_TESTS[node.name], text, is_exact)
+                test = partial(_test_of_string, _STRING_TESTS[node.name], text, is_exact)
                 return self._for_any([ast.as_path(field) or field], test)
         raise InvalidQuery(
             f"a report cannot test {format_expression(node):.100}. "
             "It takes comparisons, in, between, exists(), startsWith(), endsWith() and exact()."
         )
 
-    def _is_indexable(self, tree: Tree) -> bool:
-        """Return whether a query without aggregates would test this value in an index."""
-        return False
-
-    def _test_of_string(self, name: str, text: str, is_exact: bool, tree: Tree) -> Tree:
-        test = spelling_test if self._is_indexable(tree) else string_test
-        return test(name, text, is_exact, tree)
-
-    def _test_of_options(self, options: list[Any], is_exact: bool, tree: Tree) -> Tree:
-        test = _test_with_durations if self._is_indexable(tree) else _test_of_constants
-        return test("=", options, is_exact, tree)
-
     def _among(self, node: In, is_exact: bool) -> Tree:
-        options = list(_flattened([self._constant(option) for option in node.options]))
+        options = list(flattened([self._constant(option) for option in node.options]))
         lists = [[option] for option in options] if node.every and options else [options]
-        return "and", *(self._for_any([node.value], partial(self._test_of_options, part, is_exact)) for part in lists)
+        return "and", *(self._for_any([node.value], partial(_test_of_constants, "=", part, is_exact)) for part in lists)
 
     def _compare(self, left: Expression, bounds: list[tuple[str, Expression]], is_exact: bool) -> Tree:
         def test(tree: Tree, *bound_trees: Tree) -> Tree:
-            pairs = [(sign, bound) for (sign, _), bound in zip(bounds, bound_trees, strict=True)]
-            if self._is_indexable(tree) and all(bound[0] == "constant" for bound in bound_trees):
-                return _field_comparison(tree, [(sign, _sole_constant(bound)) for sign, bound in pairs], is_exact)
-            return "and", *(_comparison(sign, tree, bound, is_exact) for sign, bound in pairs)
+            pairs = zip(bounds, bound_trees, strict=True)
+            return "and", *(_comparison(sign, tree, bound, is_exact) for (sign, _), bound in pairs)
 
         return self._for_any([left, *(bound for _, bound in bounds)], test)
 
 
-def _flattened(value: Any) -> Iterator[Any]:
+def flattened(value: Any) -> Iterator[Any]:
     if isinstance(value, list):
         for item in value:
-            yield from _flattened(item)
+            yield from flattened(item)
     else:
         yield value
 
 
 def _comparison(sign: str, left: Tree, right: Tree, is_exact: bool) -> Tree:
     if right[0] != "constant":
-        return sign_test(sign, *(("time", tree) if is_exact else ("lower", ("time", tree)) for tree in (left, right)))
-    return _test_of_constants(sign, [_sole_constant(right)], is_exact, left)
-
-
-def _sole_constant(tree: Tree) -> Any:
-    constants = list(_flattened(from_json(tree[1])))
+        return _test(sign, *(("time", tree) if is_exact else ("lower", ("time", tree)) for tree in (left, right)))
+    constants = list(flattened(from_json(right[1])))
     if len(constants) != 1:
         raise InvalidQuery("a field cannot be compared with an array. Use `in` to compare it with several values.")
-    return constants[0]
+    return _test_of_constants(sign, constants, is_exact, left)
 
 
-def _field_comparison(field: Tree, bounds: list[tuple[str, Any]], is_exact: bool) -> Tree:
-    """Compare as an index does. A range of strings tests the spelling, unless all are timestamps or all durations."""
-    if len(bounds) > 1:
-        bounds = [bound for bound in bounds if bound not in _OPEN_ENDS] or [(">=", "")]
-    constants = [constant for _, constant in bounds]
-    is_string_range = bounds[0][0] != "=" and all(isinstance(constant, str) for constant in constants)
-    if not is_string_range or None not in map(ticks_of, constants):
-        return "and", *(_test_with_durations(sign, [constant], is_exact, field) for sign, constant in bounds)
-    if None not in map(duration_ticks, constants):
-        return "and", *(duration_test(sign, [constant], field) for sign, constant in bounds)
-    return "and", *(spelling_test(sign, constant, is_exact, field) for sign, constant in bounds)
+def _test(sign: str, left: Tree, *right: Tree) -> Tree:
+    if sign[0] == ">":
+        return sign.replace(">", "<"), *right, left
+    return "in" if sign == "=" else sign, left, *right
 
 
-def _test_with_durations(sign: str, constants: list[Any], is_exact: bool, field: Tree) -> Tree:
-    test = _test_of_constants(sign, constants, is_exact, field)
-    of_duration = duration_test(sign, constants, field)
-    return test if of_duration is None else ("or", test, of_duration)
+def _test_of_string(name: str, text: str, is_exact: bool, tree: Tree) -> Tree:
+    return (name, tree, constant_tree(text)) if is_exact else (name, ("lower", tree), constant_tree(lower(text)))
 
 
 def _test_of_constants(sign: str, constants: list[Any], is_exact: bool, tree: Tree) -> Tree:
@@ -197,13 +170,13 @@ def _test_of_constants(sign: str, constants: list[Any], is_exact: bool, tree: Tr
             times.append(("time", constant_tree(constant)))
         else:
             plain += _readings_of(lower(constant) if isinstance(constant, str) and not is_exact else constant)
-    tests = [sign_test(sign, ("time", tree), *times)] if times else []
+    tests = [_test(sign, ("time", tree), *times)] if times else []
     if not is_exact and str in map(type, plain):
         tree = "lower", tree
     if sign != "=":
-        tests += [sign_test(sign, tree, constant_tree(constant)) for constant in plain]
+        tests += [_test(sign, tree, constant_tree(constant)) for constant in plain]
     elif plain:
-        tests.append(sign_test(sign, tree, *map(constant_tree, plain)))
+        tests.append(_test(sign, tree, *map(constant_tree, plain)))
     return "or", *tests
 
 
@@ -242,7 +215,7 @@ class RowScope(Scope):
         tree = self.value(node)
         if ("entries", tree) in self.loops[: self._outer_count]:
             return self._item_of(("entries", tree))
-        return self._item_of(tree) if tree[0] in _STORED else tree
+        return self._item_of(tree) if tree[0] in STORED else tree
 
     def _for_any(self, operands: Sequence[Expression], test: Callable[..., Tree]) -> Tree:
         inner = self._inner()
@@ -281,10 +254,3 @@ class RowScope(Scope):
             elif piece:
                 tree = "member", tree, piece.removeprefix(".")
         return tree
-
-
-class WhereScope(RowScope):
-    """The scope of `where`, which selects the documents that it would select in a query without aggregates."""
-
-    def _is_indexable(self, tree: Tree) -> bool:
-        return tree[0] in _STORED

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
-from msgspec.structs import replace
 from pynori_core.base import EngineError
 from pynori_core.reports import Scan
 
@@ -18,7 +17,6 @@ from pynori.errors import InvalidQuery
 from pynori.limits import GIL_STEP_ITEMS, ID_SIZE_BYTES_MAX, MIB
 from pynori.queries import memory
 from pynori.queries.reports.evaluation import evaluator_of, input_evaluator_of, key_evaluator_of, rows_of
-from pynori.queries.reports.field_tests import for_engine
 from pynori.queries.reports.groups import Budget, Group, GroupTable
 from pynori.queries.reports.values import MISSING, from_json, normalized
 from pynori.queries.scan_threads import run_step
@@ -39,7 +37,7 @@ def scan_groups(context: QueryContext, plan: ScanPlan, are_partial: bool = False
     documents = context.documents
     collection = context.plan.collection or ""
     try:
-        scan = Scan(documents, collection, replace(plan, where=for_engine(plan.where)), context.database.may_expire)
+        scan = Scan(documents, collection, plan, context.database.may_expire)
     except (ValueError, EngineError) as error:
         raise InvalidQuery(f"the report cannot be run: {error}") from None
     document_count = sum(count for name, count, _, _ in documents.collections() if lower(name) == lower(collection))
