@@ -50,6 +50,7 @@ from pynori.errors import (
     DuplicateValue,
     InvalidArgument,
     LimitExceeded,
+    RouteNotFound,
 )
 
 _FORMER_COLLECTIONS: Final = "@former-collections"
@@ -92,12 +93,14 @@ def rename(
         _refuse_short_keys(documents, new_name)
     if has_documents:
         _refuse_other_settings(database.backend.operations, old_name, new_name, is_taken)
-    if is_taken and has_documents and not has_begun:
+    if is_taken and has_documents:
         _refuse_shared_values(database, old_name, new_name)
     _require_right_to_rules(database, old_name)
     if not is_taken:
+        _copy_compression(
+            database.backend.operations, old_name, new_name
+        )  # It comes first, since its list may be full.
         _copy_settings(database.backend.operations, old_name, new_name)
-        _copy_compression(database.backend.operations, old_name, new_name)
         _copy_migrations(database, old_name, new_name, new_records if has_documents else {})
     if has_documents:
         database.put(Command(mark_id, body_of({"Names": [folded(old_name), folded(new_name)]}, MIGRATIONS)))
@@ -162,9 +165,11 @@ def _refuse_short_keys(documents: Documents[Any], new_name: str) -> None:
 
 def _refuse_shared_values(database: Connected, old_name: str, new_name: str) -> None:
     """Refuse to merge collections that both have the same value in a field that is unique in either."""
-    for rule in (*database.unique_rules(old_name), *database.unique_rules(new_name)):
-        owners = dict(_unique_values(database, old_name, rule))
-        for value, id in _unique_values(database, new_name, rule):
+    rules = (*database.unique_rules(old_name), *database.unique_rules(new_name))
+    smaller, larger = sorted((old_name, new_name), key=lambda name: _everything_in(database, name).count_in(ALWAYS))
+    for rule in {replace(rule, collection=""): rule for rule in rules}.values():
+        owners = dict(_unique_values(database, smaller, rule))
+        for value, id in _unique_values(database, larger, rule):
             if owners.get(value, id) != id:
                 raise DuplicateValue(
                     f"the collections cannot be merged, because '{owners[value]}' and '{id}' have the same value "
@@ -304,7 +309,10 @@ def _copy_settings(operations: Operations, old_name: str, new_name: str) -> None
 
 
 def _copy_compression(operations: Operations, old_name: str, new_name: str) -> None:
-    configuration = operations.configuration(_COMPRESSION) or {}
+    try:
+        configuration = operations.configuration(_COMPRESSION) or {}
+    except RouteNotFound:  # The server has version 0.3.0.
+        return
     names = configuration.get("Collections") or []
     if folded(old_name) in map(folded, names) and folded(new_name) not in map(folded, names):
         operations.configure(_COMPRESSION, configuration | {"Collections": [*names, new_name]})
