@@ -68,6 +68,7 @@ class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
     expected: str | None = None  # The expected change vector. "" means that the document must not exist.
     keeps_collection: bool = False  # The caller has named no collection, so a stored document keeps its own.
     is_generated: bool = False  # The id was generated for this put, so no other client has it.
+    only_collection: str | None = None  # A delete spares a document of another collection. Version 0.3.0 ignores this.
 
 
 class Transaction:
@@ -161,7 +162,7 @@ class BulkTransaction(Transaction):
 def _add_native(batch: Batch, command: Command) -> None:
     try:
         if command.body is None:
-            batch.delete(command.id, command.expected)
+            batch.delete(command.id, command.expected, collection=command.only_collection)
         else:
             batch.put(command.id, command.body, command.expected)
     except engine_errors() as error:

@@ -106,12 +106,11 @@ def put_command(id: str, value: Any, collection: str | None, expected: str | Non
 def write(database: Connected, transaction: Transaction) -> Sequence[Written]:
     """Write a transaction. If a guessed collection is refused, write it again with the stored collections."""
     try:
-        return database.write_if_free(transaction)
+        return database.write(transaction)
     except CollectionMismatch:
         if not any(each.keeps_collection for each in transaction.commands):
             raise
-    corrected = with_stored_collections(database.backend, transaction.commands)
-    return database.write_if_free(Transaction(corrected.commands, transaction.checks))
+    return database.write(with_stored_collections(database.backend, transaction.commands))
 
 
 def with_stored_collections(backend: Backend, commands: Sequence[Command]) -> Transaction:
@@ -132,5 +131,7 @@ def with_stored_collections(backend: Backend, commands: Sequence[Command]) -> Tr
                 if (collection := collections[key]) is not None:
                     body = in_collection(body, collection)
             collections[key] = None if body is None else metadata_of(body).collection or "@empty"
-        transaction.add(Command(command.id, body, command.expected, False, command.is_generated))
+        transaction.add(
+            Command(command.id, body, command.expected, False, command.is_generated, command.only_collection)
+        )
     return transaction

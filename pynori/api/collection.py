@@ -26,7 +26,6 @@ from pynori.api.document import METADATA, Document, Members, decode
 from pynori.api.documents import Documents
 from pynori.api.increments import add_amounts, check_amounts, decode_exactly
 from pynori.api.mapping import shapes
-from pynori.api.member_deletes import MemberDelete, write_with_members
 from pynori.api.models import DICTS, Key, Model, model_of
 from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument
@@ -556,21 +555,20 @@ class Collection(Generic[T]):
             if edited is not None:
                 return edited.match_count > 0
         backend = self._database.backend
-        command = Command(self.documents.existing_id(id, is_for_write=True), None, expected_change_vector)
+        command = Command(
+            self.documents.existing_id(id, is_for_write=True), None, expected_change_vector, only_collection=self.name
+        )
         stored = backend.head(command.id)
         if stored is not None and folded(stored.collection) != folded(self.name):
             return False
-        if expected_change_vector is None:
-            version = "" if stored is None else stored.change_vector
-            command = MemberDelete(command.id, None, collection=self.name, seen_version=version)
         if batch is None:
             self._database.refuse_in_transaction([command.id])
             if stored is None and expected_change_vector is None:
                 backend.await_replicas()
                 return False
             try:
-                return write_with_members(backend, Transaction([command]), backend.write)[0].deleted
-            except CollectionMismatch:
+                return backend.write(Transaction([command]))[0].deleted
+            except CollectionMismatch:  # A cluster-wide write cannot spare a document that has moved.
                 return False
         batch.add(command)
         return stored is not None

@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import cached_property
 from types import UnionType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
@@ -23,7 +23,6 @@ from pynori.api.collection import Collection, UniqueFields, collection_of
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import Document
 from pynori.api.documents import Documents
-from pynori.api.member_deletes import write_with_members
 from pynori.api.models import DICTS
 from pynori.api.options import Options
 from pynori.api.records import Item, Stored, Written
@@ -399,7 +398,7 @@ class Database(Closing):
 
     @ordered("connected")
     def _write(self, transaction: Transaction) -> Sequence[Written]:
-        return write_with_members(self.backend, transaction, partial(write, self.connected))
+        return write(self.connected, transaction)
 
     def session(self, *, requests_max: int | None = SESSION_REQUESTS_MAX) -> Session:
         """Start a session: a unit of work that tracks the objects it loads and saves their changes together.

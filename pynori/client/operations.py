@@ -125,7 +125,7 @@ class ServerOperations:
         )
         result, node = self._operate_on_node(call)
         writes.await_replicas(self._router, self._name, node)
-        return int(result["Total"])
+        return int(result["Total"] - result.get("Skipped", 0))
 
     def configuration(self, field: str) -> dict[str, Any] | None:
         reply = self._send("GET", f"/{CONFIGURATION_PATHS[field]}/config")

@@ -118,9 +118,13 @@ def _values_are_unchanged(backend: Backend, puts: list[_RuledPut]) -> bool:
 
 def check(find: Find, backend: Backend, transaction: Transaction, claims: dict[Value, Claim]) -> None:
     """Raise DuplicateValue if a document outside the transaction has one of the claimed values."""
-    rewritten = {folded(command.id) for command in transaction.commands}
     owners = []
     for rule in dict.fromkeys(claimed.rule for claimed in claims):
+        rewritten = {
+            folded(command.id)
+            for command in transaction.commands
+            if command.only_collection is None or folded(command.only_collection) == folded(rule.collection)
+        }
         values = [list(map(msgspec.Raw, claim.texts)) for value, claim in claims.items() if value.rule == rule]
         for text in find(rule, values):
             value = value_of(rule, members_of(text))

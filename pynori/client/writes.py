@@ -33,7 +33,6 @@ import msgspec
 from pynori import limits
 from pynori.api.backend import Command
 from pynori.api.document import WRITE_ID, with_metadata
-from pynori.api.member_deletes import MemberDelete
 from pynori.api.names import folded
 from pynori.api.queries import duration_text
 from pynori.api.records import ReceivedResult
@@ -361,7 +360,7 @@ def _with_expected_vectors(
             elif command.body is not None:  # A delete cannot expect that its document is missing.
                 expected = ""
         earlier_ids.add(folded(command.id))
-        guarded.append(Command(command.id, command.body, expected))
+        guarded.append(Command(command.id, command.body, expected, only_collection=command.only_collection))
     return guarded
 
 
@@ -515,7 +514,8 @@ def _results(router: Router, node: Node, reply: Reply) -> list[ReceivedResult]:
 
 def shape_of(command: Command) -> dict[str, Any]:
     if command.body is None:
-        return {"Type": "DELETE", "Id": command.id, "ChangeVector": command.expected}
+        shape = {"Type": "DELETE", "Id": command.id, "ChangeVector": command.expected}
+        return shape if command.only_collection is None else shape | {"OnlyCollection": command.only_collection}
     return {"Type": "PUT", "Id": command.id, "ChangeVector": command.expected, "Document": msgspec.Raw(command.body)}
 
 
@@ -545,7 +545,7 @@ def _results_from_documents(router: Router, database: str, commands: list[Comman
     """Read the documents, and return the results of the commands if they show that the write is stored.
 
     One put with its `@write-id` is proof. Without one, no command may expect a change vector, and all documents must be
-    as the commands would leave them. Otherwise the result is None. A `MemberDelete` is meant for any version.
+    as the commands would leave them. Otherwise the result is None.
     """
     last_commands = {folded(each.id): each for each in commands}
     ids = msgspec.json.encode({"Ids": [each.id for each in last_commands.values()]})
@@ -554,7 +554,7 @@ def _results_from_documents(router: Router, database: str, commands: list[Comman
     stored = {folded(each.id): each for each in map(received, texts) if each is not None}
     applied = [each for key, each in last_commands.items() if shows(each, stored.get(key))]
     has_write_id = any(each.body is not None and each.expected is not None for each in applied)
-    is_guarded = any(each.expected is not None and not isinstance(each, MemberDelete) for each in commands)
+    is_guarded = any(each.expected is not None for each in commands)
     if not has_write_id and (is_guarded or len(applied) < len(last_commands)):
         return None
     results = [result_of(each, stored.get(folded(each.id)), deleted=True) for each in commands]

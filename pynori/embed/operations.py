@@ -92,7 +92,8 @@ class HeldOperations:
                 work = by_query.work_for(parts.database, request, threads, details=False)
                 planned = await queries.plan(request)
                 options = by_query.ByQueryOptions()
-                return int((await by_query.run(planned, threads, work, options, _Unwatched(), parts.clock))["Total"])
+                result = await by_query.run(planned, threads, work, options, _Unwatched(), parts.clock)
+                return int(result["Total"] - result.get("Skipped", 0))
 
         return parts.on_loop(change)
 

@@ -4,8 +4,7 @@ The query runs once. Its ids are processed in batches, and each batch is a trans
 run between them. A document that is gone by then is listed as such; one that cannot be written ends the operation.
 Memory holds some ids, two batches, and the details if the client asked for them.
 
-A document that has left the query's collection, as in a rename, counts as gone. Each write expects the version whose
-collection was tested.
+A document that has left the query's collection, as in a rename, counts as gone.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Protocol
 
 from pynori.documents.mass_patch import MassPatch, PatchedPart
-from pynori.documents.patch import DOCUMENT_DOES_NOT_EXIST, PatchCommand, PatchResult, PatchScript, is_outside
+from pynori.documents.patch import DOCUMENT_DOES_NOT_EXIST, PatchCommand, PatchResult, PatchScript
 from pynori.errors import (
     ConcurrencyError,
     Conflict,
@@ -49,7 +48,7 @@ if TYPE_CHECKING:
 SHRINKING_AFTER_RACE = 8
 # The .NET client makes an object of this class of each entry of `Details`.
 DETAILS_CLASS = "Raven.Client.Documents.Operations.BulkOperationResult+{}Details, Raven.Client"
-_DELETE_SCRIPT = PatchScript("del(id(this))")
+_DELETE_DETAILS = DETAILS_CLASS.format("Delete")
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +84,7 @@ async def run(
     execution = await threads.run(planned.begin, planned.job)
     details: list[dict[str, Any]] = []
     processed_count = 0
+    skipped_count = 0
     try:
         refuse_groups(planned.finds_groups)  # its index may have been replaced meanwhile
         refuse_stale(execution.facts, options)
@@ -100,6 +100,7 @@ async def run(
             began_ms = clock.monotonic_ms()
             results = await planned.job.step(partial(work, batch))
             processed_count += len(batch)
+            skipped_count += len(skipped_deletes(results))
             if options.details:
                 details += results[: BY_QUERY_DETAILS_MAX - len(details)]
             operation.progress = {"Processed": processed_count, "Total": execution.facts.total}
@@ -110,7 +111,13 @@ async def run(
             isinstance(work, _Patching) and work.processed > processed_count
         ):  # a large batch has failed after its first part
             operation.progress = {"Processed": work.processed, "Total": execution.facts.total}
-    return {"Total": processed_count, "Query": planned.request.text, "Details": details if options.details else []}
+    return result_of(planned.request, processed_count, skipped_count, details)
+
+
+def result_of(request: QueryRequest, total: int, skipped_count: int, details: list[dict[str, Any]]) -> dict[str, Any]:
+    """Return the result of an operation. Its `Total` includes the skipped deletes."""
+    result = {"Total": total, "Query": request.text, "Details": details}
+    return result | {"Skipped": skipped_count} if skipped_count else result
 
 
 def refuse_stale(facts: Facts, options: ByQueryOptions) -> None:
@@ -177,55 +184,34 @@ def deletion(database: Database, collection: str | None = None) -> Work:
     """Return the Work that deletes a batch of documents from a collection, or for None from any."""
 
     async def work(ids: list[str]) -> list[dict[str, Any]]:
+        batch = database.batch()
+        for id in ids:
+            batch.delete(id, collection=collection)
         try:
-            return await _delete_together(database, collection, ids)
+            results = await database.submit(batch)
         except LimitExceeded:  # With their revisions and extensions, they exceed a commit of a strong database.
             if len(ids) == 1:
                 raise
-        except ConcurrencyError:
-            if len(ids) == 1:
-                return [await _delete_contended(database, collection, ids[0])]
-        middle = len(ids) // 2
-        return await work(ids[:middle]) + await work(ids[middle:])
+            middle = len(ids) // 2
+            return await work(ids[:middle]) + await work(ids[middle:])
+        return [
+            {
+                "$type": _DELETE_DETAILS,
+                "Id": result.id,
+                "Etag": result.etag,
+                "Status": "Deleted" if result.deleted else DOCUMENT_DOES_NOT_EXIST,
+            }
+            for result in results
+        ]
 
     return work
 
 
-async def _delete_together(database: Database, collection: str | None, ids: list[str]) -> list[dict[str, Any]]:
-    versions = dict.fromkeys(ids) if collection is None else _versions_in(database, collection, ids)
-    batch = database.batch()
-    for id, version in versions.items():
-        batch.delete(id, version)
-    results = await database.submit(batch) if versions else []
-    details = {
-        id: _delete_details(result.id, result.deleted, result.etag)
-        for id, result in zip(versions, results, strict=True)
-    }
-    return [details.get(id) or _delete_details(id, False) for id in ids]
-
-
-def _versions_in(database: Database, collection: str, ids: list[str]) -> dict[str, str]:
-    """Return the change vectors by id, with "" for a missing document. Those of other collections are left out."""
-    versions = {}
-    with database.snapshot() as snapshot:
-        for id in ids:
-            if (head := snapshot.head(id)) is None:
-                versions[id] = ""
-            elif not is_outside(collection, head.collection):
-                versions[id] = head.change_vector
-    return versions
-
-
-async def _delete_contended(database: Database, collection: str | None, id: str) -> dict[str, Any]:
-    """Delete a document by a patch, which takes its turn among other patches and is repeated if it loses a race."""
-    (result,) = await database.patches.submit([PatchCommand(id, _DELETE_SCRIPT, collection=collection)])
-    assert isinstance(result, PatchResult)
-    return _delete_details(result.id, result.status != DOCUMENT_DOES_NOT_EXIST)
-
-
-def _delete_details(id: str, is_deleted: bool, etag: int = 0) -> dict[str, Any]:
-    status = "Deleted" if is_deleted else DOCUMENT_DOES_NOT_EXIST
-    return {"$type": DETAILS_CLASS.format("Delete"), "Id": id, "Etag": etag, "Status": status}
+def skipped_deletes(details: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the entries of the deletes whose documents were gone."""
+    return [
+        entry for entry in details if entry["Status"] == DOCUMENT_DOES_NOT_EXIST and entry["$type"] == _DELETE_DETAILS
+    ]
 
 
 def patching(

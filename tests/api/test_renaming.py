@@ -3,14 +3,18 @@
 import asyncio
 from contextlib import closing
 from dataclasses import dataclass
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
 
 import pynori
-from pynori.client.http import HttpClient
+from pynori.api import renaming
+from pynori.client.http import HttpClient, RequestFailed
+from pynori.client.operations import CONFIGURATION_PATHS
 from pynori.errors import AlreadyExists, CollectionMismatch, DuplicateValue, InvalidArgument
 from pynori.queries import by_query
+from tests.documents.test_replication import pull, with_two
 from tests.dumps.remote import Remote
 
 TIMES = np.arange(3_000).astype("datetime64[s]")  # several segments
@@ -38,6 +42,19 @@ def assert_moved(db):
         assert file.read() == b"drawing"
     assert items.counters("p/0").all() == {"views": 3}
     assert items.series("p/0", "price").get().values.sum() == len(TIMES)
+
+
+def assert_batch_spares(db):
+    """Check a batch of deletes that a rename overtakes. It has enough ids to reach several shards."""
+    old = db.collection("Old")
+    ids = [old.put({}, id=f"o/{number}") for number in range(8)]
+    with db.batch() as batch:
+        for id in (*ids, "o/late"):
+            db.collection("OLD").delete(id, batch=batch)
+        old.rename("New")
+        old.put({}, id="o/late")
+    assert [result.deleted for result in batch.results] == [False] * 8 + [True]
+    assert (len(old), len(db.collection("New"))) == (0, 8)
 
 
 def before_step(monkeypatch, db, number, act):
@@ -347,21 +364,90 @@ def test_a_write_by_query_spares_what_has_moved_since_the_query(url, monkeypatch
         assert list(parts) == ([{"number": 9}] if "9" in update else [])
 
 
-@pytest.mark.parametrize("moves", [False, True])
-def test_a_drop_that_loses_every_race_deletes_only_what_has_stayed(db, monkeypatch, moves):
-    parts = fill(db)
-    versions = {part.id: part.change_vector for part in parts}
-    parts.where().update(number=9)
-    if moves:
+def test_a_batched_delete_does_not_starve_beside_writes(memory, monkeypatch):
+    parts = fill(memory)
+    write = memory.connected.write
+
+    def overtaken(transaction):
+        memory.put("p/1", {"number": 9}, collection="Parts")
+        return write(transaction)
+
+    with memory.batch() as batch:
+        parts.delete("p/1", batch=batch)
+        monkeypatch.setattr(memory.connected, "write", overtaken)
+    assert memory.get("p/1") is None
+
+
+def test_a_batch_that_corrects_a_guessed_collection_still_spares(memory):
+    parts = fill(memory)
+    with memory.batch() as batch:
+        parts.delete("p/1", batch=batch)
+        batch.put("p/2", {})
         parts.rename("Items")
+    assert_moved(memory)
 
-    async def outdated_batches(*arguments):
-        yield list(versions)
 
-    monkeypatch.setattr(by_query, "batches_of", outdated_batches)
-    monkeypatch.setattr(by_query, "_versions_in", lambda database, name, ids: {id: versions[id] for id in ids})
-    db.backend.operations.change_matching(b'{"Query": "from Parts"}', False)
-    assert (len(parts), len(db.collection("Items"))) == (0, 4 * moves)
+@pytest.mark.parametrize("names", [(b"Old", b"Old"), (b"Old", b"New"), (b"New", b"Old")])
+def test_a_delete_by_query_deletes_a_conflict_unless_a_version_has_moved(names):
+    async def body(here, there):
+        for number, database in enumerate((here, there)):
+            await database.put("p/1", b'{"n":%d,"@metadata":{"@collection":"%b"}}' % (number, names[number]))
+        await pull(here, there)
+        assert len(here.conflicts("p/1")) == 2
+        await by_query.deletion(here, "Old")(["p/1"])
+        assert len(here.conflicts("p/1")) == (2 if b"New" in names else 0)
+
+    with_two(body)
+
+
+@pytest.mark.parametrize(("mode", "is_prefix"), [("ClusterWide", False), ("SingleNode", True)])
+def test_a_batch_that_could_not_spare_a_document_is_refused(server, url, mode, is_prefix):
+    delete = {"Type": "DELETE", "Id": "p/1", "OnlyCollection": "Old", "IdPrefixed": is_prefix}
+    with pynori.open(url) as db, HttpClient(server.url) as client:
+        parts = fill(db)
+        with pytest.raises(RequestFailed, match="OnlyCollection"):
+            client.call("POST", f"/databases/{db.name}/bulk_docs", {"Commands": [delete], "TransactionMode": mode})
+        assert len(parts) == 4
+
+
+def test_a_resumed_rename_stores_no_duplicate(memory, monkeypatch):
+    fill(memory)
+    parts = memory.collection("Parts", unique=["number"])
+    before_step(monkeypatch, memory, 2, interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        parts.rename("Items")
+    (moved,) = memory.collection("Items")
+    rival = parts.put({"number": moved["number"]})
+    with pytest.raises(DuplicateValue, match="cannot be merged"):
+        parts.rename("Items")
+    parts.delete(rival)
+    assert parts.rename("Items") == 3
+
+
+def test_a_merge_checks_a_common_rule_once_and_holds_the_smaller_collection(memory, monkeypatch):
+    fill(memory)
+    parts, items = (memory.collection(name, unique=["number"]) for name in ("Parts", "Items"))
+    items.put({"number": 9})
+    unique_values = Mock(wraps=renaming._unique_values)
+    monkeypatch.setattr(renaming, "_unique_values", unique_values)
+    assert parts.rename("Items", merge=True) == 4
+    assert [call.args[1] for call in unique_values.call_args_list] == ["Items", "Parts"]
+
+
+def test_a_full_list_of_compressed_collections_refuses_a_rename_before_any_change(memory):
+    parts = fill(memory)
+    parts.keep_revisions(1)
+    memory.set_compression(["Parts", *(f"c{number}" for number in range(255))])
+    with pytest.raises(InvalidArgument, match="at most 256"):
+        parts.rename("Items")
+    assert list(memory.backend.operations.configuration("Revisions")["Collections"]) == ["Parts"]
+
+
+def test_a_server_without_compression_and_moves_is_reported_as_too_old(url, monkeypatch):
+    monkeypatch.setitem(CONFIGURATION_PATHS, "DocumentsCompression", "unknown-route")
+    monkeypatch.setattr(renaming, "_FORMER_COLLECTIONS", "@unknown-mark")
+    with pynori.open(url) as db, pytest.raises(CollectionMismatch, match=r"needs version 0\.4\.0"):
+        fill(db).rename("Items")
 
 
 def test_compression_follows_a_rename(db):

@@ -233,7 +233,7 @@ def test_a_hold_whose_proposer_is_silent_ends_only_when_its_transaction_cannot_c
         opened = a.server.databases.find("db")
         trial = database(a).batch()
         trial.put("users/1", b"{}", "")
-        since, _ = astuple(await opened.holds.take("forgotten", 0, trial, {"users/1": False}))
+        since, _ = astuple(await opened.holds.take("forgotten", 0, trial, {"users/1": []}))
         await database(a).put("users/1", b'{"by": "ordinary"}')
         basis = Basis("db", opened.group_id, "A", since, ["users/1"])
         documents = [{"id": "users/1", "document": json.dumps({"by": "late"}), "guard": None}]
@@ -333,7 +333,7 @@ def test_an_instance_takes_no_write_after_a_restart_before_its_earlier_holds_hav
         opened = a.server.databases.find("db")
         trial = database(a).batch()
         trial.put("users/1", b"{}", "")
-        since, _ = astuple(await opened.holds.take("interrupted", 0, trial, {"users/1": False}))
+        since, _ = astuple(await opened.holds.take("interrupted", 0, trial, {"users/1": []}))
         await a.stop()
         await a.start()
         await a.server.databases.catch_up("db")

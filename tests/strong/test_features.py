@@ -193,3 +193,4 @@ def test_all_members_have_a_renamed_collection(db):
         test_renaming.assert_moved(client)
         assert_members_equal(db)
         assert client.collection("Items").drop() == 4
+        test_renaming.assert_batch_spares(client)

@@ -32,7 +32,11 @@ def test_deletions_whose_revisions_exceed_a_commit_are_split(tmp_path, expires):
         try:
             with pytest.raises(LimitExceeded, match="127 MB"):
                 await database.submit(at_once)
-            await (Sweeper(database, EXPIRATION).sweep(datetime.now(UTC), 100) if expires else deletion(database)(IDS))
+            await (
+                Sweeper(database, EXPIRATION).sweep(datetime.now(UTC), 100)
+                if expires
+                else deletion(database, "Files")(IDS)
+            )
             assert not any(map(database.head, IDS))
         finally:
             loop.remove_reader(gate.fileno())

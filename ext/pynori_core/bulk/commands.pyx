@@ -137,6 +137,9 @@ cdef bint field_read(CommandReader* reader, Span name, CommandParts* parts) noex
     elif spells(name, "Type", 4) and parts.kind == 0:
         parts.kind = COMMAND_PUT if spells(value, "PUT", 3) else COMMAND_DELETE if spells(value, "DELETE", 6) else 0
         return parts.kind != 0
+    elif spells(name, "OnlyCollection", 14):
+        parts.collection = value.data
+        parts.collection_size = value.size
     elif spells(name, "ForceRevisionCreationStrategy", 29):
         return value.data == NULL or spells(value, "None", 4)
     elif spells(name, "Document", 8):

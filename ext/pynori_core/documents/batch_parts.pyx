@@ -200,7 +200,7 @@ cdef int import_command(Batch batch, int kind, str id, str expected, str source,
         check_document(body)
         return batch.add(kind, id, expected, source, NULL, body, len(body), name.data, name.size)
     if kind == COMMAND_DELETE or kind == COMMAND_CHECK:
-        return batch.add(kind, id, expected, source, NULL, NULL, 0, NULL, 0)
+        return batch.add(kind, id, expected, source, NULL, NULL, 0, name.data, name.size)
     if kind == COMMAND_DELETE_PREFIX:
         batch.delete_prefix(body.decode())
     elif kind == COMMAND_EXTEND and <size_t>len(body) >= sizeof(ExtensionOrder):

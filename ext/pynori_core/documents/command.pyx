@@ -376,13 +376,13 @@ cdef class Batch:
 
         source_change_vector, exact, ticks: as in put.
         collection: that of the tombstone which an exact deletion leaves where it finds no document. One with
-        ITEM_FROM_CLUSTER may go without, and then leaves none.
+        ITEM_FROM_CLUSTER may go without, and then leaves none. Any other deletion spares a document that is not in it.
         Raises: InvalidArgument, TooLarge; nothing is added then.
         """
         cdef AgreedOrder agreed
         cdef const uint8_t* name = NULL
         cdef Py_ssize_t name_size = 0
-        if exact and collection is not None:
+        if collection is not None:
             name = utf8_of(collection, &name_size)
         elif exact and not self.flags & ITEM_FROM_CLUSTER:
             raise ValueError("an exact deletion without precedence needs a collection")

@@ -2,6 +2,7 @@
 
 A put or delete first makes every check that can refuse it, such as the expected change vector and an unchanged
 collection. Only then does it write, through `document_write` (`owners.pyx`). So a refused command leaves no trace.
+A plain delete that names a collection *spares* a document of another one, with the same result as for a missing one.
 
 An *exact* command comes from a cluster-wide transaction. Every instance executes it with the same change vector, so
 its result may already have arrived by replication (`overtaken`). It is one of two kinds:
@@ -22,10 +23,10 @@ from pynori_core.base cimport (
     likely, max64, output_append, unlikely,
 )
 from pynori_core.documents cimport (
-    COMMAND_PURGE, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, EXPECT_ANY, EXPECT_NEVER, EXPECT_NONE, INDEX_ID,
-    ITEM_FROM_CLUSTER, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_NEWER, Command, Item, PurgeOrder,
-    ResultHeader, VectorEntry, departure_add, departure_find, departures_purge, identifier_key, item_decode,
-    item_vector, position_write, sole_kind, tables_set, vector_compare,
+    COMMAND_PURGE, CONFLICT_VERSIONS_MAX, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, EXPECT_ANY, EXPECT_NEVER, EXPECT_NONE,
+    INDEX_ID, ITEM_FROM_CLUSTER, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_NEWER, Command, Item,
+    PurgeOrder, ResultHeader, VectorEntry, conflict_read, departure_add, departure_find, departures_purge,
+    identifier_key, item_decode, item_vector, position_write, sole_kind, tables_set, vector_compare,
 )
 from pynori_core.trees cimport Value, set_next, table_index_delete, tree_get64
 
@@ -199,6 +200,25 @@ cdef int put(Writer* writer, const Command* command, Output* results, CommandFai
     return code
 
 
+cdef int match_collection(Writer* writer, const Command* command, const Subject* subject) noexcept nogil:
+    """Return E_COLLECTION_MISMATCH if a document, or any version of a conflict, is outside the command's collection."""
+    cdef uint64_t etags[CONFLICT_VERSIONS_MAX]
+    cdef uint32_t collection
+    cdef Item item
+    cdef int count = 0
+    cdef int index
+    cdef int code = collection_resolve(writer, command, &collection)
+    if code == OK and subject.cover.collection != collection:
+        return E_COLLECTION_MISMATCH
+    if code == OK and subject.conflicted:
+        code = conflict_read(&writer.tables, subject.key, subject.key_size, etags, &count)
+    for index in range(count):
+        code = code or version_row(writer, etags[index], &item)
+        if code == OK and item.header.collection != collection:
+            return E_COLLECTION_MISMATCH
+    return broken(writer, b"a conflict without a list") if code == E_NOT_FOUND else code
+
+
 cdef int delete(Writer* writer, const Command* command, Output* results, CommandFailure* failure) noexcept nogil:
     cdef Subject subject
     cdef int vector_count
@@ -219,6 +239,10 @@ cdef int delete(Writer* writer, const Command* command, Output* results, Command
             # A later document here must cover the deletion, or an instance that has yet to apply it would delete that.
             code = version_of_exact(writer, command, &subject, failure)
         return result_nothing(command, results) if code == OK else code
+    if code == OK and command.header.collection_size and not command.header.exact:
+        code = match_collection(writer, command, &subject)
+        if code == E_COLLECTION_MISMATCH:
+            return result_nothing(command, results)
     if code == OK:
         code = subject_keep_spelling(writer, &subject)
     if unlikely(code != OK):

@@ -34,6 +34,7 @@ from pynori.errors import (
 )
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.parts.checked_versions import Writes
 from pynori.server.parts.holds import Check
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
@@ -61,7 +62,7 @@ class Trial:
     """The commands that one instance checks."""
 
     batch: Batch
-    writes: dict[str, bool]  # for each id that they write, whether one of them deletes it
+    writes: Writes
     locks_all: bool = False  # They guard queries, which a write of any document may outdate. Never on a shard.
 
 
@@ -224,7 +225,7 @@ async def _refuse_deleted(opened: OpenDatabase, seen: Mapping[str, str]) -> int:
 def register_calls(server: Server) -> None:
     """Let the node that proposes a transaction have it checked by the other shards."""
 
-    async def hold(opened: OpenDatabase, id: str, index: int, sent_part: Any, writes: dict[str, bool]) -> Check:
+    async def hold(opened: OpenDatabase, id: str, index: int, sent_part: Any, writes: Writes) -> Check:
         part = msgspec.convert(sent_part, Part)
         return await opened.holds.take(id, index, await gil.run(part.is_large, part.batch), writes)
 

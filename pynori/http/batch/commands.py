@@ -82,11 +82,12 @@ class Delete(BatchCommand, tag="DELETE"):
     """Delete a document, or with `IdPrefixed` all whose ids begin so."""
 
     id_prefixed: bool | None = None
+    only_collection: str | None = None  # A document of another collection is spared.
     original_change_vector: str | None = None
 
     def add(self, batch: Batch) -> None:
         check_deletion(self.single_id(), self.change_vector)
-        batch.delete(self.single_id(), self.change_vector)
+        batch.delete(self.single_id(), self.change_vector, collection=self.only_collection)
 
     def steps(self) -> Sequence[DeleteCommand]:
         return (DeleteCommand(self.single_id(), self.change_vector),)

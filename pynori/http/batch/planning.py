@@ -75,8 +75,10 @@ def classify(batch: CommandList) -> ParsedBatch:
     if commands and isinstance(commands[0], GuardReads):
         return _classify_guarded(batch, commands[0].guards)
     if batch.is_cluster_wide:
-        is_checked = batch.transaction_mode == CHECKED_MODE
-        return ParsedBatch(commands, BatchKind.CHECKED if is_checked else BatchKind.CLUSTER_WIDE)
+        if batch.transaction_mode == CHECKED_MODE:
+            return ParsedBatch(commands, BatchKind.CHECKED)
+        _refuse_only_collection(commands)
+        return ParsedBatch(commands, BatchKind.CLUSTER_WIDE)
     kind = BatchKind.IDENTITIES if puts_with_identities(commands) else BatchKind.ORDINARY
     return ParsedBatch(commands, kind, any(map(_deletes_prefix, commands)))
 
@@ -90,6 +92,12 @@ def _classify_guarded(batch: CommandList, guards: Guards) -> ParsedBatch:
         raise InvalidArgument(f"a batch with '{GUARDS_COMMAND}' cannot patch, delete by prefix or be ClusterWide")
     kind = BatchKind.IDENTITIES if puts_with_identities(commands) else BatchKind.ORDINARY
     return ParsedBatch(commands, kind, guards=guards)
+
+
+def _refuse_only_collection(commands: Sequence[AnyCommand]) -> None:
+    """Refuse a delete that may spare its document, in a batch whose effects are decided before the writer gets it."""
+    if any(isinstance(command, Delete) and command.only_collection for command in commands):
+        raise InvalidArgument("'OnlyCollection' needs a batch of plain puts and deletes that is not ClusterWide")
 
 
 def puts_with_identities(commands: Sequence[AnyCommand]) -> list[Put]:
@@ -132,6 +140,7 @@ def plan_commands(database: Database, commands: Sequence[AnyCommand], separator:
 
 
 def _plan_steps(database: Database, commands: Sequence[AnyCommand], receipt: Receipt | None) -> Plan:
+    _refuse_only_collection(commands)
     steps = _steps_by_command(database, commands)
     writes = [step for own_steps in steps for step in own_steps]
     if receipt is not None:

@@ -34,6 +34,7 @@ from pynori.http.handlers.cluster_batches import DOCUMENT_COMMANDS, is_long_requ
 from pynori.http.handlers.transactions import ServerCommitter
 from pynori.queries.serializable import AddGuards
 from pynori.runtime.scheduling import gil
+from pynori.server.parts.checked_versions import Writes
 from pynori.server.parts.cluster_transactions import Outcome
 
 T = TypeVar("T")
@@ -123,15 +124,16 @@ class _CheckedBatch:
     def _make_trial(self, positions: Sequence[int]) -> Trial:
         """Build what an instance tries out. `positions` index the checks followed by the writes."""
         batch = Batch()
-        writes: dict[str, bool] = {}
+        writes: Writes = {}
         for position in positions:
             if position < len(self._checks):
                 batch.check(self._checks[position].id, self._checks[position].change_vector)
                 continue
             command = self._writes[position - len(self._checks)]
             command.add(batch)
-            id = str(command.id)
-            writes[id] = writes.get(id, False) or isinstance(command, Delete)
+            deletes = writes.setdefault(str(command.id), [])
+            if isinstance(command, Delete):
+                deletes.append(command.only_collection or None)
         return Trial(batch, writes)
 
     async def _with_guards(self, hold: Callable[[MakeTrial], Awaitable[T]]) -> T:

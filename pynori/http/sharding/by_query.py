@@ -155,6 +155,7 @@ class _Run:
         self._operation = operation
         self._token = server.rand.random_bytes(16)  # by which the shards know its batches
         self._processed = 0
+        self._skipped_count = 0
         self._total = 0
         self._is_writing = False
 
@@ -195,7 +196,7 @@ class _Run:
                 await by_query.keep_pace(len(ids), options.operations_max, clock.monotonic_ms() - began_ms)
         if (index_wait := self._order.index_wait) is not None:
             await shards.retrying(lambda: shards.call_each(shards.map.all_shards(), WAIT_CALL, *index_wait))
-        return {"Total": self._processed, "Query": self._request.text, "Details": details}
+        return by_query.result_of(self._request, self._processed, self._skipped_count, details)
 
     async def _process(self, ids: list[str]) -> Details:
         """Have the shards write one batch, and return its details if the client wants them."""
@@ -229,6 +230,7 @@ class _Run:
         async def process(shard: Shard, own_ids: list[str]) -> None:
             arguments = (self._token, self._order.request_json, own_ids, wants_details)
             entries = await self._shards.call(shard, WORK_CALL, *arguments, writes=True)
+            self._skipped_count += len(by_query.skipped_deletes(entries))
             done.update(zip(own_ids, entries, strict=True) if wants_details else dict.fromkeys(own_ids))
 
         calls = (process(shard_map.numbered(number), own_ids) for number, own_ids in by_shard.items())
@@ -261,7 +263,7 @@ class _Batches:
         finally:
             opened.shard.request_count -= 1
             del self._jobs[token, opened.name]
-        return entries if wants_details else []
+        return entries if wants_details else by_query.skipped_deletes(entries)
 
     def kill(self, opened: OpenDatabase, token: bytes) -> None:
         if (job := self._jobs.get((token, opened.name))) is not None:

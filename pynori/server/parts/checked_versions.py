@@ -6,7 +6,6 @@ another instance has accepted meanwhile thus becomes a conflict, as it would bes
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from contextlib import closing
 
 from pynori_core.documents import merge_vectors
@@ -14,16 +13,19 @@ from pynori_core.tools import purged_etag
 
 from pynori.cluster.model.compare_exchange import CheckedVersions
 from pynori.documents.database import Database
+from pynori.documents.patch import is_outside
 from pynori.documents.wire import counts_of, covers
-from pynori.errors import with_our_errors
+from pynori.errors import CollectionMismatch, with_our_errors
+
+# For each id that a transaction writes, the collection that each of its deletes names. None stands for any.
+Writes = dict[str, list[str | None]]
 
 
 @with_our_errors
-def read_versions(database: Database, writes: Mapping[str, bool], applied_vector: str) -> CheckedVersions:
+def read_versions(database: Database, writes: Writes, applied_vector: str) -> CheckedVersions:
     """Return the current versions of the documents that a transaction writes. Any thread may call this.
 
-    `writes` tells for each id whether the transaction deletes it. `applied_vector` covers the cluster-wide
-    transactions that the instance has applied.
+    `applied_vector` covers the cluster-wide transactions that the instance has applied.
     """
     database_vector = database.change_vector  # It is read first, so the snapshot has everything that it counts.
     complete = counts_of(merge_vectors(database_vector, applied_vector))
@@ -32,7 +34,7 @@ def read_versions(database: Database, writes: Mapping[str, bool], applied_vector
     collections: dict[str, str] = {}
     with closing(database.snapshot()) as snapshot:
         purged_vector = _vector_of_purged(database, database_vector, purged_etag(snapshot))
-        for id, is_deleted in writes.items():
+        for id, deletes in writes.items():
             newest = snapshot.newest(id)
             if newest is None:
                 vector = purged_vector
@@ -47,9 +49,20 @@ def read_versions(database: Database, writes: Mapping[str, bool], applied_vector
                     common = merge_vectors(common, entry)
                 else:
                     newer[id] = merge_vectors(newer.get(id, ""), entry)
-            if is_deleted and newest is not None and newest.kind != "TOMBSTONE":
-                collections[id] = newest.collection
+            if not deletes or newest is None or newest.kind == "TOMBSTONE":
+                continue
+            versions = database.conflicts(id) if newest.kind == "CONFLICT" else []
+            for name in {newest.collection, *(version.collection for version in versions)}:
+                _refuse_spared(id, name, deletes)
+            collections[id] = newest.collection
     return CheckedVersions(common, newer, collections)
+
+
+def _refuse_spared(id: str, actual: str, deletes: list[str | None]) -> None:
+    """Refuse a delete that names another collection. If it were skipped, the cluster would still remove the guard."""
+    for collection in deletes:
+        if is_outside(collection, actual):
+            raise CollectionMismatch(f"document '{id}' was to be deleted from '{collection}', but is now in '{actual}'")
 
 
 def _vector_of_purged(database: Database, database_vector: str, last_purged_etag: int) -> str:

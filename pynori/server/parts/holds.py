@@ -42,7 +42,7 @@ from pynori.errors import PynoriError, Unavailable, with_our_errors
 from pynori.parts.part import Part
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
-from pynori.server.parts.checked_versions import read_versions
+from pynori.server.parts.checked_versions import Writes, read_versions
 from pynori.server.parts.cluster_transactions import ClusterTransactions
 
 PROPOSER_SILENCE_S: Final = 2.0  # If the proposer has not ended a hold by then, the instance revokes it.
@@ -125,14 +125,11 @@ class Holds(Part):
         await asyncio.shield(self._transactions.catch_up())  # one that is cancelled midway would be applied again
         return index
 
-    async def take(
-        self, id: str, index: int, trial: Batch, writes: Mapping[str, bool], locks_all: bool = False
-    ) -> Check:
+    async def take(self, id: str, index: int, trial: Batch, writes: Writes, locks_all: bool = False) -> Check:
         """Lock the documents of the batch `trial` under the hold `id`, and check that the writer would accept it.
 
-        The transactions up to the raft index `index` are applied first. `writes` tells for each id that the batch
-        writes whether it deletes it. If the writer refuses the batch, its error is raised and nothing is held.
-        With `locks_all`, the hold covers every document.
+        The transactions up to the raft index `index` are applied first. If the writer refuses the batch, its error is
+        raised and nothing is held. With `locks_all`, the hold covers every document.
         """
         holder = Holder.CLUSTER_TRANSACTION
         lock = Lock.of_all(holder) if locks_all else Lock(trial, holder=holder)
@@ -156,7 +153,7 @@ class Holds(Part):
         """Return whether the transaction of a hold that was just taken gives a document a new unique value."""
         return self._held[id].takes_unique_value
 
-    async def _read_versions(self, writes: Mapping[str, bool]) -> CheckedVersions:
+    async def _read_versions(self, writes: Writes) -> CheckedVersions:
         """Return the versions of locked documents, including the writes that were submitted before the lock.
 
         They are read before the trial. A version that replication brings later thus counts as concurrent.

@@ -7,7 +7,10 @@ from decimal import Decimal
 import pytest
 
 import pynori
+from pynori.api.querying.selection import Selection
 from pynori.errors import CollectionMismatch, DocumentDoesNotExist, DuplicateValue, SchemaViolation, SeveralMatches
+from pynori.queries import by_query
+from tests.api.test_renaming import assert_batch_spares
 
 
 @dataclass
@@ -101,12 +104,51 @@ def test_a_batched_delete_follows_changes_but_not_a_move(db):
         old.update(changed, n=8)
         old.put({"n": 9}, id="late/1")
     assert [result.deleted for result in batch.results[1:]] == [True, False, True, True, False]
-    batch = db.batch()
-    old.delete(moved, batch=batch)
-    old.rename("New")
-    with pytest.raises(CollectionMismatch, match="now in 'New'"):
-        batch.commit()
+    with db.batch() as batch:
+        old.delete(moved, batch=batch)
+        old.rename("New")
+    assert not batch.results[0].deleted
     assert list(db.collection("New")) == [{"n": 2}]
+
+
+def test_a_batch_deletes_only_what_has_stayed(db):
+    assert_batch_spares(db)
+
+
+def test_a_spared_document_keeps_its_unique_value(db):
+    old = db.collection("Old", unique=["n"])
+    batch = db.batch()
+    old.delete(old.put({"n": 1}), batch=batch)
+    old.rename("New")
+    db.collection("New").put({"n": 1}, batch=batch)
+    with pytest.raises(DuplicateValue):
+        batch.commit()
+
+
+@pytest.mark.parametrize("connect", ["cluster", "sharded"], indirect=True)
+def test_a_cluster_wide_delete_of_a_moved_document_is_refused(db):
+    with pynori.open(db.backend.location, cluster_wide=True) as wide:
+        batch = wide.batch()
+        wide.collection("Old").delete("o/1", batch=batch)
+        new = wide.collection("New")
+        new.put({}, id="o/1")
+        with pytest.raises(CollectionMismatch, match="now in 'New'"):
+            batch.commit()
+        assert new.delete("o/1")
+
+
+def test_a_drop_neither_deletes_nor_counts_what_has_moved(db, monkeypatch):
+    ids = db.collection("Old").put_many({} for _ in range(4))
+    moved = db.collection("New").put({})
+    take = by_query.take
+
+    def take_outdated(*arguments):
+        return [moved if id == ids[0] else id for id in take(*arguments)]
+
+    monkeypatch.setattr(by_query, "take", take_outdated)
+    monkeypatch.setattr(Selection, "_edit", lambda *arguments: None)  # A large collection is deleted by query.
+    assert db.collection("Old").drop() == 3
+    assert db.get(moved) == {}
 
 
 @pytest.mark.parametrize("ruled", ["Old", "New"])
