@@ -156,6 +156,17 @@ def test_a_query_of_ravendb_is_not_a_report(text):
     assert not is_report(parse(f"from Orders {text}"))
 
 
+def test_the_filter_of_a_grouping_tests_only_groups(desk):
+    async def test(desk: Desk) -> None:
+        await store(desk, [{"g": "A", "a": 5}, {"g": "A", "a": 20}, {"g": "B", "a": 30}])
+        assert await rows(desk, "from Orders group by g filter g = 'a' select max(a)") == [[20]]
+        assert await rows(desk, "from Orders filter a > 9 select min(a)") == [[20]]
+        refusal = await desk.ask("from Orders group by g filter a > 9 select max(a)", 400)
+        assert "neither a key" in refusal["Message"]
+
+    desk(test)
+
+
 def test_the_alias_of_a_load_does_not_hide_a_field_from_a_grouping(desk):
     async def test(desk: Desk) -> None:
         await store(desk, [{"A": {"City": "Ulm", "n": 1}, "C": "customers/0"}])
@@ -189,7 +200,8 @@ def test_a_name_means_the_same_with_and_without_keys(desk):
         await store(desk, [{"k": 1, "v": 60}, {"k": 1, "v": 70}])
         for text, answer in answers.items():
             for keys in ("", "group by k + 0", "group by k as k"):
-                assert await rows(desk, f"from Orders as o {keys} {text} filter k = 1 and max(v) > 0") == answer
+                of_one_key = text.replace("where", "where k = 1 and")
+                assert await rows(desk, f"from Orders as o {keys} {of_one_key} filter max(v) > 0") == answer
 
     desk(test)
 

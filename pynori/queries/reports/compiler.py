@@ -162,14 +162,15 @@ class _Compiler(Scope):
     # ---- conditions
 
     def _add_conditions(self, report: Report) -> None:
-        """Give each part of `where` and `filter` to the groups if it uses an aggregate, and otherwise to the rows."""
+        """Give each condition to the groups if it uses an aggregate or filters a grouping, or else to the rows."""
         query = self._query
         names = Names(query, self._selected, self._named, self._plan.keys)
         of_rows = []
         for clause, scope_class in ((query.where, WhereScope), (query.filter, RowScope)):
             rows = scope_class(query, self.values, self._plan.loops, names.of_keys)
+            filters_groups = clause is query.filter and bool(query.group_by)
             for part in _parts_of(clause):
-                if names.tests_groups(part):
+                if names.tests_groups(part) or filters_groups:
                     report.having.append(self.condition(part))
                 else:
                     of_rows.append(rows.condition(part))
