@@ -228,6 +228,9 @@ class Operations(Protocol):
     def expire(self, ids: list[str]) -> ExpiryResult:
         """Delete those of up to EXPIRED_IDS_MAX documents that have expired by the database's clock."""
 
+    def can_move(self) -> bool:
+        """Return whether every writer of the database can move a document to another collection."""
+
     def validate_schema(self, order: dict[str, Any]) -> dict[str, Any]:
         """Check stored documents against a schema. The order and the result are those of the server's route."""
 

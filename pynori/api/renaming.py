@@ -45,12 +45,11 @@ from pynori.documents.numbers import id_prefix
 from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import (
     AlreadyExists,
-    CollectionMismatch,
     ConcurrencyError,
     DuplicateValue,
     InvalidArgument,
     LimitExceeded,
-    RouteNotFound,
+    OperationFailed,
 )
 
 _FORMER_COLLECTIONS: Final = "@former-collections"
@@ -97,9 +96,7 @@ def rename(
         _refuse_shared_values(database, old_name, new_name)
     _require_right_to_rules(database, old_name)
     if not is_taken:
-        _copy_compression(
-            database.backend.operations, old_name, new_name
-        )  # It comes first, since its list may be full.
+        _copy_compression(database.backend.operations, old_name, new_name)  # first, since its list may be full
         _copy_settings(database.backend.operations, old_name, new_name)
         _copy_migrations(database, old_name, new_name, new_records if has_documents else {})
     if has_documents:
@@ -110,8 +107,6 @@ def rename(
         _remove_rules(database, old_name, kept_rules)
         _forget_renames(database, old_name)
     except BaseException as error:
-        if isinstance(error, CollectionMismatch):
-            error.add_note("rename() needs version 0.4.0 on all nodes, or in the program that holds the folder.")
         error.add_note(f"Each document is in '{old_name}' or in '{new_name}'. Call rename() again to resume.")
         raise
     return count
@@ -143,6 +138,8 @@ def _refuse_unsafe(documents: Documents[Any], new_name: str) -> None:
         raise InvalidArgument(f"the new name must differ from '{documents.name}' by more than case, got '{new_name}'")
     if documents.database.backend.is_cluster_wide:
         raise InvalidArgument("rename() cannot use cluster-wide writes. Open the database without cluster_wide.")
+    if not documents.database.backend.operations.can_move():
+        raise OperationFailed("rename() needs version 0.4.0 on all nodes, or in the program that holds the folder")
     _, key_field = documents.model.id_fields()
     if key_field and folded(id_prefix(new_name)) != folded(documents.prefix):
         raise InvalidArgument(
@@ -309,10 +306,7 @@ def _copy_settings(operations: Operations, old_name: str, new_name: str) -> None
 
 
 def _copy_compression(operations: Operations, old_name: str, new_name: str) -> None:
-    try:
-        configuration = operations.configuration(_COMPRESSION) or {}
-    except RouteNotFound:  # The server has version 0.3.0.
-        return
+    configuration = operations.configuration(_COMPRESSION) or {}
     names = configuration.get("Collections") or []
     if folded(old_name) in map(folded, names) and folded(new_name) not in map(folded, names):
         operations.configure(_COMPRESSION, configuration | {"Collections": [*names, new_name]})

@@ -134,6 +134,12 @@ class ServerOperations:
     def configure(self, field: str, value: dict[str, Any]) -> None:
         self._send("POST", f"/admin/{CONFIGURATION_PATHS[field]}/config", value)
 
+    def can_move(self) -> bool:
+        try:
+            return bool(self._send("GET", "/collections/moves").json()["Supported"])
+        except RouteNotFound:  # The server has version 0.3.0.
+            return False
+
     def expire(self, ids: list[str]) -> ExpiryResult:
         call = msgspec.structs.replace(self._call("POST", "/expiration/docs", {"Ids": ids}), is_optional=True)
         try:

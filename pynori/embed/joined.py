@@ -606,6 +606,9 @@ class _JoinedOperations:
             _EFFECTS.get(name, "read"),
         )
 
+    def can_move(self) -> bool:
+        return self._joined._run(lambda held: True, lambda channel: not channel.has_old_holder, 0, "read")
+
     def add_to_counter(self, id: str, name: str, delta: int) -> int:
         return int(self._joined._once("add_to_counter", id, name, delta))
 

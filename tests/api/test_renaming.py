@@ -11,7 +11,6 @@ import pytest
 import pynori
 from pynori.api import renaming
 from pynori.client.http import HttpClient, RequestFailed
-from pynori.client.operations import CONFIGURATION_PATHS
 from pynori.errors import AlreadyExists, CollectionMismatch, DuplicateValue, InvalidArgument
 from pynori.queries import by_query
 from tests.documents.test_replication import pull, with_two
@@ -443,11 +442,15 @@ def test_a_full_list_of_compressed_collections_refuses_a_rename_before_any_chang
     assert list(memory.backend.operations.configuration("Revisions")["Collections"]) == ["Parts"]
 
 
-def test_a_server_without_compression_and_moves_is_reported_as_too_old(url, monkeypatch):
-    monkeypatch.setitem(CONFIGURATION_PATHS, "DocumentsCompression", "unknown-route")
-    monkeypatch.setattr(renaming, "_FORMER_COLLECTIONS", "@unknown-mark")
-    with pynori.open(url) as db, pytest.raises(CollectionMismatch, match=r"needs version 0\.4\.0"):
-        fill(db).rename("Items")
+def test_a_rename_beside_an_old_node_is_refused_before_any_change(url, monkeypatch):
+    with pynori.open(url) as db:
+        parts = fill(db)
+        parts.migrate(lambda part: part, name="first")
+        counts = db.backend.collections()
+        monkeypatch.setattr(db.backend.operations, "can_move", lambda: False)
+        with pytest.raises(pynori.errors.OperationFailed, match=r"needs version 0\.4\.0"):
+            parts.rename("Items")
+        assert db.backend.collections() == counts
 
 
 def test_compression_follows_a_rename(db):

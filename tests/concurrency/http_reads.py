@@ -179,6 +179,7 @@ DATABASE_REPORTS = [
     "stats/detailed",
     "stats/essential",
     "collections/stats",
+    "collections/moves",
     "collections/stats/detailed",
     "healthcheck",
     "instances",
