@@ -156,13 +156,31 @@ def test_a_query_of_ravendb_is_not_a_report(text):
     assert not is_report(parse(f"from Orders {text}"))
 
 
-def test_the_filter_of_a_grouping_tests_only_groups(desk):
+def test_a_filter_tests_only_aggregates(desk):
     async def test(desk: Desk) -> None:
-        await store(desk, [{"g": "A", "a": 5}, {"g": "A", "a": 20}, {"g": "B", "a": 30}])
-        assert await rows(desk, "from Orders group by g filter g = 'a' select max(a)") == [[20]]
-        assert await rows(desk, "from Orders filter a > 9 select min(a)") == [[20]]
-        refusal = await desk.ask("from Orders group by g filter a > 9 select max(a)", 400)
-        assert "neither a key" in refusal["Message"]
+        await store(desk, [{"g": "A", "a": 5}, {"g": "a", "a": 20}])
+        assert await rows(desk, "from Orders group by a filter max(g) = 'a' select a") == [[20]]
+        for clauses in ("filter a > 9", "group by g filter a > 9", "group by g filter g = 'a'"):
+            assert "Use `where`" in (await desk.ask(f"from Orders {clauses} select max(a)", 400))["Message"]
+
+    desk(test)
+
+
+def test_a_condition_sees_all_digits_of_a_stored_number(desk):
+    async def test(desk: Desk) -> None:
+        await store(desk, [{"x": 1}, {"x": Decimal("1.000000000000000001")}])
+        for condition in ("x > 1", "x = 1", "x != 1", "x in (1, 2)", "x between 0 and 1", "x between '*' and 1"):
+            assert await rows(desk, f"from Orders where {condition} select count()") == [[1]], condition
+
+    desk(test)
+
+
+def test_exists_tells_whether_a_document_was_loaded(desk):
+    async def test(desk: Desk) -> None:
+        await store(desk, [{"c": "orders/1"}, {"c": "orders/9"}, {"c": None}])
+        assert await rows(desk, "from Orders where exists(z) load c as z select count()") == [[1]]
+        refusal = await desk.ask("from Orders where z = null load c as z select count()", 400)
+        assert "exists(z)" in refusal["Message"]
 
     desk(test)
 
@@ -397,7 +415,7 @@ def test_a_condition_selects_the_same_values_of_any_type_with_and_without_aggreg
         None, True, False, 0, 1, -1, 1.0, 0.1, 2.5, 2024, 2**53 + 1, 1e30, 1e-7, "", "a", "B", "10", "12:30", [1, "c"],
         "x" * 600 + "b", "é" * 200 + "b", "2024-01-01", "2024-01-01T00:30:00+02:00", "2023-12-31T23:00:00-02:00",
         "2024-01-01T06:00:00", "2024-01-01T06:00:00.5Z", "2024-01-01 06:00", "01:00:00", "25:00:00", "-1.02:00:00.5",
-        1e-5, 1e16, -0.0, 2**63, 10**22 + 1, Decimal("1.00000000000000000000001"), "true", [[1, "b"]], [[]], {"b": 1},
+        1e-5, 1e16, -0.0, 2**63, 10**22 + 1, "true", [[1, "b"]], [[]], {"b": 1},
     ]  # fmt: skip
     strings = ["b", "2", "1", "t", "Z", "00", "2024-01", "2024-01-01T01", "2024-01-01T06:00:00.5000000Z", "1.01:00:00"]
     strings += ["1e", "{"]

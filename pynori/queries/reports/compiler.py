@@ -162,18 +162,20 @@ class _Compiler(Scope):
     # ---- conditions
 
     def _add_conditions(self, report: Report) -> None:
-        """Give each condition to the groups if it uses an aggregate or filters a grouping, or else to the rows."""
+        """Give each part of `where` to the groups if it uses an aggregate, and otherwise to the rows."""
         query = self._query
         names = Names(query, self._selected, self._named, self._plan.keys)
+        rows = WhereScope(query, self.values, self._plan.loops, names.of_keys)
         of_rows = []
-        for clause, scope_class in ((query.where, WhereScope), (query.filter, RowScope)):
-            rows = scope_class(query, self.values, self._plan.loops, names.of_keys)
-            filters_groups = clause is query.filter and bool(query.group_by)
-            for part in _parts_of(clause):
-                if names.tests_groups(part) or filters_groups:
-                    report.having.append(self.condition(part))
-                else:
-                    of_rows.append(rows.condition(part))
+        for part in _parts_of(query.where):
+            if names.tests_groups(part):
+                report.having.append(self.condition(part))
+            else:
+                of_rows.append(rows.condition(part))
+        for part in _parts_of(query.filter):
+            if not names.tests_groups(part):  # Other queries have rules of their own for such a condition.
+                raise InvalidQuery("the `filter` of a report must test aggregates. Use `where` for fields and keys.")
+            report.having.append(self.condition(part, is_exact=True))
         self._plan.where = "and", *of_rows
 
     def _for_any(self, operands: Sequence[Expression], test: Callable[..., Tree]) -> Tree:

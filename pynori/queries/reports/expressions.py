@@ -236,13 +236,25 @@ class RowScope(Scope):
         """Return the tree of a path, which may begin at the alias of one of these loads."""
         if len(path.parts) + path.text.count("[") > RQL_DEPTH_MAX:
             raise InvalidQuery(f"a path of a report must have at most {RQL_DEPTH_MAX} steps (RQL_DEPTH_MAX)")
+        if self._load_named(path, loads) is not None:
+            raise InvalidQuery(f"'{path.text}' is a loaded document. Use its fields, or test exists({path.text}).")
         for position, load in enumerate(loads):
             if load.alias == path.parts[0].removesuffix("[]") and len(path.parts) > 1 and not path.quoted:
-                id = self._path(load.path, loads[:position]) if isinstance(load.path, Path) else self.value(load.path)
-                if load.written_id is not None:
-                    id = constant_tree(load.written_id)
-                return self._follow(("load", self._item_of(id) if load.array else id), path.parts[1:])
+                return self._follow(self._loaded(position), path.parts[1:])
         return self._follow(DOCUMENT, path.without(self._query.source.alias).parts)
+
+    def _load_named(self, path: Path, loads: Sequence[ast.Load]) -> int | None:
+        """Return the position of the load whose alias is all of a path."""
+        positions = (position for position, load in enumerate(loads) if load.alias == path.text.removesuffix("[]"))
+        return None if path.quoted else next(positions, None)
+
+    def _loaded(self, position: int) -> Tree:
+        loads = self._query.loads
+        load = loads[position]
+        id = self._path(load.path, loads[:position]) if isinstance(load.path, Path) else self.value(load.path)
+        if load.written_id is not None:
+            id = constant_tree(load.written_id)
+        return "load", self._item_of(id) if load.array else id
 
     def _follow(self, tree: Tree, parts: Sequence[str]) -> Tree:
         if parts[0] == "@metadata":
