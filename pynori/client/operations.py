@@ -136,9 +136,12 @@ class ServerOperations:
 
     def can_move(self) -> bool:
         try:
-            return bool(self._send("GET", "/collections/moves").json()["Supported"])
+            reply = self._send("GET", "/collections/moves")
         except RouteNotFound:  # The server has version 0.3.0.
             return False
+        if reply.status == 404:
+            raise RouteNotFound("rename() needs GET /databases/{db}/collections/moves, which a proxy does not pass")
+        return bool(reply.json()["Supported"])
 
     def expire(self, ids: list[str]) -> ExpiryResult:
         call = msgspec.structs.replace(self._call("POST", "/expiration/docs", {"Ids": ids}), is_optional=True)

@@ -11,6 +11,7 @@ import pytest
 import pynori
 from pynori.api import renaming
 from pynori.client.http import HttpClient, RequestFailed
+from pynori.cluster.commands import levels
 from pynori.errors import AlreadyExists, CollectionMismatch, DuplicateValue, InvalidArgument
 from pynori.queries import by_query
 from tests.documents.test_replication import pull, with_two
@@ -447,7 +448,8 @@ def test_a_rename_beside_an_old_node_is_refused_before_any_change(url, monkeypat
         parts = fill(db)
         parts.migrate(lambda part: part, name="first")
         counts = db.backend.collections()
-        monkeypatch.setattr(db.backend.operations, "can_move", lambda: False)
+        monkeypatch.setattr(levels.Feature, "COLLECTION_MOVES", levels.NEWEST + 1)
+        monkeypatch.setattr("pynori.cluster.state.cluster_state.ClusterState.were_all_upgraded", lambda *_: False)
         with pytest.raises(pynori.errors.OperationFailed, match=r"needs version 0\.4\.0"):
             parts.rename("Items")
         assert db.backend.collections() == counts
