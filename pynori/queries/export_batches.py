@@ -14,8 +14,8 @@ if TYPE_CHECKING:
     from pynori_core.reports import ColumnScan
 
 BATCH_SIZE_BYTES_MAX: Final = 4 * MIB  # A range is cut short there.
-_FIRST_RANGE_ETAGS: Final = 1_024
-_RANGE_ETAGS_MAX: Final = 2**30
+_FIRST_RANGE_ETAGS: Final = 1_024  # small, since the size of the rows is not known yet
+_RANGE_ETAGS_MAX: Final = 2**30  # keeps the end of a range far from an overflow
 _ZSTD_LEVEL: Final = 1
 
 

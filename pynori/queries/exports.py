@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
 from io import BytesIO
@@ -24,6 +23,7 @@ from pynori.queries.scan_threads import run_step
 from pynori.queries.serializable import read_response
 from pynori.rql.ast import Expression, Path, is_id
 from pynori.rql.members import computed_name
+from pynori.runtime.scheduling.threads import Pool
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
@@ -92,7 +92,7 @@ def write_part(context: QueryContext, fields: dict[str, Field]) -> Iterator[byte
     context.matched_ms = context.clock.monotonic_ms()
     new_scan = partial(reports.ColumnScan, context.documents, context.plan.collection or "", columns, cut_field)
     yield PART_MARK + frame_of([msgspec.json.encode(Head(list(fields), context.facts.index_name))])
-    with ThreadPoolExecutor(REPORT_THREADS_MAX, "pynori-export") as further_threads:
+    with Pool(REPORT_THREADS_MAX, "pynori-export") as further_threads:
         reader = BatchReader(new_scan, further_threads)
         while not reader.has_ended:
             context.job.check()

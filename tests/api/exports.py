@@ -7,7 +7,7 @@ import pynori
 from pynori.api.column_rows import ColumnRows
 from pynori.api.document import Document
 from pynori.api.results import Results, read_answer
-from pynori.queries import export_batches, exports
+from pynori.queries import export_batches, exports, scan_threads
 from pynori.queries.pipeline import native
 
 ITEM_COUNT = 20
@@ -20,6 +20,9 @@ REPORT = "from Items group by name select name, count(), max(n) as most"
 def small_exports(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(exports, "DOCUMENTS_MIN", 10)
     monkeypatch.setattr(export_batches, "BATCH_SIZE_BYTES_MAX", 8_000)
+    monkeypatch.setattr(export_batches, "_FIRST_RANGE_ETAGS", 4)
+    monkeypatch.setattr(scan_threads, "SINGLE_THREAD_DOCUMENTS_MAX", 0)
+    monkeypatch.setattr(scan_threads, "processors", lambda: 3)
     monkeypatch.setattr(native, "QUERY_NATIVE_SIZE_BYTES_MAX", 1_000)
 
 

@@ -158,6 +158,17 @@ threading.Thread(target=lambda: (threading.main_thread().join(), ask())).start()
     assert not (tmp_path / "db/socket").exists()
 
 
+def test_the_last_functions_of_a_program_may_export(tmp_path: Path) -> None:
+    program = """
+import atexit, pynori
+db = pynori.open("db")
+db.collection("Rows").put_many({"n": n} for n in range(6_000))
+atexit.register(lambda: print(len(db.query("from Rows select n"))))
+"""
+    done = run(sys.executable, "-c", program, directory=tmp_path)
+    assert (done.stdout, done.stderr) == ("6000\n", "")
+
+
 def test_a_holder_serves_the_children_for_which_it_waits(tmp_path: Path) -> None:
     """`multiprocessing` waits for them at the very end of the program."""
     program = """
