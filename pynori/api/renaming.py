@@ -7,8 +7,8 @@ the two collections at any time, with its id and its extensions, and nothing is 
 Every step can be repeated. These hold:
 
 - Whatever refuses a rename as a whole does so before the first change.
-- A *mark* in `@migrations` exists exactly while a rename is unfinished. It lets a later call accept the documents under
-  the new name.
+- A *mark* in `@migrations` exists from the first move until the rename has finished. It lets a later call accept the
+  documents under the new name.
 - Documents move only between names whose migrations have made the same progress.
 - Settings that keep data are copied before the first move. Rules, which refuse writes, follow after the last one,
   because stored documents need not satisfy them.
@@ -99,10 +99,9 @@ def rename(
         _copy_compression(database.backend.operations, old_name, new_name)  # first, since its list may be full
         _copy_settings(database.backend.operations, old_name, new_name)
         _copy_migrations(database, old_name, new_name, new_records if has_documents else {})
-    if has_documents:
-        database.put(Command(mark_id, body_of({"Names": [folded(old_name), folded(new_name)]}, MIGRATIONS)))
+    mark = Command(mark_id, body_of({"Names": [folded(old_name), folded(new_name)]}, MIGRATIONS))
     try:
-        count = _move_all(database, old_name, new_name) if has_documents else 0
+        count = _move_all(database, old_name, new_name, mark) if has_documents else 0
         _copy_rules(database, old_name, new_name)
         _remove_rules(database, old_name, kept_rules)
         _forget_renames(database, old_name)
@@ -190,16 +189,17 @@ def _everything_in(database: Connected, name: str) -> Matching[Document]:
     return Matching(Documents(database, name, DICTS), AllOf([]), database.options, is_for_write=True)
 
 
-def _move_all(database: Connected, old_name: str, new_name: str) -> int:
+def _move_all(database: Connected, old_name: str, new_name: str, mark: Command) -> int:
     """Move documents until none is left. The transactions get smaller after a failure, and larger otherwise."""
     remaining = _everything_in(database, old_name)
     moved_count = 0
     step_count = 1
     failure_count = 0
     while rows := remaining.rows_in(ALWAYS, take=step_count):
+        moves = [_move_of(row.stored, new_name) for row in rows]
         try:
             with next_transaction():
-                database.write(Transaction(_move_of(row.stored, new_name) for row in rows))
+                database.write(Transaction(moves if moved_count else [*moves, mark]))
         except (ConcurrencyError, LimitExceeded) as error:
             failure_count += 1
             if failure_count == limits.UPDATE_TRIES_MAX or (isinstance(error, LimitExceeded) and len(rows) == 1):

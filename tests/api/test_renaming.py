@@ -455,6 +455,16 @@ def test_a_rename_beside_an_old_node_is_refused_before_any_change(url, monkeypat
         assert db.backend.collections() == counts
 
 
+def test_a_rename_that_has_moved_nothing_does_not_allow_a_merge(memory):
+    parts, items = fill(memory), memory.collection("Items")
+    items.set_schema({"required": ["name"]})
+    with pytest.raises(pynori.errors.SchemaViolation):
+        parts.rename("Items")
+    items.put({"name": "other"})
+    with pytest.raises(AlreadyExists):
+        parts.rename("Items")
+
+
 def test_compression_follows_a_rename(db):
     db.set_compression(["parts"])
     fill(db).rename("Items")
