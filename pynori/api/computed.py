@@ -32,7 +32,7 @@ class Computed:
     """A value that `update` computes from each object: a field, or fields and values joined by `+`, `-`, `*` or `/`.
 
     A field that is `None` or missing counts as 0 in a sum or a difference with a number. `group_by` and the
-    aggregates take such values too. There, a product or a quotient with `None` is `None`, and so is a division by zero.
+    aggregates take such values too. There, arithmetic with `None` gives `None`, and so does a division by zero.
 
     Comparing it gives a `Condition`, as in `P.price * P.units > P.budget`. There, arithmetic with `None` or a division
     by zero makes the comparison false.

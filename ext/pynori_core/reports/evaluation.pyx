@@ -313,18 +313,10 @@ cdef void operator_apply(Evaluator* evaluator, Operator operator, Cell* first, C
 
 
 cdef void python_operator_apply(Evaluator* evaluator, Operator operator, Cell* first, Cell* second) noexcept nogil:
-    """None is left out of a sum, counts as 0 in a difference, and makes a product or a quotient None."""
-    if operator == OP_SUBTRACT and first.kind == NULL_VALUE:
-        cell_set(first, NUMBER, 0)
-    if operator == OP_SUBTRACT and second.kind == NULL_VALUE:
-        cell_set(second, NUMBER, 0)
     if not ((is_numeric(first) or first.kind == NULL_VALUE) and (is_numeric(second) or second.kind == NULL_VALUE)):
         evaluator.is_undecided = True
     elif first.kind == NULL_VALUE or second.kind == NULL_VALUE:
-        if operator != OP_ADD:
-            cell_set(first, NULL_VALUE, 0)
-        elif first.kind == NULL_VALUE:
-            first[0] = second[0]
+        cell_set(first, NULL_VALUE, 0)
     elif first.kind == NUMBER and second.kind == NUMBER and operator != OP_DIVIDE:
         operator_apply(evaluator, operator, first, second)
         evaluator.is_undecided |= not is_short(first.digits)  # The context of decimals may round more digits.

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from datetime import timedelta
 from decimal import Context, Decimal
 from itertools import product
 from typing import Any, ClassVar
@@ -185,12 +186,36 @@ class _DistinctTally(Tally):
         self.distinct_count = len(self._seen) - 1
 
 
+class _ComputedSumTally(Tally):
+    """Adds up the values of an expression, whose type may be known only from them."""
+
+    def __init__(self, path: Column) -> None:
+        super().__init__(path)
+        self._title = path.title
+
+    def add(self, values: Iterable[Any]) -> None:
+        for value in items_of(values):
+            if isinstance(value, timedelta):
+                self.total = self.total + value if self.count else value
+                self.count += 1
+            elif type(value) in (int, float, Decimal):
+                super().add([value])
+            elif value is not None:
+                raise InvalidArgument(f"a sum needs numbers or durations, but {self._title} gives {value!r:.60}")
+
+
+def _tally_for(aggregate: Aggregate, column: Column) -> Tally:
+    if isinstance(aggregate, CountDistinct):
+        return _DistinctTally(column)
+    is_computed_sum = isinstance(column, ComputedPath) and isinstance(aggregate, Sum | Avg)
+    return _ComputedSumTally(column) if is_computed_sum else Tally(column)
+
+
 class Group:
     def __init__(self, grouping: Grouping) -> None:
         self.count = 0
         self.tallies = {
-            name: _DistinctTally(column) if isinstance(grouping.aggregates[name], CountDistinct) else Tally(column)
-            for name, column in grouping.columns.items()
+            name: _tally_for(grouping.aggregates[name], column) for name, column in grouping.columns.items()
         }
 
 

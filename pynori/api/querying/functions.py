@@ -139,8 +139,7 @@ class ComputedPath:
         if not isinstance(node, Applied):
             return node
         first, second = (self._compute(operand, holder) for operand in node._operands)
-        has_none = first is None or second is None
-        if (has_none and node._sign in "*/") or (node._sign == "/" and second == 0):
+        if first is None or second is None or (node._sign == "/" and second == 0):
             return None
         result = node._of(first, second)
         return Decimal(result) if self.kind is Decimal and type(result) is int and node is self.expression else result

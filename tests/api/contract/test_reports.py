@@ -3,8 +3,10 @@
 import math
 import random
 from dataclasses import dataclass
-from datetime import date
+from datetime import date, timedelta
 from decimal import Decimal
+
+import pytest
 
 import pynori
 from pynori.api.querying.aggregates import Grouping
@@ -55,3 +57,26 @@ def test_a_sum_of_floats_overflows_to_infinity(db: pynori.Database) -> None:
     readings.put_many([Reading(1e308), Reading(1e308)])
     assert readings.where().sum(value) == readings.where().avg(value) == math.inf
     assert readings.where().sum(value * -1) == -math.inf
+
+
+@dataclass
+class Shipment:
+    placed: date | None = None
+    shipped: date | None = None
+    ordered: int | None = None
+    sent: int | None = None
+
+
+def test_aggregates_skip_arithmetic_with_none_and_add_durations(db: pynori.Database) -> None:
+    shipments = db.collection(Shipment)
+    P = shipments.fields
+    day = date(2024, 1, 1)
+    shipments.put_many(Shipment(day, day + timedelta(days), 10, days) for days in (2, 4))
+    shipments.put_many([Shipment(placed=day, ordered=100), Shipment()])
+    for selection in (shipments.where(), shipments.where().limit(9)):  # The client computes the second.
+        assert selection.avg(P.ordered - P.sent) == 7
+        assert selection.max(P.ordered + P.sent) == 14
+        assert selection.avg(P.shipped - P.placed) == timedelta(3)
+        assert selection.distinct(P.shipped - P.placed) == [None, timedelta(2), timedelta(4)]
+        with pytest.raises(pynori.errors.InvalidArgument, match="numbers or durations"):
+            selection.sum(P.placed + timedelta(1))
