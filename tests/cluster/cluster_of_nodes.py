@@ -24,6 +24,7 @@ class Node:
         self.directory = directory
         self.settings = settings
         self.port = 0
+        self.is_stopped = False
         self.server: Server
         self.listener: Listener
 
@@ -33,10 +34,12 @@ class Node:
         scheme = "https" if self.server.secured else "http"
         self.listener = await listen(self.server, Address(scheme, "127.0.0.1", self.port))
         self.port = self.listener.address.port
+        self.is_stopped = False
         self.server.announce(str(self.listener.address), "")
         return self
 
     async def stop(self) -> None:
+        self.is_stopped = True
         self.listener.close()
         reserve(self.listener.address.port)  # the other nodes keep calling it, and this one may start again
         await self.server.stop()
@@ -78,7 +81,8 @@ class Cluster:
 
     async def close(self) -> None:
         for node in self.nodes:
-            await node.stop()
+            if not node.is_stopped:
+                await node.stop()
 
 
 def roles(node: Node, kind: str) -> dict[str, str]:

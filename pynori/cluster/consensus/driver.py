@@ -94,9 +94,9 @@ class Leaders:
         """Record that a message has come from the leader, which is another node."""
         self._heard_at = now
 
-    def check(self, now: float, voters: int) -> None:
-        """Raise NoLeader when there has been none for a while."""
-        if self._gone_since is not None and now - self._gone_since > self._wait_s:
+    def check(self, now: float, voters: int, wait_s_min: float) -> None:
+        """Raise NoLeader when there has been none for a while, and for at least `wait_s_min`."""
+        if self._gone_since is not None and now - self._gone_since > max(self._wait_s, wait_s_min):
             raise NoLeader(
                 f"the cluster has no leader: this node cannot reach a majority of its {voters} voting members"
             )
@@ -328,9 +328,17 @@ class Driver:
             raise StorageFailed(f"the cluster's state cannot be changed, because a write failed: {self._failure}")
 
     def _check_leader(self) -> None:
-        """Raise NoLeader when there has been none for a while. A node that is alone only waits for its own disk."""
-        if not self.is_alone:
-            self.leaders.check(self._loop.time(), len(self._node.membership.voters))
+        """Raise NoLeader when there has been none for a while. A node that is alone only waits for its own disk.
+
+        Split votes and slow disks prolong an election. So while a majority is connected, it gets a caller's whole time.
+        """
+        if self.is_alone or self._node.leader:
+            return
+        voters = self._node.membership.voters
+        connected = self.transport.connected()
+        reached_count = sum(voter == self.node_id or connected.get(voter, False) for voter in voters)
+        wait_s_min = self.operation_s if 2 * reached_count > len(voters) else 0.0
+        self.leaders.check(self._loop.time(), len(voters), wait_s_min)
 
     def _check_leader_is_heard(self) -> None:
         """Do `_check_leader`, and also raise NoLeader if this node has no vote and is cut off.
