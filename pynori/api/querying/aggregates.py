@@ -78,7 +78,7 @@ class Tally:
 
     def __init__(self, path: Column) -> None:
         kind = next(iter(path.types)) if len(path.types) == 1 else Any
-        self.total: Any = kind() if kind in (int, float, Decimal) else 0
+        self.total: Any = kind() if kind in (int, float, Decimal, timedelta) else 0
         self.count = 0  # of the numbers
         self.distinct_count = 0  # only for a CountDistinct
         self.least: Any = None
@@ -99,6 +99,8 @@ class Tally:
 
 
 def check_numeric(path: Column) -> None:
+    if isinstance(path, ComputedPath) and path.kind is timedelta:
+        return
     if shapes.sole(path.kind) not in (int, float, Decimal, Any):
         raise InvalidArgument(f"expected a numeric field, got '{path.title}'")
 

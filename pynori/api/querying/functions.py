@@ -9,7 +9,7 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections.abc import Callable, Iterator
 from copy import copy
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any, ClassVar
 
@@ -181,6 +181,8 @@ def _kind_of(node: object) -> Any:
     if not isinstance(node, Applied):
         return type(node)
     kinds = list(map(_kind_of, node._operands))
+    if node._sign == "-" and kinds in ([date, date], [datetime, datetime]):
+        return timedelta
     if kinds == [int, int]:
         return float if node._sign == "/" else int
     return next((wide for wide in (float, Decimal) if all(kind in (int, wide) for kind in kinds)), Any)

@@ -80,3 +80,4 @@ def test_aggregates_skip_arithmetic_with_none_and_add_durations(db: pynori.Datab
         assert selection.distinct(P.shipped - P.placed) == [None, timedelta(2), timedelta(4)]
         with pytest.raises(pynori.errors.InvalidArgument, match="numbers or durations"):
             selection.sum(P.placed + timedelta(1))
+    assert shipments.where(P.ordered == 100).sum(P.shipped - P.placed) == timedelta(0)
