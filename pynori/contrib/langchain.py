@@ -132,4 +132,4 @@ class PynoriVectorStore(VectorStore):
 
 
 def _document_of(stored: pynori.Document) -> Document:
-    return Document(stored["text"], id=stored["key"], metadata=stored["metadata"])
+    return Document(stored["text"], id=stored["key"], metadata=stored["metadata"] or {})

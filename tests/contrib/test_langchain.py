@@ -41,3 +41,9 @@ def test_a_search_applies_or_refuses_each_option() -> None:
                 store.similarity_search("a", **options)
         retriever = store.as_retriever(search_type="mmr", search_kwargs={"k": 2, "filter": {"tenant": "x"}})
         assert [text.page_content for text in retriever.invoke("b")] == ["b", "a"]
+
+
+def test_a_text_without_metadata_is_found() -> None:
+    with pynori.open("mem://") as db:
+        store = PynoriVectorStore.from_texts(["a"], DeterministicFakeEmbedding(size=8), [None], db=db)
+        assert [(text.page_content, text.metadata) for text in store.similarity_search("a")] == [("a", {})]
