@@ -19,7 +19,9 @@ from __future__ import annotations
 
 import base64
 import dataclasses
+import enum
 import sys
+from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from decimal import Decimal
 from functools import cache, lru_cache, partial
@@ -31,6 +33,7 @@ import msgspec
 
 from pynori.api.document import decode
 from pynori.api.mapping import shapes
+from pynori.api.mapping.containers import CONTAINERS, build_mapping, configure_like_default
 from pynori.api.mapping.equality import let_vectors_compare
 from pynori.api.mapping.relatives import is_view_of, relatives_of
 from pynori.api.mapping.shapes import FieldShape, Shape, is_a, item_of, options_of, origin_of, shape_of, types_within
@@ -126,6 +129,8 @@ def _dumper(kind: Any, parent: Shape | None) -> Dumper | None:
         return lambda value: plain(value) if isinstance(value, origin) else value
     if origin is bytes and parent is not None:
         return partial(_dump_bytes, parent.of.model_config.get("ser_json_bytes", "utf8"))
+    if origin is OrderedDict and parent is None:
+        return partial(_dump_ordered, dumper_of(item_of(kind)))
     if not (shapes.is_sequence(kind) or shapes.is_mapping(kind)):
         return None
     is_fixed = origin is tuple and get_args(shapes.bare(kind))[-1:] != (...,)
@@ -144,6 +149,13 @@ def _dumper(kind: Any, parent: Shape | None) -> Dumper | None:
         return dict(zip(value, dumped, strict=True)) if isinstance(value, Mapping) else dumped
 
     return dump
+
+
+def _dump_ordered(item_dumper: Dumper | None, value: Any) -> Any:
+    """Copy an `OrderedDict` into a dict, because msgspec would write its keys in the order of their insertion."""
+    if not isinstance(value, Mapping):
+        return value
+    return {key: item_dumper(item) if item_dumper else item for key, item in value.items()}
 
 
 def _dump_bytes(form: str, value: Any) -> Any:
@@ -195,10 +207,26 @@ def _needs_own_loader(kind: Any) -> bool:
 
 def _escapes_msgspec(kind: Any) -> bool:
     """Return whether msgspec cannot read this type itself."""
+    if origin_of(kind) in CONTAINERS or _is_enum_literal(kind):
+        return True
     shape = shape_of(kind)
     return _needs_own_loader(kind) or (
         shape is not None and (shape.library == "pydantic" or _has_private_fields(shape))
     )
+
+
+def _is_enum_literal(kind: Any) -> bool:
+    """Return whether an annotation is a `Literal` that names a member of an enum."""
+    return origin_of(kind) is Literal and any(isinstance(choice, enum.Enum) for choice in get_args(shapes.bare(kind)))
+
+
+def _load_literal(choices: tuple[Any, ...], text: bytes) -> Any:
+    """Return the choice of a `Literal` that is stored as this JSON."""
+    normalized = to_json(decode(text))
+    for choice in choices:
+        if to_json(choice) == normalized:
+            return choice
+    raise ValueError(f"expected one of {to_json(choices).decode()}, got {normalized.decode():.60}")
 
 
 def _escapes_pydantic(kind: Any) -> bool:
@@ -237,13 +265,15 @@ def _loader_by_parts(kind: Any) -> Loader:
         return lambda text: _array_of(decode(text), shapes.dtype_of(kind))
     if (shape := shape_of(kind)) is not None:
         return lambda text: _load_record([shape], _members(text))
+    if _is_enum_literal(kind):
+        return partial(_load_literal, get_args(shapes.bare(kind)))
     if origin is bytes:
         return lambda text: base64.b64decode(decode(text).get("base64", ""))
     if shapes.is_mapping(kind):
         key_kind = (*get_args(shapes.bare(kind)), str)[0]  # `str`, if the annotation names no types
         load = loader_of(item_of(kind))
         members = msgspec.json.Decoder(dict[key_kind, msgspec.Raw], dec_hook=_from_plain).decode  # type: ignore[valid-type]
-        return lambda text: {key: load(bytes(raw)) for key, raw in members(text).items()}
+        return lambda text: build_mapping(kind, {key: load(bytes(raw)) for key, raw in members(text).items()})
     if shapes.is_sequence(kind):
         container_type = origin if origin in _CONCRETE_SEQUENCES else list
         loader_at = cache(lambda position: loader_of(item_of(kind, position)))
@@ -383,7 +413,7 @@ class RecordCodec:
                     values[name] = self._for_pydantic(field, bytes(raw))
             elif field is not None:
                 try:
-                    values[name] = self._loader_of(name)(bytes(raw))
+                    values[name] = configure_like_default(field, self._loader_of(name)(bytes(raw)))
                 except MISFITS as error:
                     raise ValueError(f"{error} - in `{name}`") from error
         for field in self._loose_arrays:

@@ -66,7 +66,7 @@ class _Deriver:
 
         A field accepts whatever any of them stores in it, and is required only if all of them require it.
         """
-        if getattr(shape.of, "__pydantic_root_model__", False):
+        if getattr(shape.of, "__pydantic_root_model__", False) or any(map(_serializes_itself, shape.family())):
             return {}
         if getattr(getattr(shape.of, "__struct_config__", None), "array_like", False):
             return {"type": "array"}
@@ -98,7 +98,7 @@ class _Deriver:
         """Return the schema of an annotation in the class `owner`, with the constraints of its notes and outer ones."""
         notes = list(_flatten([*outer_notes, *_annotations(kind)]))
         kind = shapes.bare(kind)
-        if any("Serializer" in type(note).__name__ for note in notes):
+        if any(map(_changes_stored_form, notes)):
             return {}
         if get_origin(kind) not in (Union, UnionType):
             schema = self._of_plain_type(kind, owner)
@@ -110,6 +110,8 @@ class _Deriver:
     def _of_plain_type(self, kind: Any, owner: Shape) -> JsonSchema:
         config = getattr(owner.of, "model_config", {})
         if registered(shapes.origin_of(kind)) or shapes.is_vector(kind) or config.get("json_encoders"):
+            return {}
+        if _is_open_enum(kind):
             return {}
         if get_origin(kind) is Literal or (is_a(kind, enum.Enum) and not is_a(kind, enum.Flag)):
             return {"enum": msgspec.json.decode(to_json(list(get_args(kind) or kind)))}
@@ -144,6 +146,22 @@ class _Deriver:
             self.definitions[name] = {}  # Reserve the name first, since the class may contain itself.
             self.definitions[name] = self.of_class(shape)
         return {"$ref": f"#/$defs/{self._names[shape.of]}"}
+
+
+def _serializes_itself(shape: Shape) -> bool:
+    """Return whether a class has a serializer for whole objects, whose result need not be a JSON object."""
+    return shape.library == "pydantic" and bool(shape.of.__pydantic_decorators__.model_serializers)
+
+
+def _changes_stored_form(note: Any) -> bool:
+    """Return whether a note makes pydantic write a value in another form than its type has."""
+    name = (note if isinstance(note, type) else type(note)).__name__
+    return "Serializer" in name or name == "Json"
+
+
+def _is_open_enum(kind: Any) -> bool:
+    """Return whether an enum has a `_missing_` of its own, by which it may accept values that it does not list."""
+    return is_a(kind, enum.Enum) and kind._missing_.__module__ != enum.__name__
 
 
 def _is_required(shape: Shape, field: FieldShape) -> bool:

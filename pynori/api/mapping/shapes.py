@@ -12,7 +12,7 @@ from __future__ import annotations
 import dataclasses
 import sys
 import typing
-from collections import abc, deque
+from collections import Counter, abc, deque
 from collections.abc import Callable, Iterator
 from datetime import datetime
 from functools import lru_cache, partial
@@ -287,7 +287,11 @@ def item_of(kind: Any, position: int | None = None) -> Any:
         return arguments[position] if position is not None and position < len(arguments) else Any
     if not arguments:
         return Any
-    return arguments[-1] if is_mapping(kind) else arguments[0]
+    if not is_mapping(kind):
+        return arguments[0]
+    if is_a(kind, Counter):
+        return int
+    return arguments[1] if len(arguments) == 2 else Any
 
 
 def dtype_of(kind: Any) -> Any:
