@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from pynori.api.document import Document
     from pynori.api.extensions import Attachment, Attachments, Counters, Entries, IndexState, Revision, TimeSeries
     from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
+    from pynori.api.mapping.history import Formerly, marked
     from pynori.api.mapping.vector import VectorArray as Vector
     from pynori.api.models import register_type
     from pynori.api.options import Keywords
@@ -54,9 +55,9 @@ if TYPE_CHECKING:
 __version__ = "0.4.0"
 # In the order of the reference.
 __all__ = [  # noqa: RUF022
-    "open", "aopen", "restore", "register_type", "schema_of", "errors", "__version__",
+    "open", "aopen", "restore", "register_type", "marked", "schema_of", "errors", "__version__",
     "Database", "Collection", "Results", "Document", "Batch", "WriteResult", "SchemaReport", "Unique", "Duplicates",
-    "Selection", "Fields", "Field", "Condition", "Computed", "Vector", "Match",
+    "Selection", "Fields", "Field", "Condition", "Computed", "Vector", "Match", "Formerly",
     "Aggregate", "Count", "CountDistinct", "Sum", "Avg", "Min", "Max",
     "Year", "Month", "Day", "Hour", "Length", "Substring",
     "Session", "Lazy", "Hooks", "DocumentEvent", "QueryEvent", "Watch", "Change", "Scan", "Snapshot",
@@ -73,6 +74,7 @@ _MODULES = {
     "document": "Document", "hooks": "DocumentEvent Hooks QueryEvent", "results": "Results", "session": "Lazy Session",
     "snapshot": "Scan Snapshot", "watch": "Change Watch", "records": "WriteResult", "models": "register_type",
     "aio_parts": "AsyncAttachments AsyncCounters AsyncSelection AsyncTimeSeries", "mapping.vector": "Vector",
+    "mapping.history": "Formerly marked",
     "extensions": "Attachment Attachments Counters Entries IndexState Revision TimeSeries",
     "schemas": "SchemaReport schema_of", "conflicts": "ConflictedDocument ConflictVersion",
     "querying.fields": "Condition Field Fields", "querying.selection": "Match Selection",

@@ -66,9 +66,10 @@ def _class_type(shape: Shape, outer: tuple[Shape, ...], id_attribute: str | None
     if shape in outer or is_foreign or not _only_converts(shape):
         raise NeedsClient
     fields = (field for field in shape.fields if field.attribute != id_attribute)
-    return "class", [
-        (field.name, _type(field.kind, (*outer, shape)), _may_be_missing(shape, field)) for field in fields
-    ]
+    properties = [(field.name, _type(field.kind, (*outer, shape)), _may_be_missing(shape, field)) for field in fields]
+    # No value fits an empty choice, so the writer leaves a document that has a former name to the client.
+    properties += [(name, ("choice", ()), True) for field in shape.fields for name in field.other_names]
+    return "class", properties
 
 
 def _only_converts(shape: Shape) -> bool:
@@ -84,7 +85,7 @@ def _only_converts(shape: Shape) -> bool:
 
 
 def _is_ordinary(shape: Shape, field: FieldShape) -> bool:
-    if field.is_constrained or field.is_custom or field.other_names or not field.is_stored:
+    if field.is_constrained or field.is_custom or not field.is_stored:
         return False
     if shape.library == "pydantic":
         declared = shape.of.model_fields[field.attribute]

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from datetime import date, datetime
 from decimal import Decimal
 from functools import cached_property, lru_cache, partial
@@ -31,8 +31,9 @@ import msgspec
 from pynori.api.document import METADATA, Document, Members, bodies_of, body_of, decode, members_of, unwritable
 from pynori.api.mapping import codec, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
+from pynori.api.mapping.history import marks_of
 from pynori.api.mapping.merging import Baseline, with_renewed
-from pynori.api.mapping.reading_back import Reading, read_back
+from pynori.api.mapping.reading_back import Reading, read_back, shown_text
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.mapping.survival import loss_of
 from pynori.api.mapping.upgrades import with_upgraded_fields
@@ -68,12 +69,31 @@ class Model(Generic[T]):
         return Document.of(stored)  # type: ignore[return-value]  # cast() would be one more call
 
     def convert(self, stored: Stored) -> T:
-        """As `read`, but also read a foreign document as this class, by ignoring its `@class`."""
-        if len(self.shapes) != 1 or stored.json.find(b'"@class"') < 0 or not self.is_foreign(stored):
+        """As `read`, but also read a document of another class as this one, by ignoring its `@class`."""
+        if len(self.shapes) != 1 or self._other_class_name(stored) is None:
             return self.read(stored)
         members = members_of(stored.json)
         members.pop(codec.CLASS, None)
         return self.read(ReceivedDocument.written(stored, to_json(members)))
+
+    def _other_class_name(self, stored: Stored) -> str | None:
+        return None
+
+    def current(self, members: Members) -> Members:
+        """Return stored properties with each field, at any depth, under its current name only."""
+        return members
+
+    def rewrite(self, stored: Members, change: Callable[[Members], Members], assigned: Collection[str] = ()) -> Members:
+        """Apply a change to the `current` properties. Fields that it neither alters nor assigns keep their names."""
+        return change(stored)
+
+    def shown(self, stored: Stored, value: T) -> bytes:
+        """Return a document as tables and projections show it: with the values of its object, in their stored form."""
+        return stored.json
+
+    def shows_as_stored(self, text: bytes) -> bool:
+        """The fast path of `shown`. Return True only if a document fits the class, and is what that would write."""
+        return True
 
     def salvage(self, stored: Stored) -> dict[str, Any]:
         """Return the fields of a document that does not fit the class, by attribute.
@@ -157,7 +177,12 @@ class Model(Generic[T]):
         `is_new` says that the value is not the object that was read, but one that replaces it.
         """
         after = self.dump(value)
-        return self.checked(baseline, baseline.merged(after), after, value, id, is_new)
+
+        def merge(stored: Members) -> Members:
+            current = Baseline(stored, baseline.before)
+            return self.checked(current, current.merged(after), after, value, id, is_new)
+
+        return self.rewrite(baseline.stored, merge)
 
     def checked(
         self, baseline: Baseline, merged: Members, after: Members, value: T, id: str, is_new: bool = False
@@ -242,6 +267,7 @@ class ClassModel(Model[T]):
                     f"got {getattr(kind, '__name__', kind)}"
                 )
             self._load, self._dump = codec.loader_of(kind), codec.dumper_of(kind)
+            self._form = codec.current_form_of(kind)
         except (TypeError, NameError) as error:
             raise InvalidArgument(f"documents cannot be read as {getattr(kind, '__name__', kind)}: {error}") from error
         if len(self.shapes) > 1:
@@ -287,8 +313,41 @@ class ClassModel(Model[T]):
         members.pop(METADATA, None)
         return self._build_object(members, stored.id, f"document '{stored.id}'" if stored.id else "a result")
 
+    def current(self, members: Members) -> Members:
+        return self._form.of_members(members)
+
+    def rewrite(self, stored: Members, change: Callable[[Members], Members], assigned: Collection[str] = ()) -> Members:
+        return self._form.rewrite(stored, change, assigned)
+
+    def shown(self, stored: Stored, value: T) -> bytes:
+        current = self._form.of_text(stored.json)
+        try:
+            written = members_of(self._text_of(value))
+        except InvalidArgument:  # A class may read what it cannot write, such as a secret.
+            return current
+        members = members_of(current)
+        for name, text in written.items():
+            if name not in (codec.CLASS, METADATA) and members.get(name) != text:
+                members[name] = shown_text(members.get(name), text, self._has_sets)
+        return to_json(members)
+
+    def shows_as_stored(self, text: bytes) -> bool:
+        if self._reads_whole is None:
+            return False
+        try:
+            return text.startswith(self._text_of(self._load(text))[:-1] + b',"@metadata"')
+        except (InvalidArgument, *codec.MISFITS):
+            return False
+
+    @cached_property
+    def _has_sets(self) -> bool:
+        return any(shapes.is_a(kind, Set) for kind in shapes.types_within(self.kind))
+
+    def _text_of(self, value: Any) -> bytes:
+        return _object_text(value, self._dump, type(value) is self._self_serializing_class)
+
     def salvage(self, stored: Stored) -> dict[str, Any]:
-        members = members_of(stored.json)
+        members = members_of(self._form.of_text(stored.json))
         values = {}
         for field in (field for declared in self.shapes for shape in declared.family() for field in shape.fields):
             if field.attribute in values:
@@ -329,7 +388,7 @@ class ClassModel(Model[T]):
         return relatives.relatives_of(self.shapes)
 
     def own_names(self) -> set[str]:
-        return {shape.of.__name__ for shape in self._family()}
+        return {mark for shape in self._family() for mark in marks_of(shape.of)}
 
     def library_tags(self) -> list[tuple[str, Any]]:
         are_structs = all(shape.library == "msgspec" and shape.of.__struct_config__.tag_field for shape in self.shapes)
@@ -472,6 +531,9 @@ class ClassModel(Model[T]):
     def with_renewed_defaults(self, members: Members, id: str, value: T | None = None) -> Members:
         if not self.renews_defaults:
             return members
+        return self.rewrite(members, partial(self._with_renewed, id, value))
+
+    def _with_renewed(self, id: str, value: T | None, members: Members) -> Members:
         first = self.reread(members, id) if value is None else self.dump(value)
         if first.items() <= members.items():
             return members
@@ -549,6 +611,10 @@ class ClassModel(Model[T]):
         """Set fields, and validate the result. The document need not be valid before, so that an update can
         repair it.
         """
+        assigned = [self.field(attribute).name for attribute in fields]
+        return self.rewrite(stored, partial(self._with_fields, fields, id), assigned)
+
+    def _with_fields(self, fields: Mapping[str, Any], id: str, stored: Members) -> Members:
         document_shape = self._own_shape(stored, fields, id)
         document_fields = {} if document_shape is None else document_shape.by_attribute
         target_fields = [document_fields.get(attribute) or self.field(attribute) for attribute in fields]

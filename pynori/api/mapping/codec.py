@@ -35,12 +35,13 @@ from pynori.api.document import decode
 from pynori.api.mapping import shapes
 from pynori.api.mapping.containers import CONTAINERS, build_mapping, configure_like_default
 from pynori.api.mapping.equality import let_vectors_compare
-from pynori.api.mapping.relatives import is_view_of, relatives_of
+from pynori.api.mapping.former_names import CurrentForm
+from pynori.api.mapping.marks import CLASS as CLASS
+from pynori.api.mapping.marks import mark_to_store, shape_marked
 from pynori.api.mapping.shapes import FieldShape, Shape, is_a, item_of, options_of, origin_of, shape_of, types_within
 from pynori.api.mapping.vector import as_vector, vector_text
 from pynori.api.values import is_pydantic, plain, pydantic_members, registered, to_json
 
-CLASS = "@class"
 # The errors that mean that a value or a document does not fit its type.
 MISFITS = (ValueError, TypeError, msgspec.DecodeError)
 Dumper = Callable[[Any], Any]
@@ -84,7 +85,7 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
             assert shape is not None
             if type(value) in untagged:
                 return untagged_codecs.setdefault(type(value), _record_codec(shape)).dump(value)
-            return {CLASS: type(value).__name__, **_record_codec(shape).members(value)}
+            return {CLASS: mark_to_store(records, shape), **_record_codec(shape).members(value)}
         if len(typed_dicts) == 1 and isinstance(value, dict):
             return _record_codec(typed_dicts[0]).dump(value)
         if len(records) == 1 and records[0].library == "pydantic" and isinstance(value, Mapping):
@@ -185,7 +186,25 @@ def loader_of(kind: Any) -> Loader:
     def load(text: bytes) -> Any:
         return native(text) if native is not None and text.find(_CLASS_SUFFIX) < 0 else by_parts()(text)
 
-    return load
+    form = current_form_of(kind)
+    return (lambda text: load(form.of_text(text))) if form.is_needed_to_read else load
+
+
+def current_form_of(kind: Any) -> CurrentForm:
+    """Return what gives the fields in a kind's JSON their current names. Raises TypeError if those are ambiguous."""
+    return CurrentForm(kind, _fits)
+
+
+_class_loader = lru_cache(shapes.CLASSES_CACHED)(loader_of)
+
+
+def _fits(kind: Any, text: bytes) -> bool:
+    load = _class_loader(kind) if isinstance(kind, type) else loader_of(kind)
+    try:
+        load(text)
+    except MISFITS:
+        return False
+    return True
 
 
 def _native_loader(kind: Any) -> Loader | None:
@@ -316,24 +335,11 @@ def _union_loader(options: list[Any], takes_none: bool) -> Loader:
     return load
 
 
-def _is_of_another_class(shape: Shape, class_name: str) -> bool:
-    return class_name in relatives_of([shape]) and not is_view_of(shape, class_name)
-
-
 def _load_record(declared: list[Shape], members: dict[str, msgspec.Raw]) -> Any:
-    """Build an object of a declared class, or of the subclass that `@class` names.
-
-    Only classes that the program has already defined are considered. Nothing is imported because of a document.
-    """
+    """Build an object of a declared class, or of the subclass that `@class` names."""
     shape = declared[0]
     if CLASS in members and CLASS not in shape.by_name:
-        name = decode(bytes(members.pop(CLASS)))
-        family = [*declared, *(candidate for base in declared for candidate in base.family())]
-        named = next((candidate for candidate in family if candidate.of.__name__ == name), None)
-        if named is None and (len(declared) > 1 or _is_of_another_class(shape, str(name))):
-            names = dict.fromkeys(member.of.__name__ for member in family)
-            raise ValueError(f"`{CLASS}` must be one of {', '.join(names)}, got {name!r}")
-        shape = named or shape
+        shape = shape_marked(declared, decode(members.pop(CLASS)), members)
     return _record_codec(shape).load(members)
 
 
@@ -345,6 +351,7 @@ class RecordCodec:
 
     def __init__(self, shape: Shape) -> None:
         self._shape = shape
+        self._form = current_form_of(shape.of)
         parent = shape if shape.library == "pydantic" else None
         codec_fields = [field for field in shape.fields if field.is_stored and not field.is_custom]
         self._dumpers = [
@@ -405,6 +412,8 @@ class RecordCodec:
     def load(self, members: dict[str, msgspec.Raw]) -> Any:
         """Build an object from its undecoded properties. Raises one of MISFITS."""
         shape = self._shape
+        if self._form.is_needed_to_read:
+            members = self._form.of_members(members)
         values = {}
         for name, raw in members.items():
             field = shape.by_name.get(name)
@@ -480,7 +489,11 @@ def _is_init_var(field: dataclasses.Field[Any]) -> bool:
 
 
 _record_codec = lru_cache(shapes.CLASSES_CACHED)(RecordCodec)
-forget_codecs = _record_codec.cache_clear
+
+
+def forget_codecs() -> None:
+    _record_codec.cache_clear()
+    _class_loader.cache_clear()
 
 
 def field_text(shape: Shape, field: FieldShape, value: Any) -> bytes:

@@ -16,9 +16,9 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from pynori.api.document import Members, members_of
+from pynori.api.document import Members, decode, members_of
 from pynori.api.mapping.merging import with_renewed
-from pynori.api.mapping.origins import is_list, is_object, texts_of_items
+from pynori.api.mapping.origins import Origin, corresponds, is_list, is_object, texts_of_items
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.api.mapping.survival import loss_of
 from pynori.api.values import to_json
@@ -100,3 +100,25 @@ def _unordered(text: msgspec.Raw) -> str:
     if is_list(text):
         return "[" + ",".join(sorted(map(_unordered, texts_of_items(text)))) + "]"
     return bytes(text).decode()
+
+
+def shown_text(stored: msgspec.Raw | None, written: msgspec.Raw, has_sets: bool) -> msgspec.Raw:
+    """Return the JSON that a class writes for a value that it has read, with what only the stored JSON has.
+
+    That is unknown properties, further digits, the spelling of a time, and the order of a set.
+    """
+    if stored is None or stored == written:
+        return written
+    if has_sets and _unordered(stored) == _unordered(written):
+        return stored
+    if is_object(stored) and is_object(written):
+        members = members_of(stored)
+        for name, text in members_of(written).items():
+            members[name] = shown_text(members.get(name), text, has_sets)
+        return msgspec.Raw(to_json(members))
+    if is_list(written):
+        pairs = zip(Origin(stored, written).items, texts_of_items(written), strict=True)
+        items = [text if origin is None else shown_text(origin.stored, text, has_sets) for origin, text in pairs]
+        return msgspec.Raw(to_json(items))
+    is_same_type = type(decode(stored)) is type(decode(written))
+    return stored if is_same_type and corresponds(stored, written) else written

@@ -2,8 +2,7 @@
 `Dog`.
 
 A document names its class in the property `@class`. If that names a relative of the class that reads it, the document
-belongs to the relative. Any other unknown name may be a subclass that this program lacks, so such a document is read as
-the declared class.
+belongs to the relative. `marks.py` decides about any other name.
 
 Two classes are relatives if they derive from a common base with fields, or are members of one union. A union counts if
 the program has opened a collection for it, or if it has a name in the module of one of its members.
@@ -20,6 +19,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any, Literal, get_args, get_origin
 
+from pynori.api.mapping.history import marks_of
 from pynori.api.mapping.shapes import Shape, bare, options_of, shape_of
 
 _lock = threading.Lock()
@@ -47,12 +47,12 @@ def note_unions_beside(member: type) -> None:
 
 
 def has_class_named(name: str, near: type) -> bool:
-    """Whether the main module, or the package of a class, has a class of this name that is not one of its bases."""
+    """Whether the main module, or the package of a class, has a class with this mark that is not one of its bases."""
     package = near.__module__.partition(".")[0]
     for module in list(sys.modules):
         if module == "__main__" or module.partition(".")[0] == package:
-            value = _names_in(module).get(name)
-            if issubclass(type(value), type) and value not in near.__mro__:
+            classes = (value for value in list(_names_in(module).values()) if issubclass(type(value), type))
+            if any(name in marks_of(kind) and kind not in near.__mro__ for kind in classes):
                 return True
     return False
 
@@ -67,7 +67,8 @@ def relatives_of(declared: Iterable[Shape]) -> set[str]:
     ancestors = {ancestor for member in family for ancestor in member.__mro__[:-1]}  # without `object`
     if not (others := (ancestors | _partners_of(ancestors)) - family):
         return set()
-    return {shape.of.__name__ for shape in _families_of(others)} - {member.__name__ for member in family}
+    marks = {mark for shape in _families_of(others) for mark in marks_of(shape.of)}
+    return marks.difference(*map(marks_of, family))
 
 
 def is_view_of(view: Shape, relative: str) -> bool:
@@ -75,9 +76,9 @@ def is_view_of(view: Shape, relative: str) -> bool:
     other.
     """
     ancestors = set(view.of.__mro__)
-    if any(shape.of.__name__ == relative for shape in _families_of(_partners_of(ancestors) - ancestors)):
+    if any(relative in marks_of(shape.of) for shape in _families_of(_partners_of(ancestors) - ancestors)):
         return False
-    siblings = (shape for shape in _families_of(ancestors) if shape.of.__name__ == relative)
+    siblings = (shape for shape in _families_of(ancestors) if relative in marks_of(shape.of))
     return any(view.by_name.keys() <= sibling.by_name.keys() for sibling in siblings)
 
 

@@ -21,6 +21,7 @@ from typing import Any, Literal, NamedTuple, get_args, get_origin
 
 import msgspec
 
+from pynori.api.mapping.history import split_annotation, split_notes
 from pynori.api.mapping.vector import Vector
 from pynori.api.values import is_pydantic
 from pynori.runtime.system.imports import loaded
@@ -41,8 +42,11 @@ class FieldShape(NamedTuple):
     is_stored: bool = True
     is_custom: bool = False  # the class serializes it in its own way
     is_constrained: bool = False  # its type alone does not say which values are valid
-    other_names: tuple[str, ...] = ()  # Aliases under which it is also read.
+    other_names: tuple[str, ...] = ()  # The aliases and former names under which it is also read.
     converter: Callable[[Any], Any] | None = None  # Its converter, in an attrs class.
+    former_names: tuple[str, ...] = ()  # Those of `other_names` that `Formerly` declares.
+    # `name` and `other_names`, of which the first that a document has counts. It is empty if only pydantic can tell.
+    read_names: tuple[str, ...] = ()
 
 
 class Shape:
@@ -59,6 +63,12 @@ class Shape:
         self.is_passive = is_passive
         self.by_attribute = {field.attribute: field for field in fields}
         self.by_name = {field.name: field for field in fields}
+        uses = Counter(name for field in fields for name in (field.name, *field.other_names))
+        self.shared_names = {name for name, count in uses.items() if count > 1}
+        # The fields whose value can move to their current name, because no other field reads its property.
+        self.renamed = [
+            field for field in fields if field.read_names[1:] and self.shared_names.isdisjoint(field.other_names)
+        ]
 
     def family(self) -> Iterator[Shape]:
         """Yield this shape and those of all subclasses, the newest definitions first."""
@@ -150,7 +160,30 @@ def set_field(record: Any, attribute: str, value: Any) -> None:
 
 
 def _field(attribute: str, name: str, kind: Any, default: Callable[[], Any] | None) -> FieldShape:
-    return FieldShape(attribute, name, kind, default, is_constrained="Annotated" in repr(kind))
+    kind, former_names = split_annotation(kind)
+    field = FieldShape(attribute, name, kind, default, is_constrained="Annotated" in repr(kind))
+    return _with_names(field, [name], former_names)
+
+
+def _with_names(field: FieldShape, choices: list[Any], former_names: tuple[str, ...]) -> FieldShape:
+    """Return a field with all its names. `choices` has the names and alias paths that its library tries, in order."""
+    names = tuple(dict.fromkeys(name for name in (*choices, *former_names) if isinstance(name, str)))
+    is_known = field.is_stored and field.name in choices and all(isinstance(choice, str) for choice in choices)
+    return field._replace(
+        other_names=tuple(name for name in names if name != field.name),
+        former_names=tuple(name for name in former_names if name != field.name),
+        read_names=names if is_known else (),
+    )
+
+
+def _choices_of(model: Any, attribute: str) -> list[Any]:
+    """Return the names and alias paths from which pydantic reads a field, in the order in which it tries them."""
+    config = model.model_config
+    alias = model.model_fields[attribute].validation_alias
+    if alias is None or config.get("validate_by_alias") is False:
+        return [attribute]
+    by_name = [attribute] if config.get("populate_by_name") or config.get("validate_by_name") else []
+    return [*getattr(alias, "choices", [alias]), *by_name]
 
 
 def _default(value: Any, factory: Any) -> Callable[[], Any] | None:
@@ -177,25 +210,20 @@ def _of_pydantic(model: Any) -> Shape:
     fields = []
     for attribute, info in model.model_fields.items():
         name = info.serialization_alias or attribute
-        alias = info.validation_alias or attribute
+        kind, inner_names = split_annotation(info.annotation)
+        notes, former_names = split_notes(info.metadata)
         has_default = not info.is_required() and not getattr(info, "default_factory_takes_validated_data", False)
         is_custom = any("Serializer" in type(part).__name__ for part in info.metadata)
-        fields.append(
-            FieldShape(
-                attribute,
-                name,
-                info.annotation,
-                default=partial(info.get_default, call_default_factory=True) if has_default else None,
-                is_stored=not info.exclude,
-                is_custom=is_custom or bool(decorators.model_serializers or fields_with_serializer & {attribute, "*"}),
-                is_constrained=bool(info.metadata) or "Annotated" in repr(info.annotation),
-                other_names=tuple(
-                    choice
-                    for choice in getattr(alias, "choices", [alias])
-                    if isinstance(choice, str) and choice != name
-                ),
-            )
+        field = FieldShape(
+            attribute,
+            name,
+            kind,
+            default=partial(info.get_default, call_default_factory=True) if has_default else None,
+            is_stored=not info.exclude,
+            is_custom=is_custom or bool(decorators.model_serializers or fields_with_serializer & {attribute, "*"}),
+            is_constrained=bool(notes) or "Annotated" in repr(kind),
         )
+        fields.append(_with_names(field, _choices_of(model, attribute), former_names + inner_names))
     has_code = (
         decorators.validators
         or decorators.field_validators

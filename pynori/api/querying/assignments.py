@@ -81,6 +81,10 @@ class Assignments:
         """Set the fields in `record`, which was read from the properties `stored`. Return the properties to store for
         it.
         """
+        assigned = [path.steps[0].name for _, path, _ in self.values]
+        return model.rewrite(stored, lambda current: self._apply(model, current, record, id), assigned)
+
+    def _apply(self, model: Model[Any], stored: Members, record: Any, id: str) -> Members:
         baseline = Baseline(stored, model.dump(record))
         placed = self._assign(record, Origin.of_document(stored, baseline.before, type(record)))
         after = model.dump(record)

@@ -60,6 +60,7 @@ EXACT_TEXT_LENGTH = 120  # characters that surely fit into the 512 bytes of a te
 EXACT_NUMBER_MAX = 2**53  # below it, doubles tell all integers apart
 _DEPTH_MAX = 48  # RQL allows 64 levels, and a query adds some
 _TEXT_SIZE_MAX = 24_000  # a query of 64 KiB may have both bounds
+_SPELLINGS_MAX = 8  # of one field, each of which repeats its test in the query
 _ZONE_MARGIN = timedelta(days=2)  # more than the date of a timestamp differs from its date in UTC
 _LAST_TIMESTAMP = "9999-12-31T23:59:59.9999999"
 LOOKS_LIKE_TIME = re.compile(r"\d{4}-\d\d-\d\d|-?(\d+\.)?\d\d:\d\d:\d\d").match
@@ -166,9 +167,19 @@ def derive_bounds(test: FieldTest) -> Bounds:
         upper, lower = _with_missing(test, upper, lower)
     if path.other_names:
         renamed = under_other_names(path)
-        upper = any_of(upper, renamed)
+        upper = any_of(upper, all_of(renamed, _upper_under_other_names(test)))
         lower = all_of(lower, negated(renamed))
     return Bounds(upper, lower, path.reading is Reading.PLAIN)
+
+
+def _upper_under_other_names(test: FieldTest) -> Clause:
+    """Return the upper bound of a test for the documents that have its field under an alias or a former name."""
+    path = test.path
+    may_be_size = any(name.lower() in ("count", "length") for step in path.steps[1:] for name in step.read_names)
+    if path.is_ambiguous or may_be_size or len(path.spellings) > _SPELLINGS_MAX:
+        return ALWAYS
+    others = (spelling for spelling in path.spellings if spelling.rql != path.rql)
+    return any_of(*(derive_bounds(type(test)(spelling, test.operands)).upper for spelling in others))
 
 
 def _of_id(test: FieldTest) -> Bounds:

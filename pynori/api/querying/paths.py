@@ -21,6 +21,7 @@ from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum, IntEnum, auto
 from functools import cached_property
+from itertools import product
 from pathlib import PurePath
 from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
 from uuid import UUID
@@ -76,6 +77,7 @@ class Step(NamedTuple):
     rql: str  # ends with [] if the path goes on in the items of a list
     key_kind: Any = None  # the type of the keys, if it is a key of a mapping whose keys need not be strings
     is_key: bool = False  # It is the key of a dict, and not a field that a class declares.
+    read_names: tuple[str, ...] = ()  # All its names in documents, the one that counts first, if it has several.
 
 
 @dataclass(frozen=True, eq=False)
@@ -112,6 +114,18 @@ class FieldPath:
     def text(self) -> str:
         """The RQL path, escaped for use in the text of a `Clause`."""
         return escaped(self.rql)
+
+    @cached_property
+    def spellings(self) -> list[FieldPath]:
+        """A path for each combination of names under which documents may have the field, the one that counts first."""
+        if not self.is_renamed:
+            return [self]
+        return [replace(self, steps=steps, other_names=()) for steps in product(*map(_spellings_of, self.steps))]
+
+    @cached_property
+    def is_renamed(self) -> bool:
+        """Whether the field, or one on the way to it, has aliases or former names."""
+        return any(step.read_names for step in self.steps)
 
     @cached_property
     def is_list(self) -> bool:
@@ -337,14 +351,18 @@ class FieldPath:
         fallbacks = [fallback for shape in owners for fallback in _fallbacks_of(shape, attribute)]
         if is_partial or type(None) in get_args(shapes.bare(container)):
             fallbacks.append([None])
-        path = self._longer(Step(attribute, field.name, name_in_rql(field.name)), _common_kind(fields), fallbacks)
+        aliases = sorted({alias for declared in fields for alias in declared.other_names})
+        read_names = tuple(dict.fromkeys([*field.read_names, field.name, *aliases])) if aliases else ()
+        step = Step(attribute, field.name, name_in_rql(field.name), read_names=read_names)
+        path = self._longer(step, _common_kind(fields), fallbacks)
         readings = [_reading_of(shape, attribute) for shape in owners]
         is_tag = all(get_origin(other.kind) is Literal for other in fields)
         if any(other.name != field.name or (other.kind != field.kind and not is_tag) for other in fields):
             readings.append(Reading.UNKNOWN)
         if any(registered(shape.of) for shape in owners) or (self._has_size_under(field.name) and field.default):
             readings.append(Reading.UNKNOWN)
-        aliases = {alias for shape in owners for alias in _other_names_of(shape, attribute)}
+        if not all(_can_be_named(alias) and "." not in alias for alias in aliases):
+            readings.append(Reading.UNKNOWN)
         takes_text = any(shapes.bare(option) in (str, Any) for option in shapes.options_of(field.kind))
         id_attribute = next((name for name in ID_FIELDS if name in owners[0].by_attribute), None)
         return replace(
@@ -357,7 +375,7 @@ class FieldPath:
             is_id=not self.steps and attribute == id_attribute and takes_text,
             other_names=(
                 *self.other_names,
-                *(f"{self.rql}.{name_in_rql(alias)}".lstrip(".") for alias in sorted(aliases)),
+                *(f"{self.rql}.{name_in_rql(alias)}".lstrip(".") for alias in aliases),
             ),
         )
 
@@ -388,6 +406,12 @@ class FieldPath:
             path = path.child(step.name if field is None else field.attribute)
             path = path.item() if count == self.start else path
         return path
+
+
+def _spellings_of(step: Step) -> Iterable[Step]:
+    for name in step.read_names or [step.name]:
+        rql = name_of_items(name_in_rql(name)) if step.rql.endswith(("[]'", "[]")) else name_in_rql(name)
+        yield step._replace(name=name, rql=step.rql if name == step.name else rql, read_names=())
 
 
 def _uses_enum_values(shape: Shape) -> bool:
@@ -641,12 +665,6 @@ def _respells_nested_classes(config: Mapping[str, Any], field: FieldShape) -> bo
         if shape.library != "pydantic" and (config.get("alias_generator") or has_settings or "alias=" in declarations):
             return True
     return False
-
-
-def _other_names_of(shape: Shape, attribute: str) -> set[str]:
-    field, config = shape.by_attribute[attribute], getattr(shape.of, "model_config", {})
-    by_name = [attribute] if config.get("populate_by_name") or config.get("validate_by_name") else []
-    return {*field.other_names, *by_name} - {field.name}
 
 
 def stored_form(path: FieldPath, value: Any) -> Any:

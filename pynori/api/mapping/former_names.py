@@ -1,0 +1,183 @@
+"""Brings stored JSON into its *current form*, in which each field, at any depth, has only its current name.
+
+Whatever takes the JSON of an object apart begins with this form, and so needs to know no other names. Values keep their
+exact text. JSON that does not fit its annotation stays as it is, for the class to refuse.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import suppress
+from functools import lru_cache
+from typing import Any, TypeVar, get_args, get_type_hints
+
+import msgspec
+
+from pynori.api.document import Members, decode, members_of
+from pynori.api.mapping import shapes
+from pynori.api.mapping.marks import CLASS, shape_marked
+from pynori.api.mapping.origins import is_list, is_object, texts_of_items
+from pynori.api.mapping.relatives import tag_of
+from pynori.api.mapping.shapes import Shape, shape_of
+from pynori.api.values import registered, to_json
+
+
+class CurrentForm:
+    """Converts the JSON of one annotation. Each method returns its very argument if that has the current form.
+
+    `fits` says whether an annotation can read some JSON, which decides among the members of a union.
+    """
+
+    def __init__(self, kind: Any, fits: Callable[[Any, bytes], bool]) -> None:
+        self._kind = kind
+        self._fits = fits
+        classes = list(_shapes_within(kind, set()))
+        for shape in classes:
+            _validate(shape)
+        # A library reads its own aliases, so only `Formerly` needs a conversion before a read.
+        self.is_needed_to_read = any(field.former_names for shape in classes for field in shape.fields)
+        names = {name for shape in classes for field in shape.renamed for name in field.other_names}
+        # JSON has several spellings for unusual characters, so any string may be such a name.
+        self._signs = [to_json(name) if name.isascii() and name.isidentifier() else b'"' for name in names]
+        self._signs.append(to_json(CLASS))  # A subclass may have former names of its own.
+
+    def of_text(self, text: bytes) -> bytes:
+        if not self._may_differ(text):
+            return text
+        stored = msgspec.Raw(text)
+        current = self._value(self._kind, stored)
+        return text if current is stored else bytes(current)
+
+    def of_members(self, members: Members) -> Members:
+        text = to_json(members)
+        current = self.of_text(text)
+        return members if current is text else members_of(current)
+
+    def rewrite(self, stored: Members, change: Callable[[Members], Members], assigned: Collection[str]) -> Members:
+        """Apply a change to the current form of a document, and return the properties to store.
+
+        A field that is neither changed nor `assigned` keeps its stored name, by which an older program may use it.
+        """
+        current = self.of_members(stored)
+        changed = change(current)
+        if current is stored or changed.get(CLASS) != current.get(CLASS):
+            return changed
+        shape = shape_of(self._option_for(self._kind, msgspec.Raw(to_json(stored))))
+        assert shape is not None
+        result = dict(changed)
+        for field in shape.fields:
+            if field.name in assigned or field.name not in current or changed.get(field.name) != current[field.name]:
+                continue
+            names = field.read_names if field in shape.renamed else (field.name,)
+            source, *overridden = (name for name in names if name in stored)
+            result[source] = stored[source]
+            if source != field.name:
+                del result[field.name]
+                _move(result, field.name + CLASS, source + CLASS)
+            result |= {name: stored[name] for name in overridden if name not in field.former_names}
+        return result
+
+    def _may_differ(self, text: bytes) -> bool:
+        return max(map(text.find, self._signs)) >= 0
+
+    def _value(self, kind: Any, text: msgspec.Raw) -> msgspec.Raw:
+        if not (is_object(text) or is_list(text)) or not self._may_differ(bytes(text)):
+            return text
+        kind = self._option_for(kind, text)
+        if registered(shapes.origin_of(kind)):
+            return text
+        if (content := _content_of(kind)) is not None:
+            return self._value(content, text)
+        stored: Any = texts_of_items(text) if is_list(text) else members_of(text)
+        current = stored
+        if is_list(text):
+            if shapes.is_sequence(kind):
+                current = [self._value(shapes.item_of(kind, index), item) for index, item in enumerate(stored)]
+        elif (shape := shape_of(kind)) is not None:
+            current = self._record(shape, get_args(shapes.bare(kind)), stored)
+        elif shapes.is_mapping(kind):
+            current = {key: self._value(shapes.item_of(kind), item) for key, item in stored.items()}
+        return text if current == stored else msgspec.Raw(to_json(current))
+
+    def _record(self, shape: Shape, type_arguments: Sequence[Any], stored: Members) -> Members:
+        members = dict(stored)
+        for field in shape.renamed:
+            source = next((name for name in field.read_names if name in stored), field.name)
+            if source != field.name:
+                _move(members, source, field.name)
+                _move(members, source + CLASS, field.name + CLASS)
+            for name in field.other_names:
+                members.pop(name, None)
+        bindings = dict(zip(getattr(shape.of, "__parameters__", ()), type_arguments, strict=False))
+        for field in shape.fields:
+            if field.name in members:
+                members[field.name] = self._value(_bind(field.kind, bindings), members[field.name])
+        return members
+
+    def _option_for(self, kind: Any, text: msgspec.Raw) -> Any:
+        """Return the member of a union, or the subclass, that reads an object or a list. It is Any if none does."""
+        options = shapes.options_of(kind)
+        records = list(filter(None, map(shape_of, options)))
+        members = members_of(text) if records and is_object(text) else {}
+        if CLASS in members and CLASS not in records[0].by_name:
+            with suppress(ValueError):
+                return shape_marked(records, decode(members[CLASS]), members).of
+        if len(options) == 1:
+            return options[0]
+        for shape in records:
+            if (tag := tag_of(shape)) and tag[0] in members and decode(members[tag[0]]) == tag[1]:
+                return shape.of
+        return next((option for option in options if self._fits(option, bytes(text))), Any)
+
+
+def _move(members: Members, source: str, target: str) -> None:
+    if source in members:
+        members[target] = members.pop(source)
+
+
+def _bind(kind: Any, bindings: dict[Any, Any]) -> Any:
+    """Replace the type variables in the annotation of a generic class's field."""
+    if isinstance(kind, TypeVar):
+        return bindings.get(kind, Any)
+    variables = getattr(kind, "__parameters__", ()) if bindings and get_args(kind) else ()
+    return kind[tuple(bindings.get(variable, Any) for variable in variables)] if variables else kind
+
+
+def _content_of(kind: Any) -> Any:
+    """Return the annotation of what is stored for a class without named properties, and None for any other type."""
+    origin = shapes.origin_of(kind)
+    if getattr(origin, "__pydantic_root_model__", False):
+        return origin.model_fields["root"].annotation
+    if (config := getattr(origin, "__struct_config__", None)) is not None and config.array_like:
+        tags = [] if config.tag is None else [Any]
+        return tuple.__class_getitem__((*tags, *(field.type for field in msgspec.structs.fields(origin))))
+    if hasattr(origin, "_fields") and shapes.is_a(origin, tuple):
+        with suppress(NameError):  # pydantic also resolves local names.
+            return tuple.__class_getitem__(tuple(get_type_hints(origin).values()))
+    return None
+
+
+def _shapes_within(kind: Any, entered: set[Any]) -> Iterator[Shape]:
+    for inner in shapes.types_within(kind):
+        if (shape := shape_of(inner)) is not None:
+            yield shape
+        if (content := _content_of(inner)) is not None and inner not in entered:
+            entered.add(inner)
+            yield from _shapes_within(content, entered)
+
+
+@lru_cache(shapes.CLASSES_CACHED)
+def _validate(shape: Shape) -> None:
+    """Raise TypeError if the former names of a class do not say which field a property belongs to."""
+    for field in shape.fields:
+        title = f"{shape.of.__name__}.{field.attribute}"
+        if "Formerly(" in repr(field.kind):
+            raise TypeError(f"Formerly() must annotate the whole field {title}, as in Annotated[list[int], ...]")
+        if not field.former_names or field in shape.renamed:
+            continue
+        if shared := shape.shared_names.intersection(field.other_names):
+            raise TypeError(
+                f"the former name '{min(shared)}' of {title} also names another field. Migrate the documents, and "
+                "remove Formerly() before you use the name again."
+            )
+        raise TypeError(f"Formerly() needs {title} to be stored, to be read as '{field.name}' and to have no AliasPath")

@@ -1,0 +1,89 @@
+"""`Formerly` and `marked`, with which a class declares the names that it and its fields have had."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from types import UnionType
+from typing import Annotated, Any, Final, NotRequired, Required, TypeVar, Union, get_args, get_origin
+
+from pynori.errors import InvalidArgument
+
+Class = TypeVar("Class", bound=type)
+_MARKS: Final = "__pynori_marks__"
+
+
+class Formerly:
+    """The former names of a field: `hits: Annotated[int, pynori.Formerly("visits")]`.
+
+    If a document lacks the field's current name, the field is read from the first of these that the document has.
+
+    Args:
+        names: The names as they are stored, the most recent first.
+    """
+
+    def __init__(self, *names: str) -> None:
+        if not names or not all(isinstance(name, str) and name[:1] not in ("", "@") for name in names):
+            raise InvalidArgument(f"Formerly() expects names that do not begin with '@', got {names!r:.60}")
+        self._names = names
+
+    def __repr__(self) -> str:
+        return f"Formerly({', '.join(map(repr, self._names))})"
+
+
+def marked(mark: str, *, formerly: Iterable[str] = ()) -> Callable[[Class], Class]:
+    """Return a class decorator that sets what documents store in `@class`, in place of the name of the class.
+
+    Example: `@pynori.marked("user-created", formerly=["Created"])`. Subclasses do not inherit the mark.
+
+    Args:
+        mark: The mark to store.
+        formerly: Further marks that are read as this class, such as its name before it had a mark.
+    """
+    marks = (mark, formerly) if isinstance(formerly, str) else (mark, *formerly)
+    if not all(isinstance(name, str) and name for name in marks):
+        raise InvalidArgument(f'marked() expects strings, as in @pynori.marked("name"), got {marks!r:.60}')
+
+    def decorate(kind: Class) -> Class:
+        setattr(kind, _MARKS, marks)
+        return kind
+
+    return decorate
+
+
+def marks_of(kind: type) -> tuple[str, ...]:
+    """Return the mark that a class stores, followed by its former marks."""
+    return vars(kind).get(_MARKS) or (kind.__name__,)
+
+
+def has_declared_mark(kind: type) -> bool:
+    return _MARKS in vars(kind)
+
+
+def split_notes(notes: Iterable[Any]) -> tuple[list[Any], tuple[str, ...]]:
+    """Divide the extra arguments of `Annotated` into all others and the former names."""
+    others = []
+    names: tuple[str, ...] = ()
+    for note in notes:
+        if isinstance(note, Formerly):
+            names += note._names
+        else:
+            others.append(note)
+    return others, names
+
+
+def split_annotation(kind: Any) -> tuple[Any, tuple[str, ...]]:
+    """Return the annotation of a field without `Formerly`, and the former names."""
+    origin: Any = Union if get_origin(kind) is UnionType else get_origin(kind)
+    if type(kind).__name__ == "TypeAliasType":
+        inner, names = split_annotation(kind.__value__)
+        return inner if names else kind, names
+    if origin is Annotated:
+        inner, inner_names = split_annotation(get_args(kind)[0])
+        notes, names = split_notes(get_args(kind)[1:])
+        if names or inner_names:
+            return origin[inner, *notes] if notes else inner, names + inner_names
+    elif origin in (Union, Required, NotRequired, Final):
+        members, names_by_member = zip(*map(split_annotation, get_args(kind)), strict=True)
+        if any(names_by_member):
+            return origin[members if origin is Union else members[0]], sum(names_by_member, ())
+    return kind, ()

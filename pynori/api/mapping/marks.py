@@ -1,0 +1,134 @@
+"""Decides which class the *mark* of an object names. The mark is the value of its property `@class`.
+
+Several classes may have one mark, since it is the name of the class by default. A class that has been defined again,
+as in a notebook, gives way to its new definition. The others are *rivals*. An object is read as a rival only if that
+has a field for each of its properties, and is stored only if it would be read as its own class.
+
+Only classes that the program has already defined are considered. Nothing is imported because of a document.
+"""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from collections.abc import Collection, Sequence
+from functools import lru_cache
+from typing import Any
+
+from pynori.api.mapping.history import has_declared_mark, marks_of
+from pynori.api.mapping.relatives import has_class_named, is_view_of, relatives_of
+from pynori.api.mapping.shapes import CLASSES_CACHED, Shape, shape_of
+
+CLASS = "@class"
+
+
+def shape_marked(declared: Sequence[Shape], mark: Any, names: Collection[str]) -> Shape:
+    """Return the class that reads an object with a mark and with properties of these names. Raises ValueError."""
+    rivals = _rivals(declared, mark)
+    if len(rivals) == 1:
+        return rivals[0]
+    if not rivals:
+        return _view_for(declared, str(mark))
+    readers = [shape for shape in rivals if _knows(shape, names)]
+    if not readers or _coexist(declared, readers):
+        raise _ambiguity(mark, rivals)
+    return readers[0]
+
+
+def mark_to_store(declared: Sequence[Shape], shape: Shape) -> str:
+    """Return the mark for an object of a class. Raises ValueError if it could be taken for that of another class."""
+    mark = marks_of(shape.of)[0]
+    rivals = _rivals(declared, mark)
+    if rivals == [shape]:
+        return mark
+    if _coexist(declared, rivals):
+        raise _ambiguity(mark, rivals)
+    reader = shape_marked(declared, mark, shape.by_name)
+    is_redefined = _title(reader) == _title(shape) and _is_bound(reader) and _knows(reader, shape.by_name)
+    if reader.of is not shape.of and not is_redefined:
+        raise _ambiguity(mark, [shape, reader])
+    return mark
+
+
+def _rivals(declared: Sequence[Shape], mark: Any) -> list[Shape]:
+    """Return the classes with a mark: the declared ones, and then their subclasses from the newest to the oldest."""
+    rivals = []
+    waiting: list[type] = []
+    for base in declared:
+        if mark in marks_of(base.of):
+            rivals.append(base)
+        else:
+            waiting += base.of.__subclasses__()
+    while waiting:
+        subclass = waiting.pop()
+        waiting += subclass.__subclasses__()
+        shape = shape_of(subclass) if mark in marks_of(subclass) else None
+        if shape is not None and not (rivals and any(_replaces(rival, shape) for rival in rivals)):
+            rivals.append(shape)
+    return rivals
+
+
+def _replaces(newer: Shape, older: Shape) -> bool:
+    """Return whether a class is a new definition of another. `slots=True` makes one too, before it has its title."""
+    if (newer.of.__module__, newer.of.__name__) != (older.of.__module__, older.of.__name__):
+        return False
+    if newer.of is not older.of and _is_bound(older):
+        return False
+    return newer.by_name.keys() == older.by_name.keys() or (_title(newer) == _title(older) and _is_bound(newer))
+
+
+def _is_bound(shape: Shape) -> bool:
+    """Return whether the name of a class leads to it, from its module or from the main one."""
+    for module in (shape.of.__module__, "__main__"):
+        holder: Any = sys.modules.get(module)
+        for name in shape.of.__qualname__.split("."):
+            holder = getattr(holder, "__dict__", {}).get(name)
+        if holder is shape.of:
+            return True
+    return False
+
+
+def _coexist(declared: Sequence[Shape], rivals: Sequence[Shape]) -> bool:
+    """Return whether several rivals are evidently in use, unlike the classes that a function has left behind."""
+    modules = {shape.of.__module__ for shape in rivals}
+    return len(modules) > 1 or sum(shape in declared or _is_bound(shape) for shape in rivals) > 1
+
+
+def _knows(shape: Shape, names: Collection[str]) -> bool:
+    known = {name for field in shape.fields for name in (field.name, *field.other_names)}
+    return all(name in known or "@" in name for name in names)
+
+
+def _title(shape: Shape) -> str:
+    return f"{shape.of.__module__}.{shape.of.__qualname__}"
+
+
+def _ambiguity(mark: str, rivals: Sequence[Shape]) -> ValueError:
+    titles = " and ".join(map(_title, rivals))
+    return ValueError(f"the classes {titles} have the same mark {mark!r}. Give each its own with @pynori.marked().")
+
+
+def _view_for(declared: Sequence[Shape], mark: str) -> Shape:
+    """Return the declared class if it may read an object of another class. Raises ValueError."""
+    shape, *others = declared
+    if not others and mark in relatives_of(declared):
+        if is_view_of(shape, mark):
+            return shape
+    elif not (others or shape.of.__subclasses__() or has_declared_mark(shape.of)):
+        _warn_if_unknown(shape, mark)
+        return shape
+    marks = dict.fromkeys(marks_of(member.of)[0] for base in declared for member in base.family())
+    raise ValueError(
+        f"`{CLASS}` must be one of {', '.join(marks)}, got {mark!r}. If that class was renamed, "
+        "use @pynori.marked(formerly=...)."
+    )
+
+
+@lru_cache(CLASSES_CACHED)
+def _warn_if_unknown(shape: Shape, mark: str) -> None:
+    if not has_class_named(mark, shape.of):
+        message = (
+            f"an object of the unknown class {mark!r} is read as {shape.of.__name__}. Change it with update(), since "
+            "put() would drop its mark and its other fields."
+        )
+        warnings.warn(message, RuntimeWarning, stacklevel=1)
