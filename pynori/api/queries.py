@@ -22,7 +22,7 @@ from pynori.api.backend import Query
 from pynori.api.names import NAMES_CACHED, quoted
 from pynori.api.options import Options
 from pynori.api.values import plain, to_json
-from pynori.documents.wire import SCAN_UNLESS_TIED, QueryBody
+from pynori.documents.wire import SCAN_UNLESS_TIED, SHARD_CONTEXT, QueryBody
 from pynori.errors import InvalidArgument, InvalidQuery
 
 # Matches after a keyword that begins a clause. A field may have the same name, but then a comparison follows it.
@@ -84,8 +84,11 @@ def request(
 
     Raises InvalidQuery for an unused parameter, and InvalidArgument for one that cannot be compared correctly.
     """
+    if "shard_context" in parameters and not _is_used("shard_context", text):
+        parameters = dict(parameters)
+        parameters[SHARD_CONTEXT] = _shard_context_of(parameters.pop("shard_context"))
     for name, value in parameters.items():
-        if not _is_used(name, text):
+        if not _is_used(name, text) and name != SHARD_CONTEXT:
             raise InvalidQuery(f"the query does not use the parameter '{name}'. Refer to it as ${name}.")
         if isinstance(value, timedelta):
             raise InvalidArgument(f"${name} is a timedelta, which queries cannot compare. Store seconds instead.")
@@ -102,6 +105,14 @@ def request(
         return unchecked_request(text, msgspec.Raw(values), options, page_size, start, is_exact)
     except (TypeError, ValueError, RecursionError) as error:
         raise InvalidArgument(f"the query or a parameter cannot be serialized as JSON: {error}") from error
+
+
+def _shard_context_of(given: object) -> dict[str, list[str]]:
+    """Return the parameter that limits a query to the shards of one id, or of several. Raises InvalidArgument."""
+    ids = [given] if isinstance(given, str) else given
+    if not (isinstance(ids, list | tuple | set | frozenset) and ids and all(isinstance(id, str) and id for id in ids)):
+        raise InvalidArgument(f"shard_context must be a document id or a list of them, got {given!r:.60}")
+    return {"DocumentIds": sorted(ids)}
 
 
 def unchecked_request(

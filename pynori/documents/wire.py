@@ -25,6 +25,7 @@ PREFERRED_FIELD = "Pynori-Preferred-Instance"
 KNOWN_INDEX_FIELD, LATEST_INDEX = "Known-Raft-Index", "latest"
 # If a query has this header field, so has its response, with a value that is equal for queries of the same documents.
 STAMP_FIELD = "Pynori-Snapshot-Stamp"
+SHARD_CONTEXT = "__shardContext"  # the parameter that limits a query to the shards of some ids
 # A `TransactionMode`: cluster-wide, with the checks of an ordinary batch. Every refusal of it has its name in quotes.
 CHECKED_MODE = "ClusterWideChecked"
 LEVELS_UNKNOWN = "this node does not know whether all have it"  # ends such a refusal if another node may take the mode

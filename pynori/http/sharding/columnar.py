@@ -19,6 +19,7 @@ from pynori.http.sharding.query_parts import plan_without_index
 from pynori.http.sharding.query_responses import open_query, respond
 from pynori.queries import exports
 from pynori.queries.pipeline.held import joint_stamp
+from pynori.sharding.queries.shard_context import queried_shards
 from pynori.sharding.shards import together
 
 _STAMP: Final = re.compile(rf"{STAMP_FIELD}: (.*)\r\n")
@@ -45,7 +46,8 @@ async def respond_in_columns(orchestrator: Orchestrator) -> Answer | None:
             first = await anext(chunks)  # Closing a stream ends its query only once it has begun.
             return _Part(_stamp_in(response), first, chunks) if response.content_type == MEDIA_TYPE else None
 
-        responses = await together(map(open_part, orchestrator.map.all_shards()))
+        shards = queried_shards(orchestrator.map, query_in_body(orchestrator.request))
+        responses = await together(map(open_part, shards))
         parts = [response for response in responses if response is not None]
         if len(parts) < len(responses):
             return None

@@ -60,6 +60,7 @@ from pynori.runtime.threadsafe.cache import LruCache
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.sharding.partial_results import Host, Question, Source, ask_all, collect, plan_of, rows_in
 from pynori.sharding.queries.members import call_for_series, included_extensions
+from pynori.sharding.queries.shard_context import context_ids
 from pynori.sharding.shards import Instance, Shards
 
 if TYPE_CHECKING:
@@ -297,7 +298,8 @@ class Merge:
         condition = None if self._question.wants_all_groups else key_condition(self._plan.query, definition)
         nodes = () if condition is None else walk(condition)
         parameters = [self._values.of(node) for node in nodes if isinstance(node, Parameter)]
-        key = (self._opened.database.id, content_digest(definition), condition, msgspec.json.encode(parameters))
+        selection = (condition, msgspec.json.encode(parameters), context_ids(self._question.request))
+        key = (self._opened.database.id, content_digest(definition), selection)
         versions = tuple(source.version for source in sources)
         merged = _kept.get(key)
         if merged is None or merged.versions != versions:

@@ -48,6 +48,7 @@ from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.time.clock import Clock
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.sharding.queries.shard_context import queried_shards
 from pynori.sharding.shards import Shards, together
 
 T = TypeVar("T")
@@ -245,7 +246,7 @@ async def from_threads(server: Host, job: Job, batches: Iterator[Any]) -> AsyncI
 async def ask_all(
     shards: Shards, question: Question, source_type: type[T]
 ) -> AsyncIterator[tuple[list[T], list[Items]]]:
-    """Yield the source of each shard, and the stream of its rows."""
+    """Yield the source of each shard that the query reads, and the stream of its rows."""
     json = msgspec.json.encode(question)
     to_close: list[Items] = []
 
@@ -255,7 +256,7 @@ async def ask_all(
         return msgspec.convert(source, source_type), items
 
     try:
-        results = await together(map(ask, shards.map.all_shards()))
+        results = await together(map(ask, queried_shards(shards.map, question.request)))
         yield [source for source, _ in results], [items for _, items in results]
     finally:
         for items in to_close:

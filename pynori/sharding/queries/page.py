@@ -41,6 +41,7 @@ from pynori.queries.sharding.part import (
 from pynori.queries.sharding.totals import ROUNDS_MAX, Shares, add_up, needed_names
 from pynori.queries.values import Values
 from pynori.sharding.queries.cursors import Cursor, Match, Merge
+from pynori.sharding.queries.shard_context import context_ids, queried_shards
 from pynori.sharding.shards import Shards, together
 
 INDEX_CALL: Final = "query index"
@@ -96,7 +97,8 @@ class ShardedQuery:
                 if self.plan.requirements is None or not self.request.creates_index:
                     raise
                 await self.aclose()
-                await self.shards.call(self._map.all_shards()[0], INDEX_CALL, encode_request(self.request))
+                first_shard = queried_shards(self._map, self.request)[0]
+                await self.shards.call(first_shard, INDEX_CALL, encode_request(self.request))
                 await self._open_parts(NewIndex.FOLLOW, None)
             self.facts = self._first_facts()
             if not self.facts.is_stale:
@@ -151,6 +153,8 @@ class ShardedQuery:
     def _needed_shards(self) -> Sequence[Shard]:
         """Return the shards whose documents the response depends on, and hence its etag."""
         plan = self.plan
+        if context_ids(self.request):
+            return queried_shards(self._map, self.request)
         if plan.access is not Access.IDS or not plan.ids or plan.query.includes or reads_other_shards(plan.query):
             return self._map.all_shards()
         if reads_cluster_state(self.request.text):  # the shards may know later values, which name other ids
