@@ -102,6 +102,7 @@ def open(path: os.PathLike[str] | str | Sequence[str], *more: str, **options: Un
         scan_first: Scan for the first two runs of a query, and only then build an automatic index. Default: `True`.
         embed: A function that turns a list of strings into vectors, for semantic search.
         join: Share the folder with other processes. With `False`, a second opener is refused. Default: `True`.
+        read_only: Refuse every write with `ReadOnly`, and change no file of a folder. Default: `False`.
         key: The encryption key: 32 bytes, or their base64 form.
         read_balance: How reads are spread over a cluster: `"none"` (default), `"round_robin"` or `"fastest"`.
         cache: How server responses are cached: `"checked"` (default), `"aggressive"` or `"none"`.

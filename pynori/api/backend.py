@@ -340,6 +340,10 @@ class Backend(ABC):
     @abstractmethod
     def database_id(self) -> str: ...
 
+    def current_location(self) -> str:
+        """Return where another process finds this database now. Raise if its folder was deleted or replaced."""
+        return self.location
+
     def format_file(self, documents: Sequence[bytes], form: str) -> bytes:
         """Write the JSON of documents as a file in the format json or csv, for the Studio of an embedded database."""
         raise InvalidArgument("a server writes its exports itself")
@@ -565,6 +569,17 @@ class Backend(ABC):
     @abstractmethod
     def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> ChangePage:
         """As `pynori.documents.watching.changes_after`. Without a change it waits for one, up to `wait_ms`."""
+
+    def hold_deletions(self, position: str, earlier: object = None) -> object:
+        """Keep the deletions after a position while the result is referenced. It replaces an `earlier` result.
+
+        A server needs no such call, because it keeps them for a while after each request for changes.
+        """
+        return None
+
+    def last_purged_etag(self) -> int:
+        """Return the etag of the last tombstone that an embedded database has purged, or 0."""
+        return 0
 
     @abstractmethod
     def worker_socket(self, turn: int) -> socket.socket:

@@ -25,6 +25,7 @@ from pynori.api.expiries import Expiries, delete_expired, expire, is_expiration_
 from pynori.api.names import folded, is_possible_id
 from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, Stored, Written, metadata_of, read_answer
+from pynori.api.snapshot import ChangeScans
 from pynori.api.unpickling import reconnect
 from pynori.api.write_order import stop_if_cancelled
 from pynori.errors import (
@@ -156,6 +157,7 @@ class Connected(Locked):
         self.reopen: Callable[[], Backend] | None = None  # Returns a new backend for the child of a fork.
         # Objects whose attribute `read` comes from the backend, and is replaced with it after a fork.
         self.users: SharedWeakSet[Any] = SharedWeakSet()
+        self.change_scans = ChangeScans()
         self.closers = ExitStack()
         # The connections of subscription workers, which are closed with the database.
         self.links: SharedWeakSet[Closable] = SharedWeakSet()
@@ -202,7 +204,8 @@ class Connected(Locked):
         if self.backend.location.startswith("mem:"):
             raise TypeError("an in-memory database cannot be passed to another process. Use a folder.")
         pending = [rule for rule, is_stored in self.unique.copy().items() if not is_stored]
-        return reconnect, (self.backend.location, self.options, pending)
+        id = "" if self.backend.is_remote else self.backend.database_id()
+        return reconnect, (self.backend.current_location(), self.options, pending, id)
 
     def running_transaction(self) -> Running | None:
         """Return the innermost transaction of this database whose function the caller is inside, or None."""

@@ -28,7 +28,7 @@ from pynori.api.options import Options
 from pynori.api.records import Item, Stored, Written
 from pynori.api.results import Results
 from pynori.api.shield import shielded
-from pynori.api.snapshot import Scan, Snapshot, begin_changes
+from pynori.api.snapshot import Scan, Snapshot
 from pynori.api.tracing import trace_if_wanted
 from pynori.api.watch import Watch
 from pynori.api.write_order import ordered
@@ -568,9 +568,11 @@ class Database(Closing):
         """Iterate over the documents and tombstones written after the etag `since`. Embedded databases only.
 
         Each item has `kind` (`"DOCUMENT"` or `"TOMBSTONE"`), `id`, `etag`, `change_vector`, `collection`,
-        `last_modified` and `json`.
+        `last_modified` and `json`. Raises `PositionTooOld` if tombstones after `since` have been purged.
         """
-        return begin_changes(self.backend.snapshot(), since, limit=limit, ends_snapshot=True).keeping(self.connected)
+        return self.connected.change_scans.begin(
+            self.connected, self.backend.snapshot(), since, limit, ends_snapshot=True
+        )
 
     def snapshot(self) -> Snapshot:
         """Return a consistent read-only view of the database. Close it promptly. Embedded databases only."""

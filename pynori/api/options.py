@@ -32,6 +32,7 @@ class Keywords(TypedDict, total=False):
     scan_first: bool
     embed: Embed | None
     join: bool
+    read_only: bool
     read_balance: ReadBalance
     cache: CacheMode
     wait_for_replicas: int | Literal["majority"]
@@ -65,6 +66,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     scan_first: bool = True  # only a query that recurs gets an automatic index
     embed: Embed | None = None  # turns texts into vectors in the process that holds the files
     join: bool = True  # share a folder with other processes
+    read_only: bool = False  # refuse all writes, and change no file of a folder
     read_balance: ReadBalance = "none"  # unless the server's client configuration says otherwise
     cache: CacheMode = "checked"  # How a server's responses are cached.
     wait_for_replicas: int | Literal["majority"] = 0  # other instances that have a write before it returns

@@ -14,11 +14,13 @@ from pynori.api.closing import Closing
 from pynori.api.document import Document
 from pynori.api.iteration import incomplete_error
 from pynori.api.records import Item, Stored
-from pynori.errors import InvalidArgument, engine_errors, from_engine, with_our_errors
+from pynori.errors import InvalidArgument, PositionTooOld, engine_errors, from_engine, with_our_errors
+from pynori.runtime.threadsafe.cache import LruCache
 
 Found = TypeVar("Found")
 Other = TypeVar("Other")
 SCAN_COUNT_MAX = 2**61  # No database has more documents, and the sum of two such counts fits 64 bits.
+_UNFINISHED_READS_KEPT = 1_024
 
 
 class ScanSource(Protocol):
@@ -133,12 +135,52 @@ def sizes(collections: Iterable[tuple[str, int, int, int]]) -> dict[str, int]:
     return {name: documents for name, documents, _, _ in collections if documents}
 
 
+class _Database(Protocol):
+    """The members of `Connected` that a scan of changes uses."""
+
+    backend: Any
+    change_scans: ChangeScans
+
+
+class ChangeScans:
+    """Begins the scans of `Database.changes`, and refuses one that would miss a purged deletion.
+
+    A reader that pages from etag 0 needs no deletion from before its first page. An etag cannot say so, as the position
+    of a watch does, so this remembers where such readers have stopped.
+    """
+
+    def __init__(self) -> None:
+        # The database's last etag at the first page, by the etag of the last item that the reader has got.
+        self._began: LruCache[int, int] = LruCache(_UNFINISHED_READS_KEPT)
+
+    def begin(
+        self, database: _Database, snapshot: SnapshotSource, since: int, limit: int | None, *, ends_snapshot: bool
+    ) -> Scan[Item]:
+        began_etag = (self._began.get(since) or 0) if since else snapshot.counts()[2]
+        scan = begin_changes(snapshot, since, limit=limit, ends_snapshot=ends_snapshot)
+        if since and max(since, began_etag) < database.backend.last_purged_etag():
+            scan.close()
+            raise PositionTooOld(f"deletions after etag {since} have been purged. Read everything again, with since=0.")
+        if limit is None or began_etag <= since:
+            return scan.keeping(database)
+        left_count = limit
+
+        def note_end(item: Any) -> Any:
+            nonlocal left_count
+            left_count -= 1
+            if not left_count:
+                self._began.put(item.etag, began_etag)
+            return item
+
+        return scan.of(note_end).keeping(database)
+
+
 class Snapshot(Closing):
     """A consistent read-only view, as returned by `Database.snapshot`. It is thread-safe and a context manager."""
 
     __slots__ = ("__weakref__", "_database", "_snapshot")
 
-    def __init__(self, snapshot: SnapshotSource, database: object = None) -> None:
+    def __init__(self, snapshot: SnapshotSource, database: _Database | None = None) -> None:
         self._database = database  # This reference keeps the database open, even if the program drops it.
         self._snapshot = snapshot
 
@@ -193,4 +235,6 @@ class Snapshot(Closing):
     @with_our_errors
     def changes(self, since: int = 0, *, limit: int | None = None) -> Scan[Item]:
         """Iterate over the writes in the snapshot. The arguments are those of `Database.changes`."""
-        return begin_changes(self._snapshot, since, limit=limit, ends_snapshot=False).keeping(self._database)
+        if (database := self._database) is None:
+            return begin_changes(self._snapshot, since, limit=limit, ends_snapshot=False)
+        return database.change_scans.begin(database, self._snapshot, since, limit, ends_snapshot=False)

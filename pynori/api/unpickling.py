@@ -10,17 +10,33 @@ import msgspec
 import pynori
 from pynori.api.options import Options
 from pynori.documents.unique_rules import UniqueRule
+from pynori.errors import DatabaseClosed, PynoriError
 
-_unpickled: dict[str, Any] = {}  # each a `Connected`, by its location
+_unpickled: dict[tuple[str, bool], Any] = {}  # each a `Connected`, by its location and whether it is read-only
 
 
-def reconnect(location: str, options: Options, unique: Sequence[UniqueRule | tuple[str, Sequence[str]]]) -> Any:
-    """Return a `Connected` that will declare some rules. Version 0.3.0 gives each as a collection and its fields."""
-    known = _unpickled.get(location)
-    if known is None or not known.is_open or known.options.key != options.key:
-        known = _unpickled[location] = pynori.open(location, **msgspec.structs.asdict(options)).connected
+def reconnect(
+    location: str, options: Options, unique: Sequence[UniqueRule | tuple[str, Sequence[str]]], id: str = ""
+) -> Any:
+    """Return a `Connected` that will declare some rules. Version 0.3.0 gives each as a collection and its fields.
+
+    With an `id`, the location must still have that database.
+    """
+    known = _unpickled.get((location, options.read_only))
+    if known is None or not _is_open_at(known, location) or known.options.key != options.key:
+        keywords = msgspec.structs.asdict(options) | {"create": options.create and not id}
+        known = _unpickled[location, options.read_only] = pynori.open(location, **keywords).connected
+    if id and known.backend.database_id() != id:
+        raise DatabaseClosed(f"{location} now contains a different database. Open it again.")
     known.note_unique([_plain_rule(*rule) if isinstance(rule, tuple) else rule for rule in unique])
     return known
+
+
+def _is_open_at(connected: Any, location: str) -> bool:
+    try:
+        return bool(connected.is_open and connected.backend.current_location() == location)
+    except PynoriError:
+        return False
 
 
 def _plain_rule(collection: str, fields: Sequence[str]) -> UniqueRule:

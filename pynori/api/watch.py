@@ -2,7 +2,8 @@
 
 A watch keeps no connection and no state on the server, only a *position* in the database's changes. It repeatedly asks
 the backend for the changes after that position, and each request waits a while if there are none. So it survives any
-interruption, and a program can store the position and resume later.
+interruption, and a program can store the position and resume later. An embedded database keeps the deletions that an
+open watch has yet to read.
 
 The work is split into `ask`, which blocks, and `take`, which does not, so that the asyncio form can run only `ask` in a
 thread.
@@ -77,6 +78,7 @@ class Watch(Closing, Iterator[Change[T]]):
         self._closed = threading.Event()
         self._asking = threading.Lock()
         page = database.backend.changes_after(since, collection, 0)
+        self._hold = database.backend.hold_deletions(page.position)
         self._waiting = deque(page.changes)
         self._asked_position = page.position  # The position after the changes in `_waiting`.
         self.position = page.position if since is None else since  # The position after the changes that were returned.
@@ -87,6 +89,7 @@ class Watch(Closing, Iterator[Change[T]]):
     def close(self) -> None:
         """End the iteration. Any thread may call this."""
         self._closed.set()
+        self._hold = None
 
     def __next__(self) -> Change[T]:
         deadline_ms = self.deadline_ms()
@@ -119,12 +122,15 @@ class Watch(Closing, Iterator[Change[T]]):
             wait_ms = int(max(0, min(limits.WATCH_WAIT_MS, deadline_ms - _now_ms())))
             try:
                 page = self._database.backend.changes_after(self._asked_position, self._collection, wait_ms)
+                self._hold = self._database.backend.hold_deletions(page.position, self._hold)
             except DatabaseClosed:
                 return False
             except NodesNotReachable:
                 if not wait_ms:
                     raise
                 return not self._closed.wait(min(wait_ms, limits.NODE_PROBE_MS) / 1_000)
+            if self._closed.is_set():
+                self._hold = None
             self._asked_position = page.position
             if not page.changes:
                 self.position = page.position

@@ -25,6 +25,7 @@ from pynori.api.database import Database
 from pynori.api.document import WRITE_ID, Document
 from pynori.api.names import folded
 from pynori.api.options import Keywords, Options
+from pynori.api.read_only import ReadOnlyBackend
 from pynori.api.records import ReceivedDocument, ReceivedResult, Response, Stored, Written
 from pynori.api.results import read_answer, received
 from pynori.api.shield import Shield
@@ -69,7 +70,8 @@ URL_ID_LENGTH_MAX = 512  # a longer id goes into the body
 def connect(addresses: Sequence[str], **keywords: Unpack[Keywords]) -> Database:
     """Open a database on a server or a cluster. `pynori.open` describes the arguments."""
     options = Options(**keywords)
-    return Database(ServerBackend(addresses, options), options)
+    kind = _ReadOnlyServerBackend if options.read_only else ServerBackend
+    return Database(kind(addresses, options), options)
 
 
 class _Inner(msgspec.Struct, rename="pascal"):
@@ -525,3 +527,8 @@ def _document_in(reply: Reply) -> ReceivedDocument | None:
     if body.startswith(_BEFORE_DOCUMENT) and body.endswith(b"}" + _AFTER_DOCUMENT):  # This saves one parse.
         return ReceivedDocument.of(body[len(_BEFORE_DOCUMENT) : -len(_AFTER_DOCUMENT)])
     return next(map(received, read_answer(_body_of(reply)).results), None)
+
+
+class _ReadOnlyServerBackend(ReadOnlyBackend, ServerBackend):
+    def confirm_reads(self, transaction: Transaction) -> None:
+        ServerBackend.write(self, transaction)

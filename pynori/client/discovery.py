@@ -131,7 +131,7 @@ class Discovery:
                 if lacking is None and address in self._given:
                     lacking = node
         if lacking is not None:
-            if not self._options.create:
+            if not self._options.create or self._options.read_only:
                 raise DatabaseDoesNotExist(self._name)
             try:
                 self._create(lacking)

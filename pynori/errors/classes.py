@@ -198,6 +198,12 @@ class Forbidden(PynoriError):
     code = "forbidden"
 
 
+class ReadOnly(Forbidden):
+    """The database was opened with `read_only=True`, and the call would change it."""
+
+    code = "read_only"
+
+
 class Unauthenticated(Forbidden):
     """The request has no token, or one that is unknown, revoked or expired."""
 
@@ -324,6 +330,13 @@ class KeyMissing(PreconditionFailed):
     """The condition names a version, and the key does not exist."""
 
     code = "key_missing"
+
+
+class PositionTooOld(Conflict):
+    """Deletions after the position of a change feed have been purged. Read everything again, from the start."""
+
+    status = 410
+    code = "position_too_old"
 
 
 class HistoryGone(Conflict):

@@ -1,0 +1,68 @@
+"""Refuses every write of a database that was opened with `read_only=True`, before anything is sent or stored."""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, NoReturn, cast
+
+from pynori.api.backend import Backend, Operations, Transaction
+from pynori.api.records import Written
+from pynori.api.unique import stored_form
+from pynori.documents.wire import ExpiryResult
+from pynori.errors import ReadOnly
+
+if TYPE_CHECKING:
+    from pynori.documents.guards import PrecedenceRequest
+    from pynori.documents.unique_rules import UniqueRule
+
+# Any other method of `Operations` counts as a write.
+_READING_OPERATIONS = frozenset((
+    "back_up_to", "can_move", "configuration", "conflict_versions", "conflicted_ids", "counters", "index_state",
+    "read_attachment", "read_series", "revisions", "subscriptions", "validate_schema",
+))  # fmt: skip
+
+
+def _refuse(*arguments: Any, **keywords: Any) -> NoReturn:
+    raise ReadOnly("the database was opened with read_only=True. Open it without that option to change it.")
+
+
+class ReadOnlyBackend(Backend):
+    """Overrides the writes of the backend class that follows it among the bases."""
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self.operations = cast("Operations", _ReadOnlyOperations(self.operations))
+
+    put = edit = upsert = increment = stage = put_parcel = new_id = new_ids = _refuse
+    put_indexes = delete_index = checkpoint = worker_socket = _refuse
+
+    def write(self, transaction: Transaction) -> Sequence[Written]:
+        if transaction.commands:
+            _refuse()
+        self.confirm_reads(transaction)
+        return []
+
+    @abstractmethod
+    def confirm_reads(self, transaction: Transaction) -> None:
+        """Raise ConcurrencyError if what a transaction without commands has read is outdated."""
+
+    def take_precedence(self, request: PrecedenceRequest) -> str:
+        """Give no precedence, so that a reader never makes writers wait."""
+        return ""
+
+    def declare_rule(self, rule: UniqueRule) -> None:
+        if stored_form(rule, self.unique_rules()) is None:
+            _refuse()
+
+
+class _ReadOnlyOperations:
+    def __init__(self, operations: Operations) -> None:
+        self._operations = operations
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._operations, name) if name in _READING_OPERATIONS else _refuse
+
+    def expire(self, ids: list[str]) -> ExpiryResult:
+        """Delete nothing, and leave it to the caller's clock which documents have expired."""
+        return ExpiryResult([], None)
