@@ -187,19 +187,25 @@ class AsyncCollection(Generic[T]):
 
     @like(Collection.put_many)
     async def put_many(
-        self, values: Iterable[T | Mapping[str, Any]] | AsyncIterable[T | Mapping[str, Any]] | Table, *,
+        self,
+        values: Iterable[T | Mapping[str, Any]] | AsyncIterable[T | Mapping[str, Any]] | Table,
+        *,
         id: str | None = None,
-    ) -> list[str]:  # fmt: skip
+        columns: Sequence[str] | None = None,
+        original: Table | None = None,
+        overwrite: bool = False,
+    ) -> list[str]:
+        put_many = partial(self.sync.put_many, id=id, columns=columns, original=original, overwrite=overwrite)
         if type(values) is list:
             values = values.copy()  # Another task may go on filling or clearing it.
         if not isinstance(values, AsyncIterable):
-            return await self._calls.run(partial(self.sync.put_many, values, id=id), "long write", in_thread=True)
+            return await self._calls.run(partial(put_many, values), "long write", in_thread=True)
         from pynori.api.bulk import capture
 
         documents = self.sync.documents
         feed: _Feed[Any] = _Feed(aiter(values), partial(capture, documents, id), runs_own_code(documents.model.kind))
         try:
-            return await self._calls.run(partial(self.sync.put_many, feed.items(), id=id), "fed write", in_thread=True)
+            return await self._calls.run(partial(put_many, feed.items()), "fed write", in_thread=True)
         finally:
             feed.close()
 

@@ -14,7 +14,6 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Container, Iterator, Sequence
-from datetime import date, datetime
 from decimal import Decimal
 from itertools import accumulate, chain, repeat
 from types import NoneType
@@ -30,11 +29,14 @@ from pynori.api.mapping.vector import as_vector
 from pynori.api.values import plain
 from pynori.errors import InvalidArgument
 from pynori.runtime.system.imports import loaded
+from pynori.runtime.time.builtin import Builtin
 
 try:
     import pyarrow as pa
 except ImportError as error:
     raise ImportError("tables need pyarrow: pip install 'pynori[tables]'", name="pyarrow") from error
+
+from pynori.api.arrow_cells import cells_of  # It needs pyarrow too.
 
 SAMPLE_ROWS = 500
 NESTING_MAX = 20  # deeper values become JSON text, since readers of Arrow refuse deep schemas
@@ -44,7 +46,14 @@ PLAIN_TYPES = {
     frozenset({float}): pa.float64(),
     frozenset({int, float}): pa.float64(),
 }
-EMPTY_TYPES = {bool: pa.bool_(), int: pa.int64(), float: pa.float64(), date: pa.date32(), datetime: pa.timestamp("us")}
+EMPTY_TYPES = {
+    bool: pa.bool_(),
+    int: pa.int64(),
+    float: pa.float64(),
+    Builtin.DATE: pa.date32(),
+    Builtin.DATETIME: pa.timestamp("us"),
+}
+TIME_WITH_OFFSET = "TIME WITH TIME ZONE"  # as DuckDB names the type
 DATE = re.compile(r"\d{4}-\d\d-\d\d(T\d\d:\d\d:\d\d[.\d]*(Z|[+-]\d\d:\d\d)?)?")
 
 
@@ -257,7 +266,14 @@ def rows_of(table: Any, vectors: Container[str] = ()) -> Iterator[dict[str, Any]
         if isinstance(table, loaded("pandas", "DataFrame") or ()):
             yield from _rows_of_pandas(table)
             return
-        reader = pa.RecordBatchReader.from_stream(table.collect() if type(table).__name__ == "LazyFrame" else table)
+        if type(table).__name__ == "LazyFrame":
+            table = table.collect()
+        if isinstance(table, loaded("polars", "DataFrame") or ()) and loaded("polars", "Object") in table.dtypes:
+            yield from _rows_with_objects(table)
+            return
+        if type(table).__name__ == "DuckDBPyRelation":
+            table = _with_offsets(table)
+        reader = pa.RecordBatchReader.from_stream(table)
         # pandas gives this name to an index without one. A single index of integers only holds the row numbers of a
         # filtered frame, and is dropped.
         unnamed = [field for field in reader.schema if re.fullmatch(r"__index_level_\d+__", field.name)]
@@ -276,10 +292,39 @@ def rows_of(table: Any, vectors: Container[str] = ()) -> Iterator[dict[str, Any]
                     names, batch.select(column_names).slice(start, limits.PUT_MANY_DOCUMENTS).columns, strict=True
                 )
                 yield from _rows(
-                    names, [_vectors_of(column) if name in vectors else column.to_pylist() for name, column in columns]
+                    names,
+                    [_vectors_of(column) if name in vectors else cells_of(name, column) for name, column in columns],
                 )
     except (pa.ArrowException, ValueError, OverflowError) as error:
         raise InvalidArgument(f"the table cannot be read: {error}") from error
+
+
+def _rows_with_objects(frame: Any) -> Iterator[dict[str, Any]]:
+    """Yield the rows of a Polars frame with Python objects, of which its Arrow export has only the addresses."""
+    for part in frame.iter_slices(limits.PUT_MANY_DOCUMENTS):
+        columns = [
+            list(map(_cell, column.to_list()))
+            if column.dtype == loaded("polars", "Object")
+            else cells_of(column.name, column.to_arrow())
+            for column in part.get_columns()
+        ]
+        yield from _rows(frame.columns, columns)
+
+
+def _with_offsets(relation: Any) -> Any:
+    """Return a DuckDB relation with strings in the place of TIMETZ values, whose offsets its Arrow export drops."""
+    types = list(map(str, relation.types))
+    if not any(TIME_WITH_OFFSET in kind for kind in types):
+        return relation
+    columns = []
+    for name, kind in zip(_unique(relation.columns), types, strict=True):
+        column = value = '"' + name.replace('"', '""') + '"'
+        if kind == TIME_WITH_OFFSET:  # A field of the type `time` needs the minutes of the offset too.
+            value = rf"regexp_replace({column}::VARCHAR, '([+-]\d\d)$', '\1:00')"
+        elif TIME_WITH_OFFSET in kind:
+            value = f"CAST({column} AS {kind.replace(TIME_WITH_OFFSET, 'VARCHAR')})"
+        columns.append(f"{value} AS {column}")
+    return relation.project(", ".join(columns))
 
 
 def _vectors_of(column: Any) -> list[Any]:
@@ -303,27 +348,28 @@ def _rows_of_pandas(frame: Any) -> Iterator[dict[str, Any]]:
     )
     for start in range(0, len(frame), limits.PUT_MANY_DOCUMENTS):
         part = frame.iloc[start : start + limits.PUT_MANY_DOCUMENTS]
-        yield from _rows(names, [_cells_of(part.iloc[:, position]) for position in range(len(names))])
+        yield from _rows(names, [_pandas_cells(part.iloc[:, position]) for position in range(len(names))])
 
 
-def _cells_of(column: Any) -> list[Any]:
+def _pandas_cells(column: Any) -> list[Any]:
     """Return the cells of a pandas column as Python values, with None for the missing ones."""
     if not str(column.dtype).startswith(("object", "period", "interval", "category")):
-        return list(pa.array(column, from_pandas=True).to_pylist())
+        return cells_of(str(column.name), pa.array(column, from_pandas=True))
     return [
         None if is_missing else _cell(cell) for cell, is_missing in zip(column.tolist(), column.isna(), strict=True)
     ]
 
 
 def _cell(value: Any) -> Any:
-    """Convert the NumPy values and intervals within a cell to plain Python values."""
+    """Convert the values of NumPy and pandas within a cell to plain Python values."""
     if isinstance(value, dict):
         return {name: _cell(inner) for name, inner in value.items()}
     if getattr(value, "ndim", 0) or isinstance(value, list):
         return [_cell(inner) for inner in value]
     if type(value).__name__ == "Interval":
         return str(value)
-    return plain(value) if type(value).__module__ == "numpy" else value
+    is_time = type(value).__name__ in ("Timestamp", "Timedelta", "NaTType", "NAType")
+    return plain(value) if is_time or type(value).__module__ == "numpy" else value
 
 
 def _rows(names: list[str], columns: list[list[Any]]) -> Iterator[dict[str, Any]]:

@@ -53,7 +53,7 @@ if TYPE_CHECKING:
 CONTAINERS: tuple[type, ...] = (list, tuple, deque, type({}.values()))
 # After these errors of the fast path, the general path retries, or finds the row.
 _REFUSALS = (ConcurrencyError, InvalidArgument, InvalidJson, LimitExceeded)
-_ID_COLUMNS = ("id", "@id")  # The table of a query has its ids in one of them.
+ID_COLUMNS = ("id", "@id")  # The table of a query has its ids in one of them.
 
 
 @dataclass(slots=True)
@@ -79,7 +79,7 @@ class _Planned(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Chunk:
+class Chunk:
     values: list[Any]
     error: Exception | None = None  # It was raised in place of the next value.
     planned: deque[_Planned] | None = None  # the unwritten transactions of the fast path, once they are known
@@ -91,13 +91,19 @@ def _key_decoder(column: str) -> Callable[[bytes], Any]:
     return msgspec.json.Decoder(msgspec.defstruct("Keyed", [("key", str | int)], rename={"key": column})).decode
 
 
+def is_table(values: Any) -> bool:
+    """Return whether a value is a table of another library. Pynori's own results count as their objects."""
+    is_own = type(values).__module__.startswith("pynori.")
+    return not is_own and (hasattr(values, "__arrow_c_stream__") or type(values).__name__ == "LazyFrame")
+
+
 def _with_member(body: bytes, name: str, value: str) -> bytes:
     members = members_of(body)
     members[name] = value
     return to_json(members)
 
 
-def _key_in(column: str, value: Any, members: Members | None) -> Key:
+def key_in(column: str, value: Any, members: Members | None) -> Key:
     """Return the key in a row's id column. Raises InvalidArgument if it is empty or only a prefix."""
     cell = value.get(column) if members is None else members.get(column)
     if cell is None and isinstance(value, Mapping):
@@ -121,7 +127,7 @@ def capture(documents: Documents[Any], column: str | None, value: Any) -> _Captu
     if column is None:
         key = documents.own_key(value)
     else:
-        key = _key_in(column, value, members_of(members) if isinstance(members, bytes) else members)
+        key = key_in(column, value, members_of(members) if isinstance(members, bytes) else members)
     return _Captured(value if model.id_attribute else None, members, key)
 
 
@@ -165,7 +171,7 @@ class BulkPut:
         self._known_values = values if type(values) in CONTAINERS else ()
         self._rows = iter(values)
         self._reads_ahead = reads_ahead
-        self._ahead: _Chunk | None = None  # the next chunk, if it has been read
+        self._ahead: Chunk | None = None  # the next chunk, if it has been read
         self._staging_error: Exception | None = None  # It is raised after the write that was under way.
 
     def run(self) -> list[str]:
@@ -261,15 +267,15 @@ class BulkPut:
                 self._sent_count = 0
             raise
 
-    def _read_chunk(self) -> _Chunk:
-        chunk = _Chunk([])
+    def _read_chunk(self) -> Chunk:
+        chunk = Chunk([])
         try:
             chunk.values.extend(islice(self._rows, limits.PUT_MANY_DOCUMENTS))
         except Exception as error:
             chunk.error = error
         return chunk
 
-    def _next_chunk(self) -> _Chunk:
+    def _next_chunk(self) -> Chunk:
         chunk = self._ahead or self._read_chunk()
         self._ahead = None
         self._row = len(self.ids) + len(chunk.values) + 1
@@ -277,7 +283,7 @@ class BulkPut:
             raise chunk.error
         return chunk
 
-    def _store(self, chunk: _Chunk) -> None:
+    def _store(self, chunk: Chunk) -> None:
         """Write one chunk by the fast path if it applies, and whatever that leaves by the general path."""
         stored_before = len(self.ids)
         with suppress(*_REFUSALS):
@@ -433,7 +439,7 @@ class BulkPut:
         if list(map(self._spellings.setdefault, map(str.lower, strings), strings)) != strings:
             return [], {}
         if "/" in joined:
-            are_whole = self._column not in _ID_COLUMNS and all(map(contains, names, repeat("/")))
+            are_whole = self._column not in ID_COLUMNS and all(map(contains, names, repeat("/")))
             return names if are_whole else [], {}
         return [prefix + name for name in names], dict.fromkeys(names, "")
 
@@ -458,7 +464,7 @@ class BulkPut:
             else:
                 row_members = None if self._table else model.members(value)
                 members.append(row_members)
-                keys.append(self._check_spelling(_key_in(self._column, value, row_members)))
+                keys.append(self._check_spelling(key_in(self._column, value, row_members)))
             if (key := keys[-1]) is not None and type(key) not in (str, int):
                 documents.id_of(key)  # This refuses a key of a wrong type while its row is known.
         values = _receivers(values)
@@ -523,6 +529,8 @@ class BulkPut:
             keys_to_read = given_keys if self._table else with_other_ids
             stored_by_key = dict(zip(keys_to_read, documents.find_many(keys_to_read, is_for_write=True), strict=True))
             new_ids = iter(self._new_ids(keys.count(None)))
+        if self._table is not None:
+            self._table.note_documents(stored_by_key)
         backend = documents.database.backend
         transaction = backend.transaction(checks)
         written = set()  # The ids that a row has replaced already, whose change vectors are therefore out of date.
@@ -537,7 +545,7 @@ class BulkPut:
             else:
                 if not isinstance(members, bytes):
                     members = dict(documents.model.members(value) if members is None else members)
-                    if self._column in _ID_COLUMNS and isinstance(key, str) and "/" in key:
+                    if self._column in ID_COLUMNS and isinstance(key, str) and "/" in key:
                         members.pop(self._column, None)
                 is_new = key is None
                 command = Command(

@@ -417,7 +417,15 @@ class Collection(Generic[T]):
         return find_duplicates(self.documents)
 
     @ordered("_database")
-    def put_many(self, values: Iterable[T | Mapping[str, Any]] | Table, *, id: str | None = None) -> list[str]:
+    def put_many(
+        self,
+        values: Iterable[T | Mapping[str, Any]] | Table,
+        *,
+        id: str | None = None,
+        columns: Sequence[str] | None = None,
+        original: Table | None = None,
+        overwrite: bool = False,
+    ) -> list[str]:
         """Store many objects, or the rows of a data frame, and return their ids.
 
         The documents are written in several transactions. If the call fails, a note on the exception says how many
@@ -427,24 +435,28 @@ class Collection(Generic[T]):
         Args:
             values: An iterable of objects, or a pandas, Polars, DuckDB or Arrow table.
             id: The column that contains the ids. A new document gets the collection's prefix before a short key.
+            columns: Write only these columns of a table. With `id`, the documents keep their other fields.
+            original: The results, or the table, as you read them. Only the cells that differ from it are written.
+            overwrite: Let a table undo other writes and create missing documents, without a warning or an error.
+
+        Raises:
+            ConcurrencyError: Since `original` was read, an edited field was changed or a row's document was deleted.
+            DocumentDoesNotExist: With `id` and `columns` alone, a row has no document.
         """
-        from pynori.api.bulk import CONTAINERS, BulkPut, capture
+        from pynori.api.bulk import CONTAINERS, BulkPut, capture, is_table
 
         if isinstance(values, str | bytes | Mapping):
             raise InvalidArgument(f"put_many() expects objects or a table, got a {type(values).__name__}")
-        is_own = type(values).__module__.startswith("pynori.")
-        if is_own or not (hasattr(values, "__arrow_c_stream__") or type(values).__name__ == "LazyFrame"):
-            is_container = type(values) in CONTAINERS
-            objects = cast("Iterable[Any]", values)
-            rows = objects if is_container else map(partial(capture, self.documents, id), objects)
-            return BulkPut(self.documents, id, None, rows, is_container).run()
-        from pynori.api.arrow import rows_of
-        from pynori.api.round_trip import RoundTrip
+        if is_table(values):
+            from pynori.api.write_back import put_table
 
-        if id is not None:
-            return BulkPut(self.documents, id, RoundTrip(self.documents, id), rows_of(values), False).run()
-        vectors = {field.name for shape in self.model.shapes for field in shape.fields if shapes.is_vector(field.kind)}
-        return BulkPut(self.documents, None, None, rows_of(values, vectors), hasattr(values, "__len__")).run()
+            return put_table(self.documents, values, id, columns, original, overwrite)
+        if columns is not None or original is not None:
+            raise InvalidArgument(f"columns= and original= need a table, got a {type(values).__name__}")
+        is_container = type(values) in CONTAINERS
+        objects = cast("Iterable[Any]", values)
+        rows = objects if is_container else map(partial(capture, self.documents, id), objects)
+        return BulkPut(self.documents, id, None, rows, is_container).run()
 
     @ordered("_database")
     def update(

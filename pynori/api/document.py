@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from pynori.api.names import collection_of_id, plural
+from pynori.api.spellings import with_stored_numbers
 from pynori.api.values import moment_of, to_json
 from pynori.errors import InvalidArgument, InvalidJson
 from pynori.runtime.time.clock import SystemClock
@@ -44,7 +45,7 @@ class Document(dict[str, Any]):
         metadata: The `@metadata` object. It is stored again when the document is put.
     """
 
-    __slots__ = ("change_vector", "collection", "etag", "id", "last_modified", "metadata")
+    __slots__ = ("_source", "change_vector", "collection", "etag", "id", "last_modified", "metadata")
 
     id: str
     change_vector: str
@@ -52,6 +53,7 @@ class Document(dict[str, Any]):
     etag: int
     last_modified: str
     metadata: dict[str, Any]
+    _source: bytes | msgspec.Raw  # the JSON that it was decoded from; not set if there is none
 
     def __init__(self, *fields: Any, **more: Any) -> None:
         super().__init__(*fields, **more)
@@ -62,10 +64,11 @@ class Document(dict[str, Any]):
     def of(cls, stored: Stored) -> Document:
         """Decode a stored document."""
         made = _new_dict(cls)
+        made._source = text = stored.json
         try:
-            fields = _decode(stored.json)
+            fields = _decode(text)
         except msgspec.ValidationError:
-            fields = _decode_great(stored.json)
+            fields = _decode_great(text)
         made.update(fields)
         made.metadata = metadata = made.pop(METADATA, None) or {}
         for name in _NOT_IN_METADATA:
@@ -81,6 +84,7 @@ class Document(dict[str, Any]):
     def from_json(cls, text: bytes | msgspec.Raw) -> Document:
         """Decode a document of a response, whose metadata has its id and version."""
         document = _new_dict(cls)
+        document._source = text
         document.update(decode(text))
         document.metadata = metadata = document.pop(METADATA, None) or {}
         metadata.pop(WRITE_ID, None)
@@ -97,6 +101,13 @@ class Document(dict[str, Any]):
 
     def __repr__(self) -> str:
         return f"Document({self.id!r}, {super().__repr__()})" if self.id else super().__repr__()
+
+
+def as_stored(value: Any) -> Any:
+    """Prepare a value for `to_json`. In a `Document`, the numbers that have not changed get their stored digits."""
+    if not isinstance(value, Document) or not hasattr(value, "_source"):
+        return value
+    return with_stored_numbers(value, value._source)
 
 
 class GreatNumber(float):
@@ -212,7 +223,7 @@ def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[byte
         return text, text.rfind(b'"@collection"') < 0
     try:
         is_mapping = isinstance(value, _MAPPINGS)
-        body = dict(value) if is_mapping else _members_of_object(value)
+        body = dict(value if type(value) is dict else as_stored(value)) if is_mapping else _members_of_object(value)
         if body is None:
             raise InvalidArgument(f"a document must be a JSON object, got a {type(value).__name__}")
         if isinstance(value, Document) and value.metadata:

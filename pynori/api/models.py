@@ -28,11 +28,22 @@ from uuid import UUID
 
 import msgspec
 
-from pynori.api.document import METADATA, Document, Members, bodies_of, body_of, decode, members_of, unwritable
+from pynori.api.document import (
+    METADATA,
+    Document,
+    Members,
+    as_stored,
+    bodies_of,
+    body_of,
+    decode,
+    members_of,
+    unwritable,
+)
 from pynori.api.mapping import codec, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.history import marks_of
 from pynori.api.mapping.merging import Baseline, with_renewed
+from pynori.api.mapping.microseconds import without_nanoseconds
 from pynori.api.mapping.reading_back import Reading, read_back, shown_text
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.mapping.survival import loss_of
@@ -162,7 +173,7 @@ class Model(Generic[T]):
 
     def members(self, value: Any) -> Members:
         """Return the properties to store for a value, with its metadata as a dict. Raises InvalidArgument."""
-        members = self.dump(value)
+        members = self.dump(value if self.shapes else as_stored(value))
         if isinstance(value, Document):
             members[METADATA] = dict(value.metadata)
         elif METADATA in members:
@@ -191,7 +202,10 @@ class Model(Generic[T]):
 
         `after` is the value's `dump`. A class may have to correct some properties, or add those that it derives.
         """
-        return merged
+        if (exact_value := as_stored(value)) is value:
+            return merged
+        exact = self.dump(exact_value)  # The merge does not follow a number that has moved to another property.
+        return merged | {name: exact[name] for name in exact if merged.get(name) != baseline.stored.get(name)}
 
     def reread(self, members: Members, id: str) -> Members:
         """Read some properties as an object, and return that object's `dump`."""
@@ -462,7 +476,7 @@ class ClassModel(Model[T]):
 
     def _converted(self, value: Any) -> Any:
         """Convert a value that is not an instance of the class. A `Document` keeps its metadata."""
-        result = converted(self.kind, value)
+        result = converted(self.kind, without_nanoseconds(self.kind, value))
         if result is value or not isinstance(value, Document):
             return result
         document = Document(result)

@@ -1,144 +1,184 @@
-"""Writes a row of a table back over the document that it came from, changing only the cells that were edited.
+"""Writes a row of a table over the document that it came from, and keeps the JSON of the cells that show no change.
 
-A program may read a collection as a data frame, edit it, and store it with `put_many(frame, id=...)`. But a table shows
-values less exactly than documents hold them: a number as a float, a string as a timestamp, a missing property as null,
-and a value in a column of mixed types as JSON text. Storing every cell would damage the values that nobody has touched.
-
-So each cell is compared with the stored value. If the table would show that value as this cell, the cell counts as
-unchanged, and the stored JSON is kept.
+`RowTarget` is such a document. `RoundTrip` replaces documents with rows. It does not know what was read, so it cannot
+tell an edit from another writer's change, and warns. `write_back.py` has the merge that can.
 """
 
 from __future__ import annotations
 
-import contextlib
-from datetime import UTC, date, datetime
-from decimal import Decimal
-from functools import cache
+from collections.abc import Container
+from contextlib import suppress
+from functools import cache, cached_property
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from pynori.api.columns import json_text
-from pynori.api.document import METADATA, body_of, decode, members_of, stored_members
+from pynori.api.bulk import ID_COLUMNS
+from pynori.api.cells import ColumnTypes, Path, Row, json_of, merge_cell, values_at
+from pynori.api.document import METADATA, Members, body_of, decode, stored_members
 from pynori.api.documents import Documents
 from pynori.api.mapping import codec, shapes
+from pynori.api.mapping.microseconds import without_nanoseconds
 from pynori.api.mapping.vector import as_vector
-from pynori.api.models import DICTS
+from pynori.api.models import DICTS, Key, Model, field_loader
 from pynori.api.names import folded, quoted
-from pynori.api.values import moment_of, to_json
+from pynori.errors import DocumentDoesNotFit, InvalidArgument
+from pynori.runtime.reporting.callers import warn_caller
 
 if TYPE_CHECKING:
     from pynori.api.records import Stored
 
-_items = msgspec.json.Decoder(list[msgspec.Raw]).decode
+
+class RowTarget:
+    """A stored document, seen as the row of a table."""
+
+    def __init__(self, model: Model[Any], stored: Stored, types: ColumnTypes) -> None:
+        self.stored = stored
+        self.members, self._metadata = stored_members(stored.json)
+        self._model = model
+        self._types = types
+        self._fields = {field.name: field for base in model.shapes for shape in base.family() for field in shape.fields}
+
+    @cached_property
+    def _class_members(self) -> Members:
+        """The properties as the class reads them, with defaults and with values that are under former names."""
+        model = self._model
+        with suppress(DocumentDoesNotFit, InvalidArgument):
+            first, second = (model.reread(self.members, self.stored.id) for _ in range(2))
+            return {name: text for name, text in first.items() if second.get(name) == text}
+        defaults = {name: codec.default_of(model.shapes[0], field) for name, field in self._fields.items()}
+        return {name: json_of(value) for name, value in defaults.items() if value is not msgspec.UNSET} | self.members
+
+    def text_of(self, name: str) -> msgspec.Raw | None:
+        """Return the JSON behind a column, or None if there is none."""
+        is_stored = name in self.members or name not in self._fields
+        return (self.members if is_stored else self._class_members).get(name)
+
+    def changes_for(self, row: Row) -> Row:
+        """Return the values to store for those cells that do not show this document. Raises InvalidArgument."""
+        changes = {}
+        for name, cell in row.items():
+            is_id = name in ID_COLUMNS and name not in self.members and folded(str(cell)) == folded(self.stored.id)
+            if name == METADATA or is_id:
+                continue
+            text = self.text_of(name)
+            if (value := self._merge(name, text, cell)) is text:
+                continue
+            class_text = self._class_members.get(name, text) if name in self._fields else text
+            if class_text == text or self._merge(name, class_text, cell) is not class_text:
+                changes[name] = value
+        return changes
+
+    def _merge(self, name: str, text: msgspec.Raw | None, cell: Any) -> Any:
+        is_vector = name in self._fields and shapes.is_vector(shapes.sole(self._fields[name].kind))
+        if is_vector and cell is not None:
+            with suppress(ValueError):
+                if text is not None and as_vector(decode(text), None).tolist() == as_vector(cell, None).tolist():
+                    return text
+            return cell
+        try:
+            return merge_cell(text, cell, (name,), self._types)
+        except InvalidArgument as error:
+            raise InvalidArgument(f"{error.message} - in `{name}`") from error
+
+    def members_for(self, columns: Container[str]) -> Members:
+        """Return the properties without those that have no column. A value under a former name gets its field's."""
+        kept = {name: text for name, text in self.members.items() if name in columns or name.endswith(codec.CLASS)}
+        if not self._fields or len(kept) == len(self.members):
+            return kept
+        return {name: text for name, text in self._class_members.items() if name in columns} | kept
+
+    def body_with(self, members: Members, changes: Row) -> bytes:
+        """Return the document's JSON for some properties and a result of `changes_for`. Raises InvalidArgument."""
+        model = self._model
+        members = members | DICTS.dump({name: value for name, value in changes.items() if name not in self._fields})
+        if model.shapes:
+            changes = without_nanoseconds(model.kind, changes)
+            members = self._with_fields(members, {name: changes[name] for name in changes if name in self._fields})
+        return body_of(members | {METADATA: self._metadata}, self.stored.collection)
+
+    def _with_fields(self, members: Members, changes: Row) -> Members:
+        """Set fields through the class. A merged cell keeps its JSON if the class reads that as it reads its own."""
+        model, id = self._model, self.stored.id
+        merged = {name: json_of(value) for name, value in changes.items() if _has_stored_parts(value)}
+        values = {self._fields[name].attribute: value for name, value in changes.items()}
+        for name, text in merged.items():
+            field = self._fields[name]
+            try:
+                values[field.attribute] = field_loader(field)(bytes(text))
+            except codec.MISFITS:  # The class decides whether it fits.
+                values[field.attribute] = decode(text)
+        members = model.with_fields(members, values, id)
+        if not merged:
+            return members
+        read = model.reread(members | merged, id)
+        return members | {name: text for name, text in merged.items() if read.get(name) == members.get(name)}
+
+
+def _has_stored_parts(value: Any) -> bool:
+    if isinstance(value, dict | list):
+        return any(map(_has_stored_parts, value.values() if isinstance(value, dict) else value))
+    return isinstance(value, msgspec.Raw)
+
+
+class CollectionTypes:
+    """The `ColumnTypes` of a table of the whole collection. Each column is queried at its first use."""
+
+    def __init__(self, documents: Documents[Any]) -> None:
+        self._documents = documents
+        self._is_mixed = cache(self._query_is_mixed)
+
+    def has_json_text(self, path: Path) -> bool:
+        return self._is_mixed(path)
+
+    def has_integers(self, path: Path) -> bool:
+        return False
+
+    def _query_is_mixed(self, path: Path) -> bool:
+        from pynori.api.arrow import shows_as_json
+
+        query = f"from {quoted(self._documents.name)} as d select d.{quoted(str(path[0]))} as v"
+        rows = Documents(self._documents.database, "", DICTS).query(query, {}).texts()
+        return shows_as_json(values_at(map(decode, rows), ("v", *path[1:])))
 
 
 class RoundTrip:
-    """Merges the rows of one table into their documents. `column` is the column that has the ids."""
+    """Replaces documents with the rows of one table. `column` is the column that has the ids."""
 
-    def __init__(self, documents: Documents[Any], column: str) -> None:
+    def __init__(self, documents: Documents[Any], column: str, overwrite: bool) -> None:
         self._documents = documents
         self._column = column
-        self._is_mixed = cache(self._column_is_mixed)
+        self._types = CollectionTypes(documents)
+        self._warns = not overwrite
+        self._has_existing = False  # whether any row so far has had a document
+        self._missing_id = ""  # the id of a row that looks as if it was read, and has no document
 
-    def body_over(self, stored: Stored, row: dict[str, Any]) -> bytes:
+    def body_over(self, stored: Stored, row: Row) -> bytes:
         """Return the JSON to store for a row that replaces a document. Raises InvalidArgument.
 
         A property that has no column is dropped, as by any put.
         """
-        model = self._documents.model
-        members, metadata = stored_members(stored.json)
-        fields = {field.name: field for base in model.shapes for shape in base.family() for field in shape.fields}
-        new_members = {name: raw for name, raw in members.items() if name in row or name.endswith(codec.CLASS)}
-        changed = {}
-        for name, cell in row.items():
-            field, text = fields.get(name), members.get(name)
-            is_added_id = name in ("id", "@id") and text is None and folded(str(cell)) == folded(stored.id)
-            if name == METADATA or is_added_id:
-                continue
-            # The table shows the default for a missing field, so compare the cell with that.
-            if text is None and field is not None and field.default is not None:
-                with contextlib.suppress(*codec.MISFITS):
-                    text = msgspec.Raw(codec.field_text(model.shapes[0], field, field.default()))
-            if field is not None and shapes.is_vector(shapes.sole(field.kind)) and cell is not None:
-                if (
-                    text is None
-                    or bytes(text) == b"null"
-                    or as_vector(decode(bytes(text)), None).tolist() != list(cell)
-                ):
-                    changed[name] = cell
-            elif (new_value := self._merge_cell(text, cell, name)) is not text:
-                changed[name] = new_value
-        changed_fields = {fields[name].attribute: changed.pop(name) for name in list(changed) if name in fields}
-        new_members |= changed
-        if model.shapes:
-            new_members = model.with_fields(new_members, changed_fields, stored.id)
-        return body_of(new_members | {METADATA: metadata}, stored.collection)
+        target = RowTarget(self._documents.model, stored, self._types)
+        changes = target.changes_for(row)
+        members = target.members_for(row)
+        if names := changes.keys() or target.members.keys() - members.keys():
+            self._warn(f"overwrites '{min(names)}' of the document '{stored.id}'")
+        return target.body_with(members, changes)
 
-    def _merge_cell(self, text: msgspec.Raw | None, cell: Any, column: str) -> Any:
-        """Return the very object `text` if the cell is unchanged, and otherwise the new value.
+    def note_documents(self, stored_by_key: dict[Key, Stored | None]) -> None:
+        """Warn if the table has the ids of a query, and only some of them have documents."""
+        if not self._warns or self._column not in ID_COLUMNS:
+            return
+        self._has_existing = self._has_existing or any(stored_by_key.values())
+        missing_ids = (str(key) for key, stored in stored_by_key.items() if stored is None and "/" in str(key))
+        self._missing_id = self._missing_id or next(missing_ids, "")
+        if self._has_existing and self._missing_id:
+            self._warn(f"creates the document '{self._missing_id}' beside those that it replaces")
 
-        In a changed object or list, the unchanged parts keep their stored JSON. `cell != cell` is true for NaN.
-        """
-        value: Any = None if text is None else decode(bytes(text))
-        if cell is None or cell != cell:
-            return text if value is None else msgspec.Raw(b"null")
-        if isinstance(cell, str) and cell != value and _is_json(cell) and self._is_mixed(column):
-            return text if json_text(value) == cell else msgspec.Raw(cell.encode())
-        if text is not None and isinstance(cell, dict) and isinstance(value, dict):
-            members = members_of(text)
-            new_members = {
-                name: self._merge_cell(members.get(name), inner, f"{column}.{name}") for name, inner in cell.items()
-            }
-            if members.keys() <= new_members.keys() and all(
-                inner is members.get(name) for name, inner in new_members.items()
-            ):
-                return text
-            return msgspec.Raw(to_json({name: inner for name, inner in new_members.items() if inner is not None}))
-        if text is not None and isinstance(cell, list) and isinstance(value, list) and len(cell) == len(value):
-            items = _items(text)
-            parts = [self._merge_cell(item, inner, f"{column}[]") for item, inner in zip(items, cell, strict=True)]
-            is_unchanged = all(part is item for part, item in zip(parts, items, strict=True))
-            return text if is_unchanged else msgspec.Raw(to_json(parts))
-        if text is not None and _shows(cell, value, text):
-            return text
-        # A table may show integers as floats. An edited one is stored as an integer again, if that is exact.
-        is_integer_as_float = type(value) is int and type(cell) is float and cell.is_integer() and abs(cell) < 2**53
-        return int(cell) if is_integer_as_float else cell
-
-    def _column_is_mixed(self, column: str) -> bool:
-        """Return whether a table of the collection shows the values at a path as JSON text. This queries the
-        collection.
-        """
-        from pynori.api.arrow import shows_as_json
-
-        path = ".".join(quoted(step) if "[" not in step else step for step in column.split("."))
-        rows = (
-            Documents(self._documents.database, "", DICTS)
-            .query(f"from {quoted(self._documents.name)} as d select d.{path} as v", {})
-            .texts()
-        )
-        values = [decode(bytes(row)).get("v") for row in rows]
-        for _ in range(column.count("[]")):
-            values = [item for value in values for item in (value if isinstance(value, list) else [value])]
-        return shows_as_json(values)
-
-
-def _is_json(text: str) -> bool:
-    try:
-        return text[:1] in '"{[-0123456789tf' and msgspec.json.decode(text) is not None
-    except msgspec.DecodeError:
-        return False
-
-
-def _shows(cell: Any, value: Any, text: msgspec.Raw) -> bool:
-    """Return whether a table would show a stored scalar as this cell. `text` is its JSON, and `value` that decoded."""
-    if isinstance(cell, date):
-        moment = cell if isinstance(cell, datetime) else datetime(cell.year, cell.month, cell.day)
-        plain = datetime.combine(moment.date(), moment.time(), moment.tzinfo or UTC)
-        return plain == moment_of(value)
-    if type(value) in (int, float) and not isinstance(cell, bool):
-        if isinstance(cell, Decimal):
-            return cell == Decimal(bytes(text).decode())
-        return bool(cell == (float(value) if isinstance(cell, float) else value))
-    return type(cell) is type(value) and bool(cell == value)
+    def _warn(self, effect: str) -> None:
+        if self._warns:
+            self._warns = False
+            warn_caller(
+                f"put_many() {effect}, which may undo another write. Pass original= with the results that the table "
+                "was made from, to write only your edits, or overwrite=True to replace the documents."
+            )

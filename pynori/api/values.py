@@ -8,12 +8,15 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, KeysView, Mapping, ValuesView
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from pathlib import PurePath
 from typing import Any, NamedTuple
 
 import msgspec
+
+from pynori.api.precise_times import numpy_times, with_nanoseconds
+from pynori.runtime.time.builtin import Builtin, builtin_time
 
 MASKED = "**********"  # what pydantic writes in the place of a secret
 
@@ -53,15 +56,16 @@ def plain(value: Any) -> Any:
         return str(value)
     if name in ("NaTType", "NAType"):  # the missing values of pandas
         return None
-    if isinstance(value, datetime):
-        return datetime.combine(value.date(), value.timetz())
+    if isinstance(value, date):
+        coarse: Any = builtin_time(value)
+        return with_nanoseconds(coarse, getattr(value, "nanosecond", 0))
     if isinstance(value, timedelta):
-        return timedelta(value.days, value.seconds, value.microseconds)
+        coarse = timedelta(value.days, value.seconds, value.microseconds)
+        return with_nanoseconds(coarse, getattr(value, "nanoseconds", 0))
     if hasattr(value, "tolist"):
-        kind = getattr(getattr(value, "dtype", None), "kind", None)
-        # NumPy would turn timestamps and durations in nanoseconds into plain numbers, so convert them to microseconds
-        # first.
-        return (value.astype(f"{kind}8[us]") if kind in ("M", "m") else value).tolist()
+        has_times = getattr(getattr(value, "dtype", None), "kind", None) in ("M", "m")
+        # NumPy would turn timestamps and durations in nanoseconds into plain numbers.
+        return numpy_times(value) if has_times and hasattr(value, "tobytes") else value.tolist()
     if isinstance(value, int) or (isinstance(value, float) and abs(value) != float("inf")):
         return value.real  # This turns a subclass into a plain int or float.
     raise TypeError(f"the type {name} is not supported. Convert the value, or use pynori.register_type().")
@@ -103,7 +107,7 @@ def moment_of(value: Any) -> datetime | None:
     if not (isinstance(value, str) and value[4:5] == value[7:8] == "-"):
         return None
     try:
-        moment = datetime.fromisoformat(value)
+        moment = Builtin.DATETIME.fromisoformat(value)
     except ValueError:
         return None
     return moment if moment.tzinfo else moment.replace(tzinfo=UTC)

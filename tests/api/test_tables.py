@@ -70,7 +70,7 @@ def test_tables_become_documents(memory: pynori.Database) -> None:
         assert memory.collection("Rows").put_many(frame, id="n") == ["rows/1", "rows/2"]
         assert memory.query("from Rows") == memory.query("from Expected")
     rows = memory.collection("Rows")
-    rows.put_many(pl.DataFrame(rows).select("id", n=pl.col("n") * 10), id="id")
+    rows.put_many(pl.DataFrame(rows).select("id", n=pl.col("n") * 10), id="id", overwrite=True)
     rows.put_many(duckdb.sql("select 3.50::decimal(4, 2) as n"))
     rows.put_many(pd.DataFrame({"n": [pd.NaT, pd.Timestamp("2026-01-02")]}).to_dict("records"))
     assert rows.query() == [{"n": n} for n in (10, 20, 3.5, None, "2026-01-02T00:00:00")]

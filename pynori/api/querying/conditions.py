@@ -26,6 +26,7 @@ from pynori.api.querying.paths import LISTS, FieldPath, items_of
 from pynori.api.querying.rql import Clause
 from pynori.api.values import moment_of
 from pynori.errors import InvalidArgument
+from pynori.runtime.time.builtin import Builtin
 
 INCOMPARABLE = (TypeError, ValueError, ArithmeticError)
 Confirmed = Container["Rql"]  # the conditions in RQL that the database has found to hold for a document
@@ -366,9 +367,11 @@ def comparable(value: Any) -> Any:
     is.
     """
     if isinstance(value, datetime):
+        if type(value) is not Builtin.DATETIME:  # That of pandas has nanoseconds, which no parsed value has.
+            value = Builtin.DATETIME.combine(value.date(), value.timetz())
         return value if value.tzinfo else value.replace(tzinfo=UTC)
     if isinstance(value, date):
-        return datetime(value.year, value.month, value.day, tzinfo=UTC)
+        return Builtin.DATETIME(value.year, value.month, value.day, tzinfo=UTC)
     return value.value if isinstance(value, Enum) else value
 
 

@@ -1,0 +1,193 @@
+"""Compares the cells of tables with each other and with stored JSON, and merges an edited cell into that JSON.
+
+A table shows values less exactly than documents hold them: a number as a float, a string as a timestamp, a missing
+property as null, and a value in a column of mixed types as JSON text. Each library then converts them once more. For
+example, pandas has an integer for a timestamp with nanoseconds inside an object.
+
+A *path* leads from a row to a part of a cell. It consists of names, and of None for the items of a list.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Hashable, Iterable
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any, Protocol
+
+import msgspec
+
+from pynori.api.document import decode, members_of, unwritable
+from pynori.api.precise_times import PreciseTime
+from pynori.api.spellings import pair_items, with_stored_numbers
+from pynori.api.values import moment_of, to_json
+
+Path = tuple[str | None, ...]
+Row = dict[str, Any]
+_items = msgspec.json.Decoder(list[msgspec.Raw]).decode
+_BELOW_MICROSECONDS = re.compile(r"\.\d{6}(\d{1,3})")
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_EXACT_INTEGERS_END = 2**53  # of floats
+
+
+class ColumnTypes(Protocol):
+    """What a single cell does not tell about the table that was read."""
+
+    def has_json_text(self, path: Path) -> bool: ...
+    def has_integers(self, path: Path) -> bool: ...
+
+
+def is_same_cell(cell: Any, read: Any, is_in_list: bool = False) -> bool:
+    """Return whether a cell is the one that was read, or what a data frame library has made of it."""
+    if _is_null(cell) or _is_null(read):
+        return _is_null(cell) and _is_null(read)
+    if isinstance(cell, dict) and isinstance(read, dict):
+        return all(is_same_cell(cell.get(name), read.get(name), is_in_list) for name in cell.keys() | read.keys())
+    if isinstance(cell, list) and isinstance(read, list):
+        pairs = zip(cell, read, strict=True)
+        return len(cell) == len(read) and all(is_same_cell(item, read_item, True) for item, read_item in pairs)
+    if isinstance(cell, date | PreciseTime) and isinstance(read, date | PreciseTime):
+        is_comparable = is_in_list or _has_zone(cell) == _has_zone(read)  # A list in pandas loses its time zone.
+        return is_comparable and _instant(cell) == _instant(read)
+    if type(cell) is int and isinstance(read, date | PreciseTime):
+        return cell == _instant(read)
+    if type(cell) is float and type(read) in (int, Decimal):
+        return cell == float(str(read))
+    return isinstance(cell, bool) == isinstance(read, bool) and bool(cell == read)
+
+
+def merge_cell(text: msgspec.Raw | None, cell: Any, path: Path, types: ColumnTypes) -> Any:
+    """Return the very object `text` if a table shows it as this cell, and otherwise the value to store.
+
+    `text` is None for a missing property. In a changed object or list, the unchanged parts keep their JSON.
+    """
+    value: Any = None if text is None else decode(bytes(text))
+    if _is_null(cell):
+        return text if value is None else None
+    if is_json(cell) and types.has_json_text(path):
+        return _merge_json_text(text, cell)
+    if isinstance(cell, dict):
+        return _merge_object(text if isinstance(value, dict) else None, cell, path, types)
+    if isinstance(cell, list):
+        return _merge_list(text if isinstance(value, list) else None, cell, path, types)
+    if text is not None and _shows(cell, value, text):
+        return text
+    is_whole = type(cell) is float and cell.is_integer() and abs(cell) < _EXACT_INTEGERS_END
+    return int(cell) if is_whole and (type(value) is int or types.has_integers(path)) else cell
+
+
+def _merge_json_text(text: msgspec.Raw | None, cell: str) -> msgspec.Raw:
+    if text is None:
+        return msgspec.Raw(cell.encode())
+    if cell.encode() == bytes(text):
+        return text
+    [value] = with_stored_numbers([_decode_edited(cell)], b"[%b]" % text)
+    [stored_value] = with_stored_numbers([decode(text)], b"[%b]" % text)
+    merged = json_of(value)
+    return text if merged == json_of(stored_value) else merged
+
+
+def _edited_number(text: str) -> float | msgspec.Raw:
+    """Parse a number of JSON text, unless it is spelled as no float is, and so was typed in."""
+    return float(text) if to_json(float(text)) == text.encode() else msgspec.Raw(text.encode())
+
+
+_decode_edited = msgspec.json.Decoder(float_hook=_edited_number).decode
+
+
+def _merge_object(text: msgspec.Raw | None, cell: Row, path: Path, types: ColumnTypes) -> Any:
+    members = {} if text is None else members_of(text)
+    merged = {name: member for name, member in members.items() if name in cell}
+    for name, inner in cell.items():
+        if text is None or name in members or not _is_null(inner):
+            merged[name] = merge_cell(members.get(name), inner, (*path, name), types)
+    is_unchanged = merged.keys() == members.keys() and all(merged[name] is members[name] for name in members)
+    return text if text is not None and is_unchanged else merged
+
+
+def _merge_list(text: msgspec.Raw | None, cell: list[Any], path: Path, types: ColumnTypes) -> Any:
+    items = [] if text is None else _items(text)
+    item_path = (*path, None)
+    are_json = any(map(is_json, cell)) and types.has_json_text(item_path)
+    outlines = [_outline(decode(item.encode()) if are_json and is_json(item) else item) for item in cell]
+    positions = pair_items([_outline(decode(item)) for item in items], outlines)
+    merged = [
+        merge_cell(None if position is None else items[position], inner, item_path, types)
+        for position, inner in zip(positions, cell, strict=True)
+    ]
+    is_unchanged = list(map(id, merged)) == list(map(id, items))
+    return text if text is not None and is_unchanged else merged
+
+
+def _outline(value: Any) -> Hashable:
+    """Return what a decoded value has in common with the cell that shows it."""
+    if _is_null(value):
+        return None
+    if isinstance(value, dict):
+        return frozenset((name, _outline(inner)) for name, inner in value.items() if not _is_null(inner))
+    if isinstance(value, list):
+        return tuple(map(_outline, value))
+    if type(value) in (int, float, Decimal):
+        return float(str(value))
+    return _instant(value) if isinstance(value, str | date) else repr(value)
+
+
+def _shows(cell: Any, value: Any, text: msgspec.Raw) -> bool:
+    """Return whether a table would show a stored scalar as this cell. `text` is its JSON, and `value` that decoded."""
+    if isinstance(cell, date | PreciseTime):
+        return isinstance(value, str) and _instant(cell) == _instant(value) and _has_zone(cell) <= _has_zone(value)
+    if type(cell) is int and isinstance(value, str):
+        return cell == _instant(value)
+    if type(value) in (int, float) and type(cell) in (int, float, Decimal):
+        number = Decimal(bytes(text).decode())
+        return bool(cell == (float(number) if type(cell) is float else number))
+    return bool(cell == value) if type(cell) is type(value) else json_of(cell) == text
+
+
+def _instant(value: date | str) -> Hashable:
+    """Return a timestamp as nanoseconds since 1970. A string that is not one is returned as it is."""
+    if isinstance(value, date) and not isinstance(value, datetime):
+        value = datetime.combine(value, time())
+    text = value if isinstance(value, str) else value.isoformat()
+    if (moment := moment_of(text)) is None:
+        return text
+    digits = _BELOW_MICROSECONDS.search(text)
+    nanoseconds = int(digits[1].ljust(3, "0")) if digits else 0
+    return (moment - _EPOCH) // timedelta(microseconds=1) * 1_000 + nanoseconds
+
+
+def _has_zone(value: date | str) -> bool:
+    if isinstance(value, str) and moment_of(value):
+        value = datetime.fromisoformat(value)
+    return getattr(value, "tzinfo", None) is not None
+
+
+def _is_null(cell: Any) -> bool:
+    return cell is None or (isinstance(cell, float | Decimal) and cell != cell)  # Only NaN differs from itself.
+
+
+def is_json(cell: Any) -> bool:
+    """Return whether a cell is a string with the JSON of a value other than null."""
+    try:
+        return type(cell) is str and cell[:1] in '"{[-0123456789tf' and msgspec.json.decode(cell) is not None
+    except (msgspec.DecodeError, UnicodeError):
+        return False
+
+
+def json_of(value: Any) -> msgspec.Raw:
+    """Return the JSON of a value. Raises InvalidArgument."""
+    try:
+        return msgspec.Raw(to_json(value))
+    except (TypeError, ValueError, RecursionError) as error:
+        raise unwritable(error) from error
+
+
+def values_at(rows: Iterable[Any], path: Path) -> list[Any]:
+    """Return the values that some rows or documents have at a path, without nulls."""
+    values = list(rows)
+    for step in path:
+        if step is None:
+            values = [item for value in values if isinstance(value, list) for item in value]
+        else:
+            values = [value.get(step) for value in values if isinstance(value, dict)]
+    return [value for value in values if not _is_null(value)]

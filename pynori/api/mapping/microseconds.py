@@ -1,0 +1,51 @@
+"""Cuts nanoseconds off the values for fields that Python's time classes hold, and warns of it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import date, time, timedelta
+from functools import lru_cache
+from typing import Any
+
+from pynori.api.mapping import shapes
+from pynori.api.precise_times import PreciseTime
+from pynori.api.values import plain
+from pynori.runtime.reporting.callers import warn_caller
+
+
+def without_nanoseconds(kind: Any, row: Any) -> Any:
+    """Return a mapping that stands for an object of a class, with the precision that the class has."""
+    names = _time_fields(kind)
+    if not names or not isinstance(row, Mapping):
+        return row
+    cut = {name: value for name in names if name in row and (value := _cut(row[name])) is not row[name]}
+    for name in cut:
+        warn_caller(
+            f"the nanoseconds of '{name}' are cut off, because its type has only microseconds. Round the values, or "
+            "declare the field as a str."
+        )
+    return {**row, **cut} if cut else row
+
+
+@lru_cache(shapes.CLASSES_CACHED)
+def _time_fields(kind: Any) -> list[str]:
+    classes = filter(None, map(shapes.shape_of, shapes.options_of(kind)))
+    return [field.name for shape in classes for field in shape.fields if _has_times(field.kind)]
+
+
+def _has_times(kind: Any) -> bool:
+    return any(shapes.is_a(shapes.stands_for(inner), (date, time, timedelta)) for inner in shapes.types_within(kind))
+
+
+def _cut(value: Any) -> Any:
+    """Return a value without nanoseconds at any depth, or the very object if it has none."""
+    converted = plain(value) if type(value).__module__.startswith(("numpy", "pandas")) else value
+    if isinstance(converted, PreciseTime):
+        return converted.coarse
+    if not isinstance(converted, dict | list | tuple):
+        return value
+    parts = list(converted.values() if isinstance(converted, dict) else converted)
+    cut_parts = list(map(_cut, parts))
+    if all(cut is part for cut, part in zip(cut_parts, parts, strict=True)):
+        return value
+    return dict(zip(converted, cut_parts, strict=True)) if isinstance(converted, dict) else cut_parts

@@ -1,0 +1,263 @@
+"""Writes some cells of a table into their documents: those of named columns, or those that were edited.
+
+With the table as it was read, the *original*, this is a three-way merge. A cell is *edited* if it differs from that of
+the original. The stored document plays no part in that decision.
+
+**Invariant:** an edited cell replaces only the value that was read. Each write expects the version of the document with
+which that was checked, and is computed again if there is a newer one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from decimal import Decimal
+from functools import cache, cached_property
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from pynori import limits
+from pynori.api.arrow import rows_of
+from pynori.api.backend import Command, Transaction
+from pynori.api.bulk import ID_COLUMNS, BulkPut, Chunk, is_table, key_in
+from pynori.api.cells import ColumnTypes, Path, Row, is_json, is_same_cell, merge_cell, values_at
+from pynori.api.columns import json_text
+from pynori.api.document import decode
+from pynori.api.documents import Documents
+from pynori.api.mapping import shapes
+from pynori.api.models import Key
+from pynori.api.names import folded
+from pynori.api.records import ReceivedDocument, metadata_of
+from pynori.api.results import Results
+from pynori.api.round_trip import CollectionTypes, RoundTrip, RowTarget
+from pynori.errors import ConcurrencyError, InvalidArgument
+from pynori.runtime.reporting.callers import warn_caller
+from pynori.runtime.system.imports import loaded
+
+if TYPE_CHECKING:
+    from pynori.api.records import Stored
+
+
+def put_table(
+    documents: Documents[Any], table: Any, id: str | None, columns: Sequence[str] | None, original: Any, overwrite: bool
+) -> list[str]:
+    """Implement `Collection.put_many` for a table."""
+    if isinstance(columns, str):
+        raise InvalidArgument(f"columns must be a list of names, got {columns!r:.60}")
+    if original is not None and id is None:
+        raise InvalidArgument("original= needs id=, the column that has the ids")
+    if original is table:
+        raise InvalidArgument(
+            "original must be the table as it was read, got the edited one. Pass the query's results."
+        )
+    if id is None:
+        fields = (field for shape in documents.model.shapes for field in shape.fields)
+        rows = rows_of(table, {field.name for field in fields if shapes.is_vector(field.kind)})
+        rows = rows if columns is None else _select(rows, list(columns))
+        return BulkPut(documents, None, None, rows, hasattr(table, "__len__")).run()
+    if columns is None and original is None:
+        return BulkPut(documents, id, RoundTrip(documents, id, overwrite), rows_of(table), False).run()
+    rows = rows_of(table) if columns is None else _select(rows_of(table), [id, *columns])
+    read = None if original is None else Original(documents, id, original, table)
+    return WriteBack(documents, id, rows, read, overwrite).run()
+
+
+def _select(rows: Iterable[Row], columns: list[str]) -> Iterator[Row]:
+    for row in rows:
+        try:
+            yield {name: row[name] for name in columns}
+        except KeyError as error:
+            raise InvalidArgument(f"the table has no column {error}. It has: {', '.join(row):.200}.") from None
+
+
+def _name_of(key: Key) -> str:
+    return folded(str(key))
+
+
+class Original:
+    """The table as it was read, and its `ColumnTypes`."""
+
+    def __init__(self, documents: Documents[Any], column: str, table: Any, edited_table: Any) -> None:
+        if not isinstance(table, Results) and not is_table(table):
+            raise InvalidArgument(
+                f"original must be the results or the table that you have read, got a {type(table).__name__}"
+            )
+        self._documents = documents
+        rows = list(rows_of(table))
+        self._keys = [key_in(column, row, None) for row in rows]
+        names = list(map(_name_of, self._keys))
+        self._rows = dict(zip(names, rows, strict=True))
+        self._texts = dict(zip(names, table.texts(), strict=True)) if isinstance(table, Results) else {}
+        self.shared_columns = _shared_columns(table, edited_table)
+        self._is_mixed = cache(self._find_is_mixed)
+        self._types_at = cache(lambda path: set(map(type, values_at(rows, path))))
+
+    def row_of(self, key: Key) -> Row | None:
+        return self._rows.get(_name_of(key))
+
+    def is_unchanged(self, key: Key, name: str, target: RowTarget) -> bool:
+        """Return whether a document still has the value that was read in a column."""
+        text = self._texts.get(_name_of(key))
+        if text is not None and not (metadata := metadata_of(text)).is_projection:
+            if metadata.change_vector == target.stored.change_vector:
+                return True
+            read = RowTarget(self._documents.model, ReceivedDocument.of(text, metadata), self)
+            return _exact_value(read.text_of(name)) == _exact_value(target.text_of(name))
+        return not target.changes_for({name: (self.row_of(key) or {}).get(name)})
+
+    def has_integers(self, path: Path) -> bool:
+        return self._types_at(path) == {int}
+
+    def has_json_text(self, path: Path) -> bool:
+        return self._is_mixed(path)
+
+    def _find_is_mixed(self, path: Path) -> bool:
+        """Return whether all cells at a path are JSON, and stand for other values than those very strings."""
+        cells = values_at(self._rows.values(), path)
+        if not cells or not all(map(is_json, cells)):
+            return False
+        texts = set(cells)
+        values = values_at(self._decoded_documents, path)
+        return any(not isinstance(value, str) or (value not in texts and json_text(value) in texts) for value in values)
+
+    @cached_property
+    def _decoded_documents(self) -> list[Row]:
+        """The documents behind the rows. A data frame does not have them, so they are read as they are now."""
+        if self._texts:
+            return list(map(decode, self._texts.values()))
+        step = limits.PUT_MANY_DOCUMENTS
+        parts = (self._keys[start : start + step] for start in range(0, len(self._keys), step))
+        return [decode(stored.json) for keys in parts for stored in self._documents.find_many(keys) if stored]
+
+
+def _exact_value(text: msgspec.Raw | None) -> bytes:
+    """Return JSON in a form that does not depend on the order of properties. A missing value counts as null."""
+    return _encode_sorted(None if text is None else _decode_exactly(text))
+
+
+_decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
+_encode_sorted = msgspec.json.Encoder(decimal_format="number", order="sorted").encode
+
+
+def _shared_columns(first: Any, second: Any) -> set[str]:
+    """Return the columns in which two pandas frames have the very same dicts or lists, as `copy()` leaves them."""
+    frame_class = loaded("pandas", "DataFrame") or ()
+    if not (isinstance(first, frame_class) and isinstance(second, frame_class)):
+        return set()
+
+    def containers_in(column: Any) -> set[int]:
+        return {id(cell) for cell in column if not isinstance(cell, Hashable)}
+
+    names = (name for name, dtype in first.dtypes.items() if str(dtype) == "object" and name in second)
+    return {name for name in names if containers_in(first[name]) & containers_in(second[name])}
+
+
+class WriteBack(BulkPut):
+    """One call of `put_many` with ids, and with `columns` or `original`."""
+
+    def __init__(
+        self, documents: Documents[Any], column: str, rows: Iterable[Row], original: Original | None, overwrite: bool
+    ) -> None:
+        super().__init__(documents, column, None, rows, reads_ahead=False)
+        self._id_column = column
+        self._original = original
+        self._overwrite = overwrite
+        self._types: ColumnTypes = original or CollectionTypes(documents)
+        self._rows_max = limits.PUT_MANY_DOCUMENTS  # of the next transaction
+
+    def _store(self, chunk: Chunk) -> None:
+        start = len(self.ids)
+        tries_left = limits.UPDATE_TRIES_MAX
+        while rows := chunk.values[len(self.ids) - start :][: self._rows_max]:
+            transaction, ids = self._plan_rows(rows)
+            stored_count = len(self.ids)
+            try:
+                if transaction.commands:
+                    self._commit(transaction, ())
+            except ConcurrencyError:
+                # Among many documents, a busy writer would always have changed one.
+                self._rows_max = max(1, len(ids) // 2)
+                tries_left -= 1
+                if not tries_left:
+                    raise
+            else:
+                self.ids[stored_count:] = ids
+                self._rows_max = 2 * len(ids)
+                tries_left = limits.UPDATE_TRIES_MAX
+
+    def _plan_rows(self, rows: list[Row]) -> tuple[Transaction, list[str]]:
+        """Return the transaction for as many of the first rows as fit into one, and the ids of those rows."""
+        documents = self._documents
+        backend = documents.database.backend
+        self._is_about_all = False
+        first_row = len(self.ids) + 1
+        keys = []
+        for self._row, row in enumerate(rows, first_row):
+            keys.append(key_in(self._id_column, row, None))
+            self._check_spelling(keys[-1])
+        with self._about_next(len(rows)):
+            versions = documents.find_many(keys, is_for_write=True)
+            new_keys = [key for key, stored in zip(keys, versions, strict=True) if stored is None]
+            transaction = backend.transaction(self._free_other_ids(new_keys, self._with_other_ids(new_keys)))
+        commands: dict[str, Command] = {}
+        ids: list[str] = []
+        size_bytes = 0
+        for self._row, (key, row, stored) in enumerate(zip(keys, rows, versions, strict=True), first_row):
+            id = self._ids_for(key)[0] if stored is None else stored.id
+            expected = "" if stored is None else stored.change_vector
+            if earlier := commands.get(id):  # A second row for a document is merged with the result of the first.
+                stored = ReceivedDocument(id, "", documents.name, "", "", earlier.body or b"")
+            body = self._new_body(key, row, id) if stored is None else self._merged_body(key, row, stored)
+            if body is not None:
+                size_bytes += len(id) + len(body)
+                if commands and size_bytes > backend.batch_size_bytes:
+                    break
+                commands[id] = Command(id, body, expected)
+            ids.append(id)
+        for command in commands.values():
+            transaction.add(command)
+        return transaction, ids
+
+    def _new_body(self, key: Key, row: Row, id: str) -> bytes:
+        """Return the JSON for a row that has no document."""
+        if not self._overwrite:
+            if self._original is None:
+                raise self._documents.missing(key)
+            if self._original.row_of(key) is not None:
+                raise ConcurrencyError(f"document '{id}' was deleted after it was read", document_id=id)
+        values = {name: merge_cell(None, cell, (name,), self._types) for name, cell in row.items()}
+        members = dict(self._documents.model.members(values))
+        if self._id_column in ID_COLUMNS and "/" in str(key):
+            members.pop(self._id_column, None)
+        return self._documents.body_for(None, members, id)
+
+    def _merged_body(self, key: Key, row: Row, stored: Stored) -> bytes | None:
+        """Return the new JSON of a document, or None if the row does not change it."""
+        original = self._original
+        target = RowTarget(self._documents.model, stored, self._types)
+        cells = {name: cell for name, cell in row.items() if name != self._id_column}
+        if original is not None:
+            read = original.row_of(key) or {}
+            cells = {name: cell for name, cell in cells.items() if not is_same_cell(cell, read.get(name))}
+            _warn_of_hidden_edits(original, target, row, cells)
+        changes = target.changes_for(cells)
+        if original is not None and not self._overwrite:
+            for name in changes:
+                if not original.is_unchanged(key, name, target):
+                    raise ConcurrencyError(
+                        f"'{name}' of the document '{stored.id}' is edited, but the stored value is not the one in "
+                        "the original. Read that field again, or pass overwrite=True.",
+                        document_id=stored.id,
+                    )
+        return target.body_with(target.members, changes) if changes else None
+
+
+def _warn_of_hidden_edits(original: Original, target: RowTarget, row: Row, edited: Row) -> None:
+    """Warn of a cell that may have been edited in place, and thus in the original too."""
+    shared = {name: row[name] for name in original.shared_columns if name in row and name not in edited}
+    for name in target.changes_for(shared):
+        original.shared_columns.remove(name)
+        warn_caller(
+            f"'{name}' differs from the document '{target.stored.id}', but is not written, because the table shares "
+            "its objects with the original. If you have edited them in place, pass the query's results as original=."
+        )

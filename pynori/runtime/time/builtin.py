@@ -1,0 +1,32 @@
+"""Python's own classes `date` and `datetime`, whatever a test has put in their place.
+
+freezegun replaces both with subclasses in the globals of every module, including those of Pynori. `isinstance` still
+works then. Code that compares classes by identity, or needs an object of the exact class, takes them from `Builtin`,
+because the attributes of a class are not replaced.
+"""
+
+from __future__ import annotations
+
+from datetime import date, datetime
+from typing import Any, Final
+
+
+def _builtin_base(kind: type) -> Any:
+    return next(base for base in kind.__mro__ if base.__module__ == "datetime")
+
+
+class Builtin:
+    DATE: Final[type[date]] = _builtin_base(date)
+    DATETIME: Final[type[datetime]] = _builtin_base(datetime)
+
+
+def unfrozen(kind: Any) -> Any:
+    """Return the built-in class for one of freezegun's substitutes, and any other annotation as it is."""
+    return _builtin_base(kind) if getattr(kind, "__module__", "") == "freezegun.api" else kind
+
+
+def builtin_time(value: date) -> date:
+    """Convert an object of a subclass of `date` or `datetime` to that class itself."""
+    if isinstance(value, Builtin.DATETIME):
+        return Builtin.DATETIME.combine(value.date(), value.timetz())
+    return Builtin.DATE(value.year, value.month, value.day)
