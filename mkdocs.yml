@@ -44,6 +44,7 @@ nav:
       - documents.md
       - queries.md
       - reports.md
+      - migrations.md
       - slow-queries.md
       - vectors.md
       - time-series.md

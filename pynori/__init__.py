@@ -29,6 +29,10 @@ if TYPE_CHECKING:
     from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
     from pynori.api.mapping.history import Formerly, marked
     from pynori.api.mapping.vector import VectorArray as Vector
+    from pynori.api.migrations.definitions import Migration, MigrationExample, MigrationReport, MigrationState
+    from pynori.api.migrations.numbers import decimal_of
+    from pynori.api.migrations.rename import Rename
+    from pynori.api.migrations.step import MigrationStep
     from pynori.api.models import register_type
     from pynori.api.options import Keywords
     from pynori.api.querying.aggregates import Aggregate, Avg, Count, CountDistinct, Max, Min, Sum
@@ -55,7 +59,7 @@ if TYPE_CHECKING:
 __version__ = "0.4.0"
 # In the order of the reference.
 __all__ = [  # noqa: RUF022
-    "open", "aopen", "restore", "register_type", "marked", "schema_of", "errors", "__version__",
+    "open", "aopen", "restore", "register_type", "marked", "schema_of", "decimal_of", "errors", "__version__",
     "Database", "Collection", "Results", "Document", "Batch", "WriteResult", "SchemaReport", "Unique", "Duplicates",
     "Selection", "Fields", "Field", "Condition", "Computed", "Vector", "Match", "Formerly",
     "Aggregate", "Count", "CountDistinct", "Sum", "Avg", "Min", "Max",
@@ -64,6 +68,7 @@ __all__ = [  # noqa: RUF022
     "Subscription", "SubscriptionBatch", "SubscriptionItem", "SubscriptionState",
     "Attachments", "Attachment", "Counters", "TimeSeries", "Entries", "Revision", "IndexState",
     "ConflictedDocument", "ConflictVersion",
+    "Migration", "Rename", "MigrationStep", "MigrationReport", "MigrationExample", "MigrationState",
     "AsyncDatabase", "AsyncCollection", "AsyncBatch", "AsyncSession", "AsyncLazy", "AsyncWatch",
     "AsyncSelection", "AsyncAttachments", "AsyncCounters", "AsyncTimeSeries",
     "AsyncSubscription", "AsyncSubscriptionBatch",
@@ -80,6 +85,8 @@ _MODULES = {
     "querying.fields": "Condition Field Fields", "querying.selection": "Match Selection",
     "querying.aggregates": "Aggregate Avg Count CountDistinct Max Min Sum",
     "querying.functions": "Day Hour Length Month Substring Year", "computed": "Computed", "unique": "Duplicates Unique",
+    "migrations.definitions": "Migration MigrationExample MigrationReport MigrationState",
+    "migrations.numbers": "decimal_of", "migrations.rename": "Rename", "migrations.step": "MigrationStep",
     "subscriptions": "Subscription SubscriptionBatch SubscriptionItem SubscriptionState "
     "AsyncSubscription AsyncSubscriptionBatch",
 }  # fmt: skip

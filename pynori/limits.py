@@ -827,7 +827,8 @@ CHUNK_SIZE_BYTES: Final = 256 * KIB  # pieces in which files and streams are rea
 
 PUT_MANY_DOCUMENTS: Final = 4_096  # of one transaction of put_many
 PUT_MANY_SIZE_BYTES: Final = 4 * MIB  # such a transaction ends with the document that goes beyond it
-MIGRATION_STEP_DOCUMENTS: Final = 256  # of one transaction of a migration, which any other write to them repeats
+MIGRATION_STEP_DOCUMENTS: Final = 1_024  # of one transaction of a migration; fewer after a conflict
+MIGRATION_LEASE_MS: Final = 10_000  # without progress, after which a waiting caller takes a migration over
 # How long an update waits for other threads that update the document, before it tries anyway.
 UPDATE_TURN_WAIT_MS: Final = 5_000
 TRANSACTION_PAUSE_MS_MAX: Final = 50  # before a transaction runs again after a conflict

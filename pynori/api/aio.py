@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from types import UnionType
-from typing import Any, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
 from pynori.api.aio_calls import AsyncWatch, Calls, admit, awaited, immediate, like
 from pynori.api.aio_collection import AsyncBatch, AsyncCollection
@@ -22,6 +22,9 @@ from pynori.api.transactions import attempts
 from pynori.api.write_order import has_precedence
 from pynori.errors import Overloaded
 from pynori.limits import SESSION_REQUESTS_MAX
+
+if TYPE_CHECKING:
+    from pynori.api.migrations.definitions import Migration, MigrationReport
 
 T = TypeVar("T")
 
@@ -59,6 +62,7 @@ class AsyncDatabase:
     delete_subscription = awaited(Database.delete_subscription, "write", in_thread=True)
     set_compression = awaited(Database.set_compression, "write", in_thread=True)
     compression = awaited(Database.compression)
+    migrations = awaited(Database.migrations, in_thread=True)
     backup = awaited(Database.backup)
     studio = immediate(Database.studio)
 
@@ -164,6 +168,17 @@ class AsyncDatabase:
     @like(Database.session)
     def session(self, *, requests_max: int | None = SESSION_REQUESTS_MAX) -> AsyncSession:
         return AsyncSession(self.sync.session(requests_max=requests_max), self._calls)
+
+    @like(Database.migrate)
+    async def migrate(
+        self,
+        migrations: Iterable[Migration],
+        *,
+        dry_run: bool = False,
+        progress: bool | Callable[[MigrationReport], object] = False,
+    ) -> list[MigrationReport]:
+        call = partial(self.sync.migrate, migrations, dry_run=dry_run, progress=progress)
+        return await self._calls.run(call, "long write", in_thread=True)
 
     async def transaction(self, function: Callable[[AsyncSession], Awaitable[T]]) -> T:
         """As `Database.transaction`, for a coroutine function that takes an `AsyncSession`."""

@@ -474,6 +474,10 @@ class Backend(ABC):
         """Whether `write` goes through the consensus of a cluster."""
         return False
 
+    def coordinated(self) -> Backend:
+        """Return a view of this backend in which an expected change vector holds across all nodes."""
+        return self
+
     def new_write_id(self) -> str | None:
         """Return a `@write-id`, if the writes of this backend have one."""
         return None

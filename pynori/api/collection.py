@@ -591,6 +591,7 @@ class Collection(Generic[T]):
 
         Progress is recorded in the collection `@migrations`, so an interrupted migration resumes where it stopped,
         and a finished one does nothing. It is safe to call at every start, also from several processes.
+        `Database.migrate` adds an order, a dry run and a progress bar.
 
         Args:
             function: Receives each document as a dict with its stored field names, and modifies it or returns a new
@@ -600,11 +601,12 @@ class Collection(Generic[T]):
                 or had captured other values, the function is skipped with a warning. Functions from one factory
                 have the same default name, so give each its own.
         """
-        from pynori.api.migrations import migrate
+        from pynori.api.migrations.calls import migrate_collection
+        from pynori.api.migrations.definitions import Migration
 
         if not (name := name or getattr(function, "__name__", "")) or name == "<lambda>" or name.endswith(("/", "|")):
             raise InvalidArgument(f"a migration needs a name, got {name!r}. Pass name= or a named function.")
-        return migrate(self.documents, function, name)
+        return migrate_collection(self.documents, Migration(name, self.name, function))
 
     @ordered("_database")
     def drop(self) -> int:

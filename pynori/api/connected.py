@@ -74,6 +74,11 @@ class Running:
     `db.get`.
     """
 
+    write_refusal = (
+        "a write in the function of a transaction must go through its session. Change the objects that "
+        "the session returns, or use its put(), delete() and where(). Do not call save()."
+    )
+
     def __init__(
         self,
         database: Connected,
@@ -207,6 +212,14 @@ class Connected(Locked):
         id = "" if self.backend.is_remote else self.backend.database_id()
         return reconnect, (self.backend.current_location(), self.options, pending, id)
 
+    def coordinated(self) -> Connected:
+        """Return a view over `Backend.coordinated` for the duration of one call. It must not be closed."""
+        if (backend := self.backend.coordinated()) is self.backend:
+            return self
+        view = object.__new__(Connected)
+        vars(view).update(vars(self), backend=backend)
+        return view
+
     def running_transaction(self) -> Running | None:
         """Return the innermost transaction of this database whose function the caller is inside, or None."""
         for running in reversed(running_transactions.get()):
@@ -242,11 +255,8 @@ class Connected(Locked):
         """
         if not running_transactions.get():
             return
-        if self.is_in_transaction():
-            raise InvalidArgument(
-                "a write in the function of a transaction must go through its session. Change the objects that "
-                "the session returns, or use its put(), delete() and where(). Do not call save()."
-            )
+        if (running := self.running_transaction()) is not None:
+            raise InvalidArgument(running.write_refusal)
         self.note_independent_write(ids)
 
     def note_independent_write(self, ids: Iterable[str]) -> None:

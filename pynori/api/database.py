@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from pynori.api.conflicts import ConflictedDocument
     from pynori.api.extensions import IndexState
     from pynori.api.hooks import Hooks
+    from pynori.api.migrations.definitions import Migration, MigrationReport, MigrationState
     from pynori.api.page import Page
     from pynori.api.querying.conditions import Condition
     from pynori.api.session import Session
@@ -459,6 +460,39 @@ class Database(Closing):
         # If several threads ask at once, all get the first one's object, so that no hook is added to a discarded one.
         hooks: Hooks = vars(self).setdefault("session_hooks", Hooks())
         return hooks
+
+    # ---- migrations
+
+    @ordered("connected")
+    def migrate(
+        self,
+        migrations: Iterable[Migration],
+        *,
+        dry_run: bool = False,
+        progress: bool | Callable[[MigrationReport], object] = False,
+    ) -> list[MigrationReport]:
+        """Run the unfinished migrations of a list in order, and return a report for each that this call has worked on.
+
+        Call it at every start, from any number of processes. One of them runs a migration while the others wait. An
+        interrupted migration resumes where it stopped.
+
+        Args:
+            migrations: The migrations, oldest first.
+            dry_run: Write nothing, and report what would change or fail.
+            progress: `True` shows a bar on a terminal. A function is called with the report after each step.
+
+        Raises:
+            InvalidArgument: The list contradicts the order that the database has recorded.
+        """
+        from pynori.api.migrations.calls import migrate_all
+
+        return migrate_all(self.connected, migrations, dry_run, progress)
+
+    def migrations(self) -> list[MigrationState]:
+        """Return the migrations that have begun or finished, in order. Those of `Collection.migrate` come first."""
+        from pynori.api.migrations.history import read_history
+
+        return [state for state, _ in read_history(self.backend)]
 
     # ---- indexes
 

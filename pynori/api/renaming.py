@@ -30,7 +30,8 @@ from pynori.api.connected import Connected
 from pynori.api.document import METADATA, Document, body_of, members_of, own_metadata, stored_members
 from pynori.api.documents import Documents
 from pynori.api.long_writes import next_transaction
-from pynori.api.migrations import MIGRATIONS
+from pynori.api.migrations.history import MIGRATIONS, record_id
+from pynori.api.migrations.step import FORMER_COLLECTIONS
 from pynori.api.models import DICTS
 from pynori.api.names import folded
 from pynori.api.querying.conditions import AllOf
@@ -52,7 +53,6 @@ from pynori.errors import (
     OperationFailed,
 )
 
-_FORMER_COLLECTIONS: Final = "@former-collections"
 _COMPRESSION: Final = "DocumentsCompression"
 _MARKS: Final = "@renames"  # in the id of a mark, in place of a collection's name
 _GENERATED_KEY: Final = re.compile(r"\d+-[a-z]{1,4}(\$.*)?")  # folded, and with the suffix that chooses a shard
@@ -76,7 +76,7 @@ def rename(
     _refuse_unsafe(documents, new_name)
     database = documents.database
     old_name = documents.name
-    mark_id = _record_id(_MARKS, f"{old_name}/@to/{new_name}/@mark")
+    mark_id = record_id(_MARKS, f"{old_name}/@to/{new_name}/@mark")
     # In this order of reads, the work of a concurrent call is neither taken for a stranger's nor overwritten.
     new_records = _migrations_of(database, new_name)
     is_taken = bool(_everything_in(database, new_name).count_in(ALWAYS))
@@ -139,6 +139,9 @@ def _refuse_unsafe(documents: Documents[Any], new_name: str) -> None:
         raise InvalidArgument("rename() cannot use cluster-wide writes. Open the database without cluster_wide.")
     if not documents.database.backend.operations.can_move():
         raise OperationFailed("rename() needs version 0.4.0 on all nodes, or in the program that holds the folder")
+    for name, record in _migrations_of(documents.database, documents.name).items():
+        if record.get("Runner"):
+            raise InvalidArgument(f"the migration '{name}' is running, or its program was killed. Finish it first.")
     _, key_field = documents.model.id_fields()
     if key_field and folded(id_prefix(new_name)) != folded(documents.prefix):
         raise InvalidArgument(
@@ -217,31 +220,27 @@ def _move_all(database: Connected, old_name: str, new_name: str, mark: Command) 
 def _move_of(stored: Stored, new_name: str) -> Command:
     members, metadata = stored_members(stored.json)
     earlier_names = [name for name in _names_in(stored) if name != stored.collection]
-    metadata[_FORMER_COLLECTIONS] = [*earlier_names, stored.collection]
+    metadata[FORMER_COLLECTIONS] = [*earlier_names, stored.collection]
     return Command(stored.id, body_of(members | {METADATA: metadata}, new_name), stored.change_vector)
 
 
 def _names_in(stored: Stored) -> list[str]:
-    names = own_metadata(stored.json).get(_FORMER_COLLECTIONS)
+    names = own_metadata(stored.json).get(FORMER_COLLECTIONS)
     return list(map(str, names)) if isinstance(names, list) else []
 
 
 # ---- what belongs to a collection's name
 
 
-def _record_id(collection: str, name: str) -> str:
-    return f"{MIGRATIONS}/{collection}/{name}"
-
-
 def _records_of(database: Connected, collection: str) -> list[Document]:
-    return list(database.backend.scan(_record_id(collection, ""), None, "", 0, None, False))
+    return list(database.backend.scan(record_id(collection, ""), None, "", 0, None, False))
 
 
 def _migrations_of(database: Connected, collection: str) -> dict[str, Document]:
     """Return the records of a collection's migrations, by their folded names."""
-    prefix = folded(_record_id(collection, ""))
+    prefix = folded(record_id(collection, ""))
     # The records of a collection `Logs/Old` begin with the prefix of `Logs` too.
-    all_prefixes = (folded(_record_id(name, "")) for name in database.backend.collections())
+    all_prefixes = (folded(record_id(name, "")) for name in database.backend.collections())
     longer_prefixes = tuple(other for other in all_prefixes if len(other) > len(prefix))
     records = {folded(record.id): record for record in _records_of(database, collection)}
     return {id.removeprefix(prefix): record for id, record in records.items() if not id.startswith(longer_prefixes)}
@@ -266,7 +265,7 @@ def _copy_migrations(database: Connected, old_name: str, new_name: str, replaced
         body = body_of(dict(records[name]), MIGRATIONS) if name in records else None
         expected = replaced[name].change_vector if name in replaced else ""
         with suppress(ConcurrencyError):  # A concurrent call has written it, or it is not to be replaced.
-            database.write(Transaction([Command(_record_id(new_name, name), body, expected)]))
+            database.write(Transaction([Command(record_id(new_name, name), body, expected)]))
 
 
 def _forget_renames(database: Connected, name: str) -> None:

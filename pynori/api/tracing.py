@@ -26,7 +26,7 @@ from pynori.runtime.time.clock import SystemClock
 
 _TRACED = {
     "database.Database": "get get_json query put update delete transaction put_index delete_index backup "
-    "__len__ __contains__ conflicts conflict resolve_conflict",
+    "__len__ __contains__ conflicts conflict resolve_conflict migrate",
     "aio.AsyncDatabase": "transaction",  # its other methods call those of Database
     "collection.Collection": "get get_versioned get_many query count put insert upsert put_many update increment "
     "delete migrate drop rename revisions __len__ __contains__",

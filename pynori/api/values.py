@@ -26,6 +26,16 @@ class CustomType(NamedTuple):
     decode: Callable[[Any], Any]
 
 
+class StoredFloat(float):
+    """A float that is encoded as the `text` from which a migration has read it. Arithmetic gives plain floats."""
+
+    __slots__ = ("text",)
+    text: str
+
+    def __repr__(self) -> str:
+        return self.text  # pydantic, among others, makes a Decimal from the string of a float.
+
+
 CUSTOM_TYPES: dict[type, CustomType] = {}
 
 
@@ -41,6 +51,8 @@ def is_pydantic(model: type) -> bool:
 
 def plain(value: Any) -> Any:
     """Convert a value that msgspec cannot encode to one that it can. Raises TypeError if its type is not supported."""
+    if type(value) is StoredFloat:
+        return msgspec.Raw(value.text)
     if custom := registered(type(value)):
         return custom.encode(value)
     if is_pydantic(type(value)):

@@ -12,6 +12,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from copy import copy
 from functools import partial
 from typing import Any, NoReturn, Unpack
 
@@ -98,6 +99,7 @@ class ServerBackend(Backend):
         self._confirming = {KNOWN_INDEX_FIELD: LATEST_INDEX} if options.cluster_wide else None
         if options.cluster_wide:
             self.batch_size_bytes = CLUSTER_WIDE_BATCH_SIZE_BYTES
+        self._balances_scans = True
         self._cache = Cache(self.router, options.cache, self.changes_after)
         self._edits = ServerEdits(self.router, self.name)
         self._stager = Stager(self.router, self.name)
@@ -297,7 +299,17 @@ class ServerBackend(Backend):
         from pynori.client.scans import begin_scan  # it loads the engine, which most clients never need
 
         check_scan(prefix, collection, start_after, skip, limit, newest_first)
-        return begin_scan(self.router, self.name, prefix or "", collection, start_after, skip, limit, newest_first)
+        return begin_scan(
+            self.router,
+            self.name,
+            prefix or "",
+            collection,
+            start_after,
+            skip,
+            limit,
+            newest_first,
+            self._balances_scans,
+        )
 
     def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> ChangePage:
         start = {"now": "true"} if position is None else {"position": position}
@@ -354,6 +366,18 @@ class ServerBackend(Backend):
     @property
     def is_cluster_wide(self) -> bool:
         return self._options.cluster_wide and not self.router.is_strong
+
+    def coordinated(self) -> Backend:
+        if self.router.is_strong or len(self.router.nodes) == 1:
+            return self
+        if not self.operations.can_move():  # A node has version 0.3.0, whose consensus overlooks ordinary writes.
+            return self
+        view = copy(self)
+        view._options = msgspec.structs.replace(self._options, cluster_wide=True)
+        view._confirming = {KNOWN_INDEX_FIELD: LATEST_INDEX}
+        view._balances_scans = False
+        view.batch_size_bytes = CLUSTER_WIDE_BATCH_SIZE_BYTES
+        return view
 
     def new_write_id(self) -> str:
         return writes.new_write_id()

@@ -57,6 +57,7 @@ def begin_scan(
     skip: int,
     limit: int | None,
     newest_first: bool,
+    may_balance: bool = True,
 ) -> Scan[Document]:
     """Start the scan that the arguments of `Database.scan` ask for."""
     skip = min(index(skip), SCAN_COUNT_MAX)
@@ -69,7 +70,9 @@ def begin_scan(
         request = _request_with_counters(database, {}, end)
     else:
         request = _request_for_prefix(router, database, prefix, start_after, skip, end)
-    reply, _ = router.send(Call("GET", request.path, streams=True), is_balanced=not running_transactions.get())
+    reply, _ = router.send(
+        Call("GET", request.path, streams=True), is_balanced=may_balance and not running_transactions.get()
+    )
     if reply.pieces is None:
         raise reply.error()
     texts = streamed_results(reply.pieces)

@@ -73,6 +73,13 @@ class Plan(msgspec.Struct, rename="pascal"):
     write_id: str | None = None
 
 
+class RenamePlan(Plan, kw_only=True):
+    """A plan that moves a field instead of making assignments. Only a document that has the field matches."""
+
+    rename: tuple[tuple[str, ...], tuple[str, ...]]  # the old path and the new one
+    fence: tuple[str, str]  # The edit is declined unless the document with this id has this change vector.
+
+
 class FilterPlan(msgspec.Struct, rename="pascal"):
     """Which documents pass the filter `pynori.holds()`. One for which the condition is false never does."""
 

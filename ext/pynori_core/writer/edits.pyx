@@ -3,7 +3,7 @@
 **Invariant:** the condition is tested on the very version that is changed. An edit is a batch of its own. Its first
 command has the *plan* (`pynori/documents/edits.py`), and each further one the id of a *candidate*, so that locks and
 transactions know which documents it may change. The whole edit has two results: one whose payload is an
-`EditSummary`, and that of the last match.
+`EditSummary`, and that of the last match. A *fence* is a candidate that expects a change vector, and is only checked.
 
 The writer *declines* an edit if one evaluation is undecided, or if it would keep other writes waiting for long. Nothing
 is written then, and the client does the work. An edit without a match is refused too, which saves its sync.
@@ -11,6 +11,7 @@ is written then, and the client does the work. An edit without a match is refuse
 
 from libc.math cimport fabs, signbit
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdlib cimport free
 from libc.string cimport memchr, memcmp, memmove, memset, strlen
 
 from pynori_core.base cimport (
@@ -22,14 +23,14 @@ from pynori_core.conditions cimport (
     give_up, is_word, may_go_on, member_of, number_compute, root_of, type_fits,
 )
 from pynori_core.documents cimport (
-    COMMAND_CHECK, COMMAND_DELETE, COMMAND_PUT, FORM_FULL, ITEM_FROM_INDEX, Batch, Command, CommandFailure,
+    COMMAND_CHECK, COMMAND_DELETE, COMMAND_PUT, EXPECT_ANY, FORM_FULL, ITEM_FROM_INDEX, Batch, Command, CommandFailure,
     CommandHeader, CommandParts, Item, ResultHeader, builder_borrow, builder_return, command_collection, command_decode,
     command_make, item_write,
 )
 from pynori_core.encoding cimport (
     BLITTABLE_ARRAY, BLITTABLE_OBJECT, BLITTABLE_STRING, BLITTABLE_TRUE, JSON_DOCUMENT, JSON_FINITE, BlittableValue,
-    Builder, blittable_count, blittable_get, blittable_property, json_parse, json_write, json_write_double,
-    json_write_string,
+    Builder, blittable_count, blittable_get, blittable_property, blittable_string, json_parse, json_write,
+    json_write_double, json_write_string,
 )
 from pynori_core.storage cimport PAGE_SIZE, Env
 
@@ -41,6 +42,7 @@ cdef enum:
     REFUSAL_DECLINED = 15              # ErrorDetail.offset of an E_INVALID; see pynori/documents/editing.py
     REFUSAL_NO_MATCH = 16
     EDIT_STEPS_MAX = 2000000           # of all evaluations, which is some tens of milliseconds
+    RENAME_DEPTH_MAX = 32              # of a path, which bounds a recursion
     PLAIN_SCALE_MAX = 6                # With more digits after the point, a Decimal may be written with an exponent.
     EDITED_BYTES_MAX = 1048576         # of a document that is updated
     EDIT_TXN_BYTES_MAX = 33554432      # of the pages that the transaction has changed before an update
@@ -51,6 +53,8 @@ cdef packed struct EditSummary:        # Receipts store it, and pynori/documents
 
 cdef struct Edit:                      # while its batch is executed
     BlittableValue plan
+    BlittableValue old_path            # of a rename, or else of the type 0
+    BlittableValue new_path
     Evaluation evaluation
     ClaimWindow window
     uint32_t candidates_left
@@ -65,17 +69,29 @@ def edit_batch(bytes plan_json not None, str collection not None, list ids not N
     cdef Batch batch = Batch()
     cdef bytes plan = blittable_bytes(plan_json)
     cdef BlittableValue root = root_of(plan, len(plan))
+    cdef BlittableValue fence = member_of(&root, b"Fence")
+    cdef bint has_fence = fence.type == BLITTABLE_ARRAY
     cdef bytes name = collection.encode()
     cdef CommandHeader header
     memset(&header, 0, sizeof(CommandHeader))
     header.kind = COMMAND_EDIT
-    header.spelling = len(ids)             # A command without an id has no other use for it.
+    header.spelling = len(ids) + has_fence  # A command without an id has no other use for it.
     batch.add_plain(&header, NULL, plan, len(plan))
+    if has_fence:
+        batch.add(COMMAND_EDIT, string_at(&fence, 0), string_at(&fence, 1), None, NULL, NULL, 0, NULL, 0)
     for id in ids:
         batch.add(COMMAND_EDIT, id, None, None, NULL, NULL, 0, name, len(name))
     if member_of(&root, b"Deletes").type != BLITTABLE_TRUE:
         batch.body_bytes += len(plan)      # so that a full disk refuses it
     return batch
+
+
+cdef str string_at(const BlittableValue* strings, size_t index):
+    """Return an item of a list, or "" if it is not a string."""
+    cdef BlittableValue item = element_of(strings, index)
+    cdef const uint8_t* text
+    cdef size_t size
+    return (<const char*>text)[:size].decode() if blittable_string(&item, &text, &size) == OK else ""
 
 
 def result_count(Batch batch not None):
@@ -88,10 +104,14 @@ def result_count(Batch batch not None):
 cdef int edit_execute(Writer* writer, Edit* edit, const Command* command, Output* results,
                       CommandFailure* failure) noexcept nogil:
     cdef size_t start = results.size
+    cdef BlittableValue rename
     cdef int code = OK
     if command.header.id_size == 0:
         memset(edit, 0, sizeof(Edit))
         edit.plan = root_of(command.body, command.header.body_size)
+        rename = member_of(&edit.plan, b"Rename")
+        edit.old_path = element_of(&rename, 0)
+        edit.new_path = element_of(&rename, 1)
         edit.window = window_of(&edit.plan)
         edit.candidates_left = <uint32_t>command.header.spelling
         edit.evaluation.has_class = member_of(&edit.plan, b"Type").type == BLITTABLE_ARRAY
@@ -102,7 +122,9 @@ cdef int edit_execute(Writer* writer, Edit* edit, const Command* command, Output
         return edit_refuse(failure, REFUSAL_DECLINED)
     else:
         edit.candidates_left -= 1
-        if edit.match_count < edit.match_count_max:
+        if command.header.expected != EXPECT_ANY:
+            code = fence_check(writer, command, failure)
+        elif edit.match_count < edit.match_count_max:
             code = edit_candidate(writer, edit, command, results, failure) or results.failure
         if code == OK and results.size > start:
             summary_add_match(edit, results, start)
@@ -111,6 +133,16 @@ cdef int edit_execute(Writer* writer, Edit* edit, const Command* command, Output
     if code == OK and edit.candidates_left == 0 and edit.match_count == 0:
         return edit_refuse(failure, REFUSAL_OUTDATED if needs_window_check(edit) else REFUSAL_NO_MATCH)
     return code
+
+
+cdef int fence_check(Writer* writer, const Command* command, CommandFailure* failure) noexcept nogil:
+    """Decline the edit unless a document has the expected change vector."""
+    cdef Subject subject
+    cdef CommandFailure mismatch
+    memset(&mismatch, 0, sizeof(CommandFailure))
+    cdef int code = subject_start(writer, command, &subject) or check_expected(writer, command, &subject, &mismatch)
+    free(mismatch.actual)
+    return code if mismatch.detail.code == OK else edit_refuse(failure, REFUSAL_DECLINED)
 
 
 cdef void summary_begin(Edit* edit, Output* results) noexcept nogil:
@@ -195,6 +227,8 @@ cdef bint edit_matches(Writer* writer, Edit* edit, const Item* item) noexcept no
         return give_up(evaluation)
     if not edit_fits(edit, evaluation.document):
         return False
+    if edit.old_path.type != 0 and renamed_value(edit).type == 0:
+        return False
     return condition_holds(evaluation, member_of(&edit.plan, b"Where")) and not evaluation.is_undecided
 
 
@@ -227,8 +261,11 @@ cdef bint edit_build(Edit* edit, Builder* builder) noexcept nogil:
     cdef BlittableValue assignments = member_of(&edit.plan, b"Set")
     cdef Output json
     output_init(&json, 2 * EDITED_BYTES_MAX)
-    edit.has_changed = False
-    assigned_write(edit, &edit.evaluation.document, &assignments, True, &json)
+    edit.has_changed = edit.old_path.type != 0
+    if edit.old_path.type != 0:
+        renamed_write(edit, edit.evaluation.document, 0, True, True, &json)
+    else:
+        assigned_write(edit, &edit.evaluation.document, &assignments, True, &json)
     if may_go_on(&edit.evaluation, json.size // TEXT_BYTES_PER_STEP):
         if json.failure or json_parse(builder, json.data, json.size, JSON_DOCUMENT | JSON_FINITE, NULL, NULL) != OK:
             give_up(&edit.evaluation)
@@ -416,4 +453,85 @@ cdef void metadata_write(Edit* edit, Output* json) noexcept nogil:
     if write_id.type == BLITTABLE_STRING:
         name_write(json, b"@write-id", 9)
         json_write(json, &write_id)
+    output_byte(json, c'}')
+
+
+# ---- renames
+
+cdef struct PathName:
+    const uint8_t* data                # NULL: there is no name
+    size_t size
+    bint is_last
+
+
+cdef PathName path_name(Edit* edit, const BlittableValue* path, uint32_t depth) noexcept nogil:
+    cdef BlittableValue item = element_of(path, depth)
+    cdef PathName name = PathName(NULL, 0, depth + 1 == blittable_count(path))
+    if depth == RENAME_DEPTH_MAX or blittable_string(&item, &name.data, &name.size) != OK \
+            or is_named(name.data, name.size, b"@metadata"):
+        give_up(&edit.evaluation)
+        name.data = NULL
+    return name
+
+
+cdef inline bint is_path_name(PathName wanted, const uint8_t* name, size_t size) noexcept nogil:
+    return wanted.data != NULL and wanted.size == size and not memcmp(wanted.data, name, size)
+
+
+cdef BlittableValue renamed_value(Edit* edit) noexcept nogil:
+    """Return the value at the old path, which has the type 0 if it is missing. A list on the way is undecided."""
+    cdef BlittableValue value = edit.evaluation.document
+    cdef BlittableValue parent
+    cdef PathName name
+    cdef uint32_t depth
+    for depth in range(blittable_count(&edit.old_path)):
+        parent = value
+        name = path_name(edit, &edit.old_path, depth)
+        if parent.type == BLITTABLE_ARRAY:
+            give_up(&edit.evaluation)
+        if name.data == NULL or blittable_get(&parent, <const char*>name.data, name.size, &value) != OK:
+            return root_of(NULL, 0)
+    return value
+
+
+cdef void renamed_write(Edit* edit, BlittableValue stored, uint32_t depth, bint is_on_old_path, bint is_on_new_path,
+                        Output* json) noexcept nogil:
+    """Write an object, which may be missing, without the old field and with the new one at its end.
+
+    It is undecided if the new field exists, or if its path leads through something other than objects.
+    """
+    cdef PathName old = path_name(edit, &edit.old_path, depth) if is_on_old_path else PathName(NULL, 0, False)
+    cdef PathName added = path_name(edit, &edit.new_path, depth) if is_on_new_path else PathName(NULL, 0, False)
+    cdef BlittableValue value
+    cdef const uint8_t* name
+    cdef size_t size
+    cdef uint32_t index = 0
+    cdef bint is_old, is_added
+    if stored.type not in (0, BLITTABLE_OBJECT):
+        give_up(&edit.evaluation)
+    output_byte(json, c'{')
+    while may_go_on(&edit.evaluation, 1) and blittable_property(&stored, index, &name, &size, &value) == OK:
+        index += 1
+        is_old = is_path_name(old, name, size)
+        is_added = is_path_name(added, name, size)
+        if is_added and added.is_last:
+            give_up(&edit.evaluation)
+        if (is_old and old.is_last) or (depth == 0 and is_named(name, size, b"@metadata")):
+            continue
+        name_write(json, name, size)
+        if is_old or is_added:
+            renamed_write(edit, value, depth + 1, is_old, is_added, json)
+        else:
+            json_write(json, &value)
+        if is_added:
+            added.data = NULL
+    if added.data != NULL:
+        name_write(json, added.data, added.size)
+        if added.is_last:
+            value = renamed_value(edit)
+            json_write(json, &value)
+        else:
+            renamed_write(edit, root_of(NULL, 0), depth + 1, False, True, json)
+    if depth == 0:
+        metadata_write(edit, json)
     output_byte(json, c'}')

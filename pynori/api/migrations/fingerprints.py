@@ -1,6 +1,6 @@
 """Computes a fingerprint of a function, from its code and from the values that it has captured.
 
-A finished migration is identified by its name (`migrations.py`). The fingerprint reveals when a different function is
+A finished migration is identified by its name (`history.py`). The fingerprint reveals when a different function is
 later passed under the same name, so that the user can be warned that it will not run.
 
 The function is first reduced to nested lists of strings that do not depend on the process (`_described`), and those are

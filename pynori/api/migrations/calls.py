@@ -1,0 +1,82 @@
+"""Implements `Database.migrate` and `Collection.migrate`. If all migrations have finished, they only read."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Iterable
+from contextlib import closing
+from typing import Any, Final
+
+from pynori.api.connected import Connected
+from pynori.api.documents import Documents
+from pynori.api.migrations.definitions import Migration, MigrationReport, identify
+from pynori.api.migrations.history import Record, record_id, validate_list, validate_order
+from pynori.api.migrations.progress import Progress, ProgressOption
+from pynori.api.migrations.runner import Runner
+from pynori.errors import InvalidArgument
+
+_CALLER_LEVEL: Final = 5  # of the program's frame, for a warning in `_read_record`
+
+
+def migrate_all(
+    database: Connected, migrations: Iterable[Migration], dry_run: bool, option: ProgressOption
+) -> list[MigrationReport]:
+    """Run or rehearse the unfinished migrations of a list, and report on those that this call has worked on."""
+    if not isinstance(migrations, Iterable):
+        raise InvalidArgument(f"migrate() expects a list of Migration objects, got {migrations!r:.60}")
+    order = list(migrations)
+    validate_list(order)
+    database.refuse_in_transaction()
+    records = {}
+    for migration in order:
+        records[migration] = _read_record(database, migration)
+    validate_order(database.backend, order)
+    if dry_run:
+        return _rehearse(database, records, option)
+    reports = []
+    for migration, record in records.items():
+        if record.finished and not record.marks:
+            continue
+        with Progress(option) as progress:
+            runner = Runner(database, migration, progress, order)
+            runner.run()
+        if runner.has_run:
+            reports.append(runner.report)
+    return reports
+
+
+def migrate_collection(documents: Documents[Any], migration: Migration) -> int:
+    """Run a migration that has no place in an order, and return how many documents this call has changed."""
+    record = _read_record(documents.database, migration)
+    if record.finished and not record.marks:
+        return 0
+    runner = Runner(documents.database, migration, Progress(False), documents=documents)
+    runner.run()
+    return runner.report.changed_count
+
+
+def _rehearse(database: Connected, records: dict[Migration, Record], option: ProgressOption) -> list[MigrationReport]:
+    from pynori.api.migrations.dry_run import DryRun
+
+    reports = []
+    with closing(DryRun(database)) as dry_run:
+        for migration, record in records.items():
+            if not record.finished:
+                with Progress(option) as progress:
+                    reports.append(dry_run.rehearse(migration, record, progress))
+    return reports
+
+
+def _read_record(database: Connected, migration: Migration) -> Record:
+    """Return the record of a migration, and warn if it has finished with another function.
+
+    An unfinished one goes on with the new function, which may be a corrected version.
+    """
+    record = Record.of(database.backend.read_latest(record_id(migration.collection, migration.name)))
+    if record.finished and record.function and identify(migration.change) not in record.function:
+        message = (
+            f"the migration '{migration.name}' has finished with other code or other captured values, and is skipped. "
+            "To run it, pass a new name=."
+        )
+        warnings.warn(message, stacklevel=_CALLER_LEVEL)
+    return record

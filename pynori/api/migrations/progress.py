@@ -1,0 +1,37 @@
+"""Shows the progress of one migration, as a bar on the standard error stream or through a program's function."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from contextlib import ExitStack
+from copy import copy
+from typing import Any
+
+from pynori.api.migrations.definitions import MigrationReport
+
+ProgressOption = bool | Callable[[MigrationReport], object]
+
+
+class Progress(ExitStack):
+    """A context that ends the bar. Nothing is shown before the first step, so a caller that only waits is silent."""
+
+    def __init__(self, option: ProgressOption) -> None:
+        super().__init__()
+        self._option = option
+        self._bar: Any = None
+
+    def show(self, report: MigrationReport) -> None:
+        if callable(self._option):
+            self._option(copy(report))
+        elif self._option:
+            self._draw(report)
+
+    def _draw(self, report: MigrationReport) -> None:
+        import click
+
+        if self._bar is None:
+            bar = click.progressbar(length=report.total_count, label=report.name, show_pos=True, file=sys.stderr)
+            self._bar = self.enter_context(bar)
+        self._bar.length = report.total_count
+        self._bar.update(report.done_count - self._bar.pos)

@@ -1,0 +1,138 @@
+"""`MigrationStep`, through which the function of a migration reads and writes other documents (`workspace.py`)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from pynori.api.document import METADATA, Document, body_of
+from pynori.api.migrations.numbers import decode_with_texts
+from pynori.api.migrations.workspace import Copy, Workspace
+from pynori.api.models import DICTS, Model, model_of
+from pynori.api.names import collection_of_id, folded, is_possible_id
+from pynori.errors import AlreadyExists, CollectionMismatch, DocumentDoesNotExist, InvalidArgument
+
+FORMER_COLLECTIONS: Final = "@former-collections"
+_EXTENSIONS: Final = ("@attachments", "@counters", "@timeseries")
+_NOT_COPIED: Final = (*_EXTENSIONS, "@flags", FORMER_COLLECTIONS)  # These describe one stored document.
+
+
+class MigrationStep:
+    """The transaction in which a migration's function runs. It is the function's second argument.
+
+    Its methods take full ids, and see the earlier changes of the migration. A document that `put` or `move` has written
+    is not passed to the function afterwards.
+    """
+
+    def __init__(self, workspace: Workspace) -> None:
+        self._workspace = workspace
+
+    def get(self, id: str) -> Document | None:
+        """Return a document of any collection, or `None`. Changes to it are stored when the function returns."""
+        if isinstance(id, str) and not is_possible_id(id):
+            return None
+        return self._copy_of(id).document
+
+    def put(self, id: str, value: Any, *, collection: str | None = None, replace: bool = False) -> str:
+        """Create a document from a copy of a value, and return its id.
+
+        Args:
+            id: The document id. A number is appended to one that ends with `/`.
+            value: A mapping, or an instance of a supported class.
+            collection: By default that of the replaced document, of the class or of the id prefix, in that order.
+            replace: Allow replacing the fields of an existing document.
+
+        Raises:
+            AlreadyExists: The document exists, and `replace` is not set.
+        """
+        model: Model[Any] = DICTS if isinstance(value, Mapping) else model_of(type(value))
+        copy = self._find_target(id)
+        if copy.document is None:
+            collection = collection or model.collection or collection_of_id(id)
+        elif not replace:
+            raise AlreadyExists(f"document '{id}' already exists. Change the result of get(), or pass replace=True.")
+        elif collection and folded(collection) != folded(copy.collection):
+            raise CollectionMismatch(f"document '{id}' is in '{copy.collection}', got '{collection}'. Use move().")
+        else:
+            collection = copy.collection
+        collection = _validate_collection(collection, id)
+        members = model.members(value)
+        model.note_id(None, members, copy.id)
+        fields = decode_with_texts(body_of(members, collection))
+        document = Document() if copy.document is None else copy.document
+        document.metadata |= {name: item for name, item in fields.pop(METADATA).items() if name not in _NOT_COPIED}
+        document.clear()
+        document.update(fields)
+        _place(document, copy, collection)
+        return copy.id
+
+    def delete(self, id: str) -> None:
+        """Delete a document, if it exists, with its attachments, counters and time series."""
+        copy = self._copy_of(id)
+        copy.document = None
+        copy.is_created = False
+        copy.was_deleted = True
+
+    def move(self, id: str, new_id: str | None = None, *, collection: str | None = None) -> str:
+        """Give a document another id, another collection or both, and return its id. It keeps its metadata.
+
+        Raises:
+            DocumentDoesNotExist: There is no such document.
+            AlreadyExists: Another document has the new id.
+            InvalidArgument: The id would change, and the document has attachments, counters or time series.
+        """
+        source = self._copy_of(id)
+        document = source.document
+        if document is None:
+            raise DocumentDoesNotExist(f"document '{id}' does not exist")
+        collection = _validate_collection(source.collection if collection is None else collection, id)
+        target = source if new_id is None else self._find_target(new_id)
+        stored = None if source.was_deleted else self._workspace.stored[folded(id)]
+        has_extensions = stored is not None and any(map(Document.of(stored).metadata.get, _EXTENSIONS))
+        if target is not source and target.document is not None:
+            raise AlreadyExists(f"document '{id}' cannot move to '{new_id}', which already exists")
+        if target is source and folded(collection) == folded(source.collection):
+            return source.id
+        if target is source and not self._workspace.source.database.backend.is_cluster_wide:
+            if stored is not None:
+                earlier = [name for name in document.metadata.get(FORMER_COLLECTIONS, ()) if name != stored.collection]
+                document.metadata[FORMER_COLLECTIONS] = [*earlier, stored.collection]
+        elif has_extensions:
+            raise InvalidArgument(
+                f"document '{id}' cannot move, because its attachments, counters or time series would be lost. They "
+                "follow only a document that keeps its id, in a database that is strong or has one node."
+            )
+        else:
+            self.delete(id)
+        _place(document, target, collection)
+        return target.id
+
+    def _copy_of(self, id: str) -> Copy:
+        if not self._workspace.is_visiting:
+            raise InvalidArgument("a step can only be used until the migration's function returns")
+        if not (isinstance(id, str) and is_possible_id(id)):
+            raise InvalidArgument(f"expected a full id such as 'users/1', got {id!r:.60}")
+        return self._workspace.copy_of(id)
+
+    def _find_target(self, id: str) -> Copy:
+        """Return the working copy of an id or, for a prefix, that of a new id which is free."""
+        if not (isinstance(id, str) and id.endswith("/")):
+            return self._copy_of(id)
+        while True:
+            copy = self._copy_of(self._workspace.source.generate_id(id))
+            if copy.document is None:
+                return copy
+
+
+def _validate_collection(collection: object, id: str) -> str:
+    if not isinstance(collection, str) or not collection.strip():
+        raise InvalidArgument(f"document '{id}' needs a collection name, got {collection!r:.60}. Pass collection=.")
+    return collection
+
+
+def _place(document: Document, copy: Copy, collection: str) -> None:
+    document.id = copy.id
+    document.collection = collection
+    copy.document = document
+    copy.collection = collection
+    copy.is_created = True

@@ -1,0 +1,228 @@
+"""The identity map of one step: what it has read, and what it is going to write.
+
+A *visit* is one call of the function. During a visit each id has one *working copy*. When the visit succeeds, its
+copies are encoded, and the next visit decodes them again. So a visit finds exactly what it would find if all earlier
+ones had been committed, and the boundaries of steps cannot affect the result.
+
+A document that a visit creates further on in the migrated collection gets a *mark*, which is a small document in the
+same transaction. A marked document is not visited, even if the keys are listed again after a crash.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from hashlib import sha256
+from typing import Any, Final
+
+import msgspec
+
+from pynori.api.backend import Command, Transaction
+from pynori.api.document import METADATA, OF_ONE_READ, OWN_METADATA, Document, body_of, encode, unwritable
+from pynori.api.mapping.shapes import shape_of
+from pynori.api.migrations.history import MIGRATIONS
+from pynori.api.migrations.numbers import decode_with_texts
+from pynori.api.migrations.sources import Source
+from pynori.api.names import folded
+from pynori.api.records import ReceivedDocument, Stored
+from pynori.api.values import to_json
+from pynori.errors import InvalidArgument
+
+MARKS_PREFIX: Final = "@migration-marks/"
+_MARK: Final = body_of({}, MIGRATIONS)
+_NOT_STORED_AGAIN: Final = OWN_METADATA + OF_ONE_READ
+
+
+class Copy(msgspec.Struct, gc=False):
+    """The working copy of one id."""
+
+    id: str
+    collection: str = ""
+    document: Document | None = None
+    baseline: bytes | None = None  # its encoding at the start of the visit
+    is_created: bool = False  # by `put` or `move`
+    was_deleted: bool = False  # This ends its extensions, even if the id gets a document again.
+
+
+class Change(msgspec.Struct, gc=False):
+    """The new state of one id."""
+
+    id: str
+    collection: str
+    body: bytes | None
+    was_deleted: bool = False
+
+
+class Workspace:
+    """One attempt at a step. `marks` is the token in the ids of marks, and `has_marks` says whether any may exist."""
+
+    def __init__(self, source: Source, collection: str, marks: str, has_marks: bool) -> None:
+        self.source = source
+        self.has_marks = has_marks
+        self.stored: dict[str, Stored | None] = {}  # by key, as are the next two
+        self.changes: dict[str, Change] = {}
+        self._copies: dict[str, Copy] = {}
+        self.is_visiting = False
+        self.size_bytes = 0  # of the changes, and of the documents that were loaded singly
+        self.changed_count = 0
+        self.created_count = 0
+        self.deleted_count = 0
+        self._collection = folded(collection)
+        self._marks = marks
+        self._prefetched: dict[str, Stored | None] = {}
+
+    def prefetch(self, keys: Sequence[str]) -> None:
+        """Load the documents that are going to be visited, in one request."""
+        self._prefetched = self.source.load([*keys, *map(self._mark_of, keys)] if self.has_marks else keys)
+
+    def _mark_of(self, key: str) -> str:
+        return f"{MARKS_PREFIX}{self._marks}/{sha256(key.encode()).hexdigest()}"
+
+    def _read(self, key: str) -> Stored | None:
+        """Return the version that the earlier visits have left."""
+        if key in self.stored:
+            change = self.changes.get(key)
+            return self.stored[key] if change is None else version_of(change.id, change.collection, change.body)
+        if key in self._prefetched:
+            stored = self._prefetched[key]
+        else:
+            stored = self.source.load([key])[key]
+            self.size_bytes += len(key) if stored is None else len(stored.json)
+        self.stored[key] = stored
+        return stored
+
+    def copy_of(self, id: str) -> Copy:
+        """Return the one working copy of an id, whether it has a document or not."""
+        key = folded(id)
+        if key not in self._copies:
+            stored = self._read(key)
+            self._copies[key] = Copy(id) if stored is None else _open_copy(stored)
+        return self._copies[key]
+
+    def visit(self, key: str, function: Callable[[Document], object]) -> None:
+        """Call the function for a document, unless that is gone or is a result of this migration."""
+        stored = self._read(key)
+        if stored is None or folded(stored.collection) != self._collection:
+            return
+        if self.has_marks and self._read(self._mark_of(key)) is not None:
+            return
+        copy = _open_copy(stored)
+        document = copy.document
+        assert document is not None and copy.baseline is not None
+        self._copies = {key: copy}
+        is_flat = copy.baseline.count(b"{") == 2  # the document and its metadata
+        parts = [] if is_flat else _list_parts(document)
+        self.is_visiting = True
+        try:
+            returned = function(document)
+        finally:
+            self.is_visiting = False
+        if returned is not None and returned is not document:
+            others = [other.document for other in self._copies.values()]
+            _adopt_result(document, returned, [*parts, *_list_parts(document), *others])
+        self._keep_copies(key)
+
+    def _keep_copies(self, visited_key: str) -> None:
+        for key, copy in self._copies.items():
+            body = None if copy.document is None else _encode(copy.document, copy.collection)
+            if copy.is_created and key > visited_key and folded(copy.collection) == self._collection:
+                mark = self._mark_of(key)
+                self.changes[mark] = Change(mark, MIGRATIONS, _MARK)
+                self.stored.setdefault(mark, None)
+                self.has_marks = True
+            if body == copy.baseline and (body is None or not copy.was_deleted):
+                continue
+            was_deleted = copy.was_deleted or (key in self.changes and self.changes[key].was_deleted)
+            self.changes[key] = Change(copy.id, copy.collection, body, was_deleted)
+            self.size_bytes += len(body or key)
+            if body is None:
+                self.deleted_count += 1
+            elif copy.baseline is None:
+                self.created_count += 1
+            else:
+                self.changed_count += 1
+
+    def read_versions(self) -> dict[str, str]:
+        """Return the change vector of each document that was read, or "" for a missing one."""
+        return {
+            key: "" if stored is None else stored.change_vector
+            for key, stored in self.stored.items()
+            if not (key.startswith(MARKS_PREFIX) and key in self.changes)
+        }
+
+    def to_transaction(self) -> Transaction:
+        """Return the changes, on the condition that nothing which was read has changed."""
+        checks = self.read_versions()
+        commands = []
+        for key, change in self.changes.items():
+            if change.body is None and not checks[key]:
+                continue
+            expected = checks.pop(key, None)
+            if change.was_deleted and expected:
+                commands.append(Command(change.id, None, expected))
+                expected = None
+            if change.body is not None:
+                commands.append(Command(change.id, change.body, expected))
+        transaction = Transaction((), checks)
+        transaction.commands = commands  # Their ids are known to be valid.
+        return transaction
+
+
+def version_of(id: str, collection: str, body: bytes | None) -> ReceivedDocument | None:
+    """Return a version that is not stored, or None without a body."""
+    return None if body is None else ReceivedDocument(id, "", collection, "", "", body)
+
+
+def _open_copy(stored: Stored) -> Copy:
+    fields = decode_with_texts(stored.json)
+    metadata = fields.pop(METADATA, None) or {}
+    for name in _NOT_STORED_AGAIN:
+        if name in metadata:
+            del metadata[name]
+    document = dict.__new__(Document)
+    document.update(fields)
+    document.metadata = metadata
+    document.id = stored.id
+    document.collection = stored.collection
+    document.change_vector = stored.change_vector
+    document.etag = stored.etag
+    document.last_modified = stored.last_modified
+    fields[METADATA] = metadata
+    return Copy(document.id, document.collection, document, to_json(fields))
+
+
+def _encode(document: Document, collection: str) -> bytes:
+    try:
+        metadata = {**document.metadata, **document.get(METADATA, {})}
+        if collection != "@empty" and folded(metadata.get("@collection", "")) != folded(collection):
+            metadata["@collection"] = collection
+        return to_json({**document, METADATA: metadata})
+    except (TypeError, ValueError, RecursionError) as error:
+        raise unwritable(error) from error
+
+
+def _list_parts(document: Document) -> list[Any]:
+    """Return the values inside a document, at any depth."""
+    parts = list(document.values())
+    seen = set()  # A function may have built a cycle.
+    for part in parts:
+        if isinstance(part, (dict, list)) and id(part) not in seen:
+            seen.add(id(part))
+            parts += part.values() if isinstance(part, dict) else part
+    return parts
+
+
+def _adopt_result(document: Document, returned: Any, parts: list[Any]) -> None:
+    """Replace the fields of a document with those that the function has returned, unless that looks accidental."""
+    is_json = isinstance(returned, str | bytes) and returned.lstrip()[:1] in ("{", b"{")
+    if not (isinstance(returned, Mapping) or is_json or shape_of(type(returned)) is not None):
+        raise InvalidArgument(f"a migration's function must return None or the new document, got {returned!r:.60}")
+    if id(returned) in map(id, parts) or returned == {}:
+        raise InvalidArgument(
+            "a migration's function must return None or the new document, got a part of it, another document or an "
+            "empty dict. pop(), get() and setdefault() return such values; call them in a function that returns None."
+        )
+    fields = dict(returned) if isinstance(returned, Mapping) else decode_with_texts(encode(returned, None))
+    document.clear()
+    document.update(fields)
+    if isinstance(returned, Document) and returned.metadata:
+        document.metadata = returned.metadata
