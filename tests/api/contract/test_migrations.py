@@ -115,3 +115,15 @@ def test_a_strong_database_is_migrated(nodes):
         db.put("rows/1", {"a": 1})
         db.migrate([Migration("b", "Rows", Rename("a", "b")), Migration("c", "Rows", lambda row: {"c": row["b"]})])
         assert db.get("rows/1") == {"c": 1}
+
+
+def test_increments_during_migrations_are_kept(connect):
+    db = connect()
+    rows = connect().collection("Rows")
+    ids = rows.put_many({"n": 0, "f0": 1} for _ in range(4))
+    migrations = [Migration(f"f{number}", "Rows", Rename(f"f{number}", f"f{number + 1}")) for number in range(4)]
+    with ThreadPoolExecutor(1) as pool:
+        increments = pool.map(lambda id: rows.increment(id, n=1), ids * 40)
+        db.migrate(migrations)
+        list(increments)
+    assert list(rows) == [{"n": 40, "f4": 1}] * 4
