@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from contextlib import ExitStack
 from copy import copy
@@ -28,10 +27,10 @@ class Progress(ExitStack):
             self._draw(report)
 
     def _draw(self, report: MigrationReport) -> None:
-        import click
+        from tqdm import tqdm
 
         if self._bar is None:
-            bar = click.progressbar(length=report.total_count, label=report.name, show_pos=True, file=sys.stderr)
+            bar = tqdm(desc=report.name, total=report.total_count, initial=report.done_count, unit=" documents")
             self._bar = self.enter_context(bar)
-        self._bar.length = report.total_count
-        self._bar.update(report.done_count - self._bar.pos)
+        self._bar.total = report.total_count
+        self._bar.update(report.done_count - self._bar.n)
