@@ -78,6 +78,10 @@ class AsyncSelection(_Async[Selection[T]]):
     def offset(self, count: int) -> AsyncSelection[T]:
         return AsyncSelection(self.sync.offset(count), self._calls)
 
+    @like(Selection.skip_invalid)
+    def skip_invalid(self) -> AsyncSelection[T]:
+        return AsyncSelection(self.sync.skip_invalid(), self._calls)
+
     @like(Selection.include)
     def include(self, *fields: Field, of: type[Any] | None = None) -> AsyncSelection[T]:
         return AsyncSelection(self.sync.include(*fields, of=of), self._calls.for_class(of))

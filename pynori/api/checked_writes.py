@@ -1,4 +1,4 @@
-"""Commits a write together with guards for the queries by which the client has checked it (`unique_defaults.py`).
+"""Commits a write together with guards for the queries by which the client has checked it (`unique_readings.py`).
 
 The database refuses the write if one of those queries would have another result by then. It is then checked again.
 """

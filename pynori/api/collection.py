@@ -33,7 +33,7 @@ from pynori.api.results import Results
 from pynori.api.shield import shielded
 from pynori.api.snapshot import Scan
 from pynori.api.tracing import trace_if_wanted
-from pynori.api.unique import Duplicates, Unique, find_duplicates, rule_of, rules_on
+from pynori.api.unique import Duplicates, Unique, find_duplicates, reading_check, rule_of, rules_on
 from pynori.api.watch import Watch
 from pynori.api.write_order import ordered
 from pynori.documents.unique_rules import UniqueRule
@@ -412,7 +412,8 @@ class Collection(Generic[T]):
     def duplicates(self) -> list[Duplicates]:
         """Return the groups of documents that share a unique value, such as those from before the declaration.
 
-        With shards, a unique field that has a default, or more than 20,000 duplicates, this reads the whole collection.
+        This reads the whole collection with shards, with more than 20,000 duplicates, and for a unique field that has a
+        default or former names, or that its class converts.
         """
         return find_duplicates(self.documents)
 
@@ -785,21 +786,11 @@ def collection_of(
         made._declared_rules = rules
         database.note_unique(rules)
         for rule in rules:
-            _note_defaults(made, rule)
+            if (check := reading_check(made.documents, rule)) is not None:
+                database.note_check(rule, check)
     frameworks.teach(Collection)
     trace_if_wanted()
     return made
-
-
-def _note_defaults(collection: Collection[Any], rule: UniqueRule) -> None:
-    """Let writes check a unique field against the documents that lack it, if it has a default."""
-    model = collection.model
-    with_defaults = {field.name for shape in model.shapes for field in shape.fields if field.default is not None}
-    if all(len(path) == 1 for path in rule.paths) and with_defaults.intersection(rule.fields):
-        from pynori.api.unique_defaults import DefaultsCheck
-
-        if (check := DefaultsCheck(rule, model)).defaults:
-            collection.documents.database.note_check(rule, check)
 
 
 def several(ids: Iterable[Key]) -> Iterable[Key]:

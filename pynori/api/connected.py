@@ -129,6 +129,9 @@ class WriteCheck(Protocol):
 
     def __call__(self, database: Connected, commands: Sequence[Command], guards: QueryGuards) -> None: ...
     def concerns(self, command: Command) -> bool: ...
+    def covers(self, rule: UniqueRule) -> bool: ...
+    @property
+    def is_needed(self) -> bool: ...
 
 
 class Closable(Protocol):
@@ -390,6 +393,9 @@ class Connected(Locked):
                 if any(stored.paths == rule.paths for stored in self.unique_rules(rule.collection)):
                     self.backend.require_versions(transaction)
                     raise
+            if not check.is_needed:
+                with self._lock:
+                    self._checks = {declared: other for declared, other in self._checks.items() if other is not check}
 
     def needs_check(self, command: Command) -> bool:
         """Return whether a check that `note_check` has added could refuse a put."""
@@ -400,16 +406,24 @@ class Connected(Locked):
         if not self._checks:
             return False
         rules = (rule for rule in self._checks if folded(collection) in ("", folded(rule.collection)))
-        return any(names.intersection(rule.fields) for rule in rules)
+        return any(path[0] in names for rule in rules for path in rule.paths)
 
     def defaults_under(self, rule: UniqueRule) -> dict[str, Any]:
         """Return the values that this program's class gives to those fields of a rule that a document lacks."""
         return next((check.defaults for declared, check in self._checks.items() if declared.name == rule.name), {})
 
     def note_check(self, declaration: UniqueRule, check: WriteCheck) -> None:
-        """Add a check of a unique field that only this program can make."""
+        """Add a check of a unique field that only this program can make.
+
+        The check of a class from before a rename gives way, since it would take each renamed value for the default.
+        """
         with self._lock:
-            self._checks = self._checks | {declaration: check}
+            checks = self._checks | {declaration: check}
+            self._checks = {
+                rule: older
+                for rule, older in checks.items()
+                if not any(newer.covers(rule) and not older.covers(renamed) for renamed, newer in checks.items())
+            }
 
     def note_unique(self, rules: Iterable[UniqueRule]) -> None:
         """Remember some declarations, which `declare` stores at the latest before the next write.

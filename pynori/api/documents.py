@@ -35,7 +35,7 @@ from pynori.api.values import to_json
 from pynori.api.write_order import stop_if_cancelled
 from pynori.documents.edits import Plan
 from pynori.documents.numbers import id_prefix
-from pynori.errors import DocumentDoesNotExist, InvalidArgument, InvalidJson
+from pynori.errors import DocumentDoesNotExist, InvalidArgument, InvalidJson, InvalidQuery
 
 if TYPE_CHECKING:
     from pynori.api.expiries import Expiries
@@ -252,7 +252,22 @@ class Documents(Generic[T]):
 
         return translated(self.model, text, parameters)
 
+    def require_current_names(self, text: str) -> None:
+        """Raise InvalidQuery if an RQL query would miss a value that a document has under a former name."""
+        if not self.model.shapes:
+            return
+        from pynori.api.querying.translation import former_names_probe
+
+        if not (probe := former_names_probe(self.model, text)):
+            return
+        if ids := Documents(self.database, self.name, DICTS).query(probe, {}, 1).ids:
+            raise InvalidQuery(
+                f"document '{ids[0]}' has a field of the query under a former name, which RQL follows only in the "
+                "tests of `where`. Use field expressions, or migrate the collection."
+            )
+
     def query(self, text: str, parameters: Mapping[str, Any], page_size: int | None = None) -> Results[T]:
+        self.require_current_names(text)
         guards = self.database.query_guards() if running_transactions.get() else None
         options = self.database.options if guards is None else guards.options
         request = queries.request(self.translated(text, parameters), parameters, options, page_size)

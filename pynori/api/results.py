@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, get_args, overload
+from typing import TYPE_CHECKING, Any, Generic, TypedDict, TypeVar, cast, get_args, overload
 
 import msgspec
 
 from pynori import limits
 from pynori.api import frameworks
 from pynori.api.document import Document, decode
+from pynori.api.mapping.decimals import has_decimals, read_exactly
 from pynori.api.models import Key, model_of
 from pynori.api.names import folded
 from pynori.api.options import Options
@@ -116,6 +117,8 @@ class Results(Generic[T]):
         timings: The output of `include timings()`.
     """
 
+    _selected_kinds: dict[str, Any] | None = None  # of each column of a `select` that has decimals
+
     def __init__(self, answer: Answer, read: Callable[[Stored], T], kind: Any = Any) -> None:
         """`read` builds the object of a whole document. `kind` is its class, which decides the types of a table's
         columns.
@@ -155,6 +158,12 @@ class Results(Generic[T]):
     def know(self, objects: list[T]) -> None:
         """Adopt objects that the caller has already built from the results, so that they are not built again."""
         self._rows.objects = objects
+
+    def keep_decimals(self, kinds: dict[str, Any]) -> None:
+        """Read the decimals of a projection exactly. `kinds` has the annotation of each of its columns."""
+        if exact_kinds := {name: kind for name, kind in kinds.items() if has_decimals(kind)}:
+            self._rows.read_part = partial(read_exactly, exact_kinds)
+            self._selected_kinds = dict.fromkeys(kinds, Any) | exact_kinds
 
     def __len__(self) -> int:
         return len(self._answer.results)
@@ -247,7 +256,7 @@ class Results(Generic[T]):
         """Return the ids and the values of each field as lists, for at most `rows_max` rows."""
         from pynori.api.columns import columns_of
 
-        return columns_of(self._answer.results[:rows_max], self._row_kind)
+        return columns_of(self._as_read(self._answer.results[:rows_max]), self._row_kind)
 
     def to_arrow(self) -> Any:
         """Return the results as a `pyarrow.Table`. Requires `pynori[tables]`."""
@@ -256,9 +265,9 @@ class Results(Generic[T]):
         from pynori.api.column_tables import table_of_columns
 
         rows: Sequence[msgspec.Raw] = self._answer.results
-        if isinstance(rows, ColumnRows) and rows and not self._are_parts_typed:
+        if isinstance(rows, ColumnRows) and rows and not (self._are_parts_typed or self._selected_kinds):
             return table_of_columns(rows)
-        return table_of(rows, self._row_kind)
+        return table_of(self._as_read(rows), self._row_kind)
 
     def to_pandas(self) -> pandas.DataFrame:
         """Return the results as a `pandas.DataFrame`. Requires pandas and `pynori[tables]`."""
@@ -274,14 +283,35 @@ class Results(Generic[T]):
         """
         from pynori.api.columns import array_of
 
-        array: NDArray[Any] = array_of(self._answer.results, self._kind, field)
+        kind = self._row_kind if self._selected_kinds else self._kind
+        array: NDArray[Any] = array_of(self._as_read(self._answer.results), kind, field)
         return array
+
+    def _as_read(self, texts: Sequence[msgspec.Raw]) -> Sequence[msgspec.Raw]:
+        """Return some results with the values that their objects have. Raises DocumentDoesNotFit."""
+        if self._kind is Any or self._row_kind is Any:
+            return texts
+        model = model_of(self._kind)
+        read = model.convert if self._are_parts_typed else model.read
+
+        def shown(text: msgspec.Raw) -> msgspec.Raw:
+            stored = ReceivedDocument.of(text)
+            try:
+                return msgspec.Raw(model.shown(stored, read(stored)))
+            except DocumentDoesNotFit:
+                if not model.is_foreign(stored):  # RQL also finds the documents of the collection's other classes.
+                    raise
+                return text
+
+        return [text if model.shows_as_stored(bytes(text)) else shown(text) for text in texts]
 
     @property
     def _row_kind(self) -> Any:
         """The class that describes the rows of a table. It is Any for projections, unless `of` has given them a
         class.
         """
+        if self._selected_kinds:
+            return cast("Any", TypedDict)("Row", self._selected_kinds)
         first = next(map(metadata_of, self._answer.results[:1]), None)
         is_whole = first is None or (first.id and not first.is_projection) or self._are_parts_typed
         return self._kind if is_whole else Any
@@ -310,6 +340,11 @@ class Results(Generic[T]):
             return repr(decode(bytes(text)))
 
     def _repr_html_(self) -> str:
+        from pynori.api.columns import columns_of
         from pynori.api.notebook import table_html
 
-        return table_html(self.columns(limits.TABLE_ROWS_SHOWN), max(self.total, len(self)), "result")
+        try:
+            columns = self.columns(limits.TABLE_ROWS_SHOWN)
+        except DocumentDoesNotFit:
+            columns = columns_of(self._answer.results[: limits.TABLE_ROWS_SHOWN])
+        return table_html(columns, max(self.total, len(self)), "result")

@@ -356,6 +356,7 @@ class Session:
         get_response = None if sources else self._later(request)
 
         def results() -> Results[Any]:
+            collection.require_current_names(event.text)
             if get_response is not None:
                 answer = fresh_answer(get_response(), options)
             else:

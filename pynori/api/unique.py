@@ -25,6 +25,7 @@ from pynori.documents.unique_rules import Path, UniqueRule, rules_of
 from pynori.errors import DocumentDoesNotFit, Forbidden, InvalidArgument, OperationFailed
 
 if TYPE_CHECKING:
+    from pynori.api.connected import WriteCheck
     from pynori.api.documents import Documents
     from pynori.api.records import Stored
 
@@ -125,6 +126,18 @@ def declare(backend: Backend, rule: UniqueRule) -> str | None:
     return rule.name
 
 
+def reading_check(documents: Documents[Any], rule: UniqueRule) -> WriteCheck | None:
+    """Return the check that a rule needs because the class may read another value than is stored, or None."""
+    names = {path[0] for path in rule.paths}
+    family = (shape for base in documents.model.shapes for shape in base.family())
+    fields = (field for shape in family for field in shape.fields if field.name in names)
+    if all(field.kind is str and field.default is None and not field.other_names for field in fields):
+        return None
+    from pynori.api.unique_readings import check_for  # slow to import
+
+    return check_for(documents, rule)
+
+
 def find_duplicates(documents: Documents[Any]) -> list[Duplicates]:
     """Return the groups of documents that break the rules of their collection."""
     database = documents.database
@@ -134,17 +147,28 @@ def find_duplicates(documents: Documents[Any]) -> list[Duplicates]:
     groups: dict[tuple[int, Hashable], list[str]] = {}  # by the position of the rule, and the value
     defaults = [members_of(to_json(database.defaults_under(rule))) for rule in rules]
     database.guard_scan(documents.name)
-    with closing(_read_suspects(documents, rules)) as suspects:
+    needs_class = [reading_check(documents, rule) is not None for rule in rules]
+    with closing(_read_suspects(documents, rules, any(needs_class))) as suspects:
         for stored in suspects:
             if database.has_expired(stored):
                 continue
             id = stored.id
-            members = members_of(stored.json)
+            as_stored = members_of(stored.json)
+            as_read = _as_read(documents, stored) if any(needs_class) else as_stored
             for position, rule in enumerate(rules):
+                members = as_read if needs_class[position] else as_stored
                 value = quick_value_of(rule, _with_defaults(documents, stored, members, defaults[position]))
                 if value is not None and (first_id := first_ids[position].setdefault(value, id)) != id:
                     groups.setdefault((position, value), [first_id]).append(id)
     return sorted(Duplicates(rules[position].name, sorted(ids)) for (position, _), ids in groups.items())
+
+
+def _as_read(documents: Documents[Any], stored: Stored) -> Members:
+    model = documents.model
+    try:
+        return members_of(model.shown(stored, model.read(stored)))
+    except DocumentDoesNotFit:
+        return model.current(members_of(stored.json))
 
 
 def _with_defaults(documents: Documents[Any], stored: Stored, members: Members, defaults: Members) -> Members:
@@ -168,11 +192,13 @@ def _with_defaults(documents: Documents[Any], stored: Stored, members: Members, 
     return completed
 
 
-def _read_suspects(documents: Documents[Any], rules: list[UniqueRule]) -> Generator[Stored, None, None]:
+def _read_suspects(
+    documents: Documents[Any], rules: list[UniqueRule], needs_class: bool
+) -> Generator[Stored, None, None]:
     """Yield each document that may be a duplicate once. Unless the writer knows them, that is the whole collection."""
     backend = documents.database.backend
     ids_by_rule = [backend.suspected_duplicates(rule.name) for rule in rules]
-    if None in ids_by_rule or any(map(documents.database.defaults_under, rules)):
+    if needs_class or None in ids_by_rule or any(map(documents.database.defaults_under, rules)):
         with backend.scan(None, documents.name, "", 0, None, False) as scan:
             yield from scan.of(lambda stored: stored)
         return

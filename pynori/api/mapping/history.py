@@ -7,9 +7,11 @@ from types import UnionType
 from typing import Annotated, Any, Final, NotRequired, Required, TypeVar, Union, get_args, get_origin
 
 from pynori.errors import InvalidArgument
+from pynori.runtime.threadsafe.weak_set import SharedWeakSet
 
 Class = TypeVar("Class", bound=type)
 _MARKS: Final = "__pynori_marks__"
+marked_classes: SharedWeakSet[type] = SharedWeakSet()
 
 
 class Formerly:
@@ -45,6 +47,7 @@ def marked(mark: str, *, formerly: Iterable[str] = ()) -> Callable[[Class], Clas
 
     def decorate(kind: Class) -> Class:
         setattr(kind, _MARKS, marks)
+        marked_classes.add(kind)
         return kind
 
     return decorate

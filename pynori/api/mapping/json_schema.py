@@ -72,6 +72,7 @@ class _Deriver:
             return {"type": "array"}
         properties: dict[str, JsonSchema] = {}
         required: list[str] = []
+        renames: list[JsonSchema] = []
         for field in shape.fields:
             if not field.is_stored or field.name == METADATA:
                 continue
@@ -79,11 +80,15 @@ class _Deriver:
             properties[field.name] = _any_of(
                 self._of_field(member, member_field) for member, member_field in versions if member_field
             )
-            if field.attribute != id_attribute and all(
+            is_required = field.attribute != id_attribute and all(
                 member_field and _is_required(member, member_field) for member, member_field in versions
-            ):
+            )
+            if field.read_names[1:]:
+                renames.append(_under_first_name(field, properties[field.name], is_required))
+            elif is_required:
                 required.append(field.name)
-        return {"type": "object", "properties": properties, **({"required": required} if required else {})}
+        schema = {"type": "object", "properties": properties, **({"required": required} if required else {})}
+        return schema | {"allOf": renames} if renames else schema
 
     def _of_field(self, shape: Shape, field: FieldShape) -> JsonSchema:
         if field.is_custom:
@@ -146,6 +151,15 @@ class _Deriver:
             self.definitions[name] = {}  # Reserve the name first, since the class may contain itself.
             self.definitions[name] = self.of_class(shape)
         return {"$ref": f"#/$defs/{self._names[shape.of]}"}
+
+
+def _under_first_name(field: FieldShape, schema: JsonSchema, is_required: bool) -> JsonSchema:
+    """Return the rule that applies the schema of a field to the first of its names that an object has."""
+    rule: JsonSchema = {"required": [field.name]} if is_required else {}
+    for name in reversed(field.read_names):
+        consequence = {} if name == field.name else {"then": {"properties": {name: schema}}}
+        rule = {"if": {"required": [name]}, **consequence, "else": rule}
+    return rule
 
 
 def _serializes_itself(shape: Shape) -> bool:

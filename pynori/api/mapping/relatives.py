@@ -19,7 +19,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any, Literal, get_args, get_origin
 
-from pynori.api.mapping.history import marks_of
+from pynori.api.mapping.history import marked_classes, marks_of
 from pynori.api.mapping.shapes import Shape, bare, options_of, shape_of
 
 _lock = threading.Lock()
@@ -49,9 +49,10 @@ def note_unions_beside(member: type) -> None:
 def has_class_named(name: str, near: type) -> bool:
     """Whether the main module, or the package of a class, has a class with this mark that is not one of its bases."""
     package = near.__module__.partition(".")[0]
+    class_names = {name, *(kind.__name__ for kind in marked_classes.members() if name in marks_of(kind))}
     for module in list(sys.modules):
         if module == "__main__" or module.partition(".")[0] == package:
-            classes = (value for value in list(_names_in(module).values()) if issubclass(type(value), type))
+            classes = (value for value in map(_names_in(module).get, class_names) if issubclass(type(value), type))
             if any(name in marks_of(kind) and kind not in near.__mro__ for kind in classes):
                 return True
     return False

@@ -325,6 +325,13 @@ def missing(path: FieldPath) -> Clause:
     return Clause(f"(true and not exists({path.text}))", (), 3)
 
 
+def lacking_required(path: FieldPath) -> Clause:
+    """Match the documents that have a field without a default under none of its names."""
+    if path.fallbacks or path.is_id or path.reading is Reading.UNKNOWN:
+        return NEVER
+    return all_of(*map(missing, path.spellings))
+
+
 def under_other_names(path: FieldPath) -> Clause:
     """Match the documents that have the field under one of its aliases. The test of `Count` also finds an empty
     list.

@@ -54,6 +54,7 @@ class Criteria(NamedTuple):
     limit: int | None = None
     offset: int = 0
     includes: tuple[Include, ...] = ()
+    skips_invalid: bool = False
 
     @property
     def is_paged(self) -> bool:

@@ -31,8 +31,8 @@ from pynori.api.querying.conditions import (
 )
 from pynori.api.querying.operands import NUMBERS, OWN_TYPES, item_for, operand_for
 from pynori.api.querying.paths import LISTS, FieldPath
-from pynori.api.querying.rql import Clause
 from pynori.api.querying.shared_paths import shared_child, shared_root
+from pynori.api.querying.spellings import search_clause
 from pynori.errors import InvalidArgument, UnknownField
 
 __all__ = ["Condition", "Field", "Fields"]
@@ -190,7 +190,7 @@ class Field(Fields, Computed):
 
     def search(self, words: str) -> Condition:
         """Match stored strings that contain any of these words (full-text search). The best matches come first."""
-        return Rql(Clause(f"search({self._path.text}, {{}})", (self._string(words),)))
+        return Rql(search_clause(self._path, self._string(words)))
 
     # ---- orders and new values
 

@@ -25,6 +25,7 @@ from pynori.api.querying.nearest import nearest_rows, unscored_upper
 from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rows import Row
 from pynori.api.querying.rql import Clause, all_of, any_of
+from pynori.api.querying.spellings import require_current_name, search_clause
 from pynori.documents.unique_rules import csharp_access
 from pynori.errors import IndexDoesNotExist, InvalidArgument
 
@@ -48,9 +49,13 @@ class WordSearch:
     def best_rows(self, matching: Matching[T], count: int) -> list[Row[T]]:
         """Return up to `count` matches that have one of the words, best first."""
         if self._language is None:
-            clause = all_of(unscored_upper(matching), self._clause(path.text for path in self._paths))
+            clause = all_of(
+                unscored_upper(matching), any_of(*(search_clause(path, self._words) for path in self._paths))
+            )
             lookup = Lookup(clause, _BY_SCORE, SELECT_IDS, count)
         else:
+            for path in self._paths:
+                require_current_name(matching, path, "search() with a language")
             index = self.index_definition(matching.documents.name)
             lookup = Lookup(self._clause(index["Fields"]), _BY_SCORE, SELECT_IDS, count, index=index["Name"])
         answer = matching.ask(lookup)

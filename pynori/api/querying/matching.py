@@ -10,7 +10,8 @@ Three kinds of documents have no object to test:
 
 - A document that has expired never matches.
 - Neither does one that is marked as an object of another class, which this class cannot read.
-- A document that does not fit the class is judged by its stored values, so that it can be found, repaired and deleted.
+- A document that does not fit the class is judged by its stored values. If it matches, whatever would use or write it
+  raises DocumentDoesNotFit (`Row.require_object`). With `skips_invalid`, it never matches.
 """
 
 from __future__ import annotations
@@ -111,6 +112,7 @@ class Matching(Generic[T]):
         self.wants_total = False  # If set, the request for a page also asks what `count` will need.
         self.wants_objects = False  # If set, candidates are read at once, which spares most a test of their class.
         self.skips_invalid = False  # If set, a document that does not fit the class never matches.
+        self.warns_of_invalid = False  # If set, skipping such a document gives a warning.
         self._options = replace(options, allow_stale=False) if is_for_write and options.allow_stale else options
         self._is_for_write = is_for_write
         self._includes = includes
@@ -307,7 +309,7 @@ class Matching(Generic[T]):
         if not all(map(_is_present, matches)):
             matches = self._present_among(matches)
         if self.skips_invalid:
-            matches = list(filter(_is_valid_or_reported, matches))
+            matches = list(filter(_is_valid_or_reported if self.warns_of_invalid else Row.is_valid, matches))
         self.has_rejected |= len(matches) < len(rows)
         return matches
 
@@ -427,6 +429,15 @@ class Matching(Generic[T]):
             rows = self.load(chunk)
             yield from rows
             count = next_count(count, rows)
+
+    def is_decided_by_engine(self) -> bool:
+        """Return whether the engine finds all candidates to be in a form that their class writes."""
+        if (plan := self.filter_for(AllOf([]))) is None:
+            return False
+        undecided = replace(plan, passes_matches=False)
+        return not self.ask(
+            Lookup(self.upper, results=SELECT_IDS, take=1, filter=undecided, takes_any_order=True)
+        ).results
 
     def marked_as_others(self) -> Clause:
         """Return a clause for the documents whose `@class`, or whose msgspec tag, may name another class."""

@@ -18,6 +18,7 @@ from pynori.api.querying.matching import Matching
 from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rows import Row
 from pynori.api.querying.rql import Clause, all_of, negated
+from pynori.api.querying.spellings import require_current_name
 from pynori.errors import InvalidArgument
 
 T = TypeVar("T")
@@ -42,6 +43,7 @@ def sole_path(paths: list[FieldPath], method: str, keyword: str) -> FieldPath:
 
 def nearest_rows(matching: Matching[T], path: FieldPath, to: Any, k: int) -> list[Row[T]]:
     """Return the `k` matches that are nearest to `to`, best first."""
+    require_current_name(matching, path, "a search by similarity")
     text, search_value = _search_of(matching, path, to)
     within = unscored_upper(matching)
     count = k

@@ -283,6 +283,18 @@ class FieldPath:
         values = self.values_of(record)
         return values[0] if len(values) == 1 and not self.is_fanned_out else values
 
+    def stored_value_in(self, data: dict[str, Any], record: Any) -> Any:
+        """As `value_of`, but take the value from `data`, the decoded JSON that the class shows for the object."""
+        value = self.value_of(record)
+        if value is None or self.is_id:
+            return value
+        values = [data.get(stored_name(record, self.steps[0]))]
+        for step in self.steps[1:]:
+            values = _members(values, step._replace(attribute=step.name))
+        if values.count(None) > sum(item is None for item in self.values_of(record)):  # The class omits defaults.
+            return value
+        return values[0] if len(values) == 1 and not self.is_fanned_out else values
+
     def source_in(self, record: Any, root: Origin) -> Source:
         """Return where the result of `value_of` is in the object's stored JSON."""
         sources = _sources(record, root, self.steps)

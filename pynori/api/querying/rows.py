@@ -59,6 +59,11 @@ class Row(msgspec.Struct, Generic[T], eq=False):
             self.is_present = stored.collection == documents.name and stored.json.find(b'"@expires"') < 0
         return self._record
 
+    def require_object(self) -> T:
+        """Return the document's object. Raises DocumentDoesNotFit."""
+        record: T = self.record
+        return record if self.fits else self._documents.model.read(self.stored)
+
     def is_valid(self) -> bool:
         """Whether it fits the class. Unlike `fits`, this reads the object if nothing has yet."""
         return self.record is not None and self.fits

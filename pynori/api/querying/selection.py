@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from functools import partial
 from operator import attrgetter
+from types import GenericAlias
 from typing import Any, Generic, NamedTuple, TypeVar
 
 import msgspec
@@ -34,7 +35,7 @@ from pynori.api.documents import Documents
 from pynori.api.edit_types import type_of
 from pynori.api.mapping import shapes
 from pynori.api.names import folded, quoted
-from pynori.api.querying import ordering, writing
+from pynori.api.querying import bounds, ordering, writing
 from pynori.api.querying.aggregates import Aggregate, Avg, Grouping, Max, Min, Sum
 from pynori.api.querying.assignments import Assignments
 from pynori.api.querying.conditions import AllOf, Condition, Rql, as_condition, without_rql
@@ -51,8 +52,9 @@ from pynori.api.querying.nearest import nearest_rows, sole_path, vector_paths
 from pynori.api.querying.order_guard import refuse_doubtful_order
 from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.paths import FieldPath
+from pynori.api.querying.projection import are_read_as_stored, project
 from pynori.api.querying.rows import Row, read_records
-from pynori.api.querying.rql import ALWAYS, NEVER, Clause, escaped
+from pynori.api.querying.rql import ALWAYS, NEVER, Clause, any_of, escaped
 from pynori.api.querying.summaries import Summary
 from pynori.api.records import metadata_of
 from pynori.api.results import Answer, Results, prefix_of
@@ -105,8 +107,9 @@ class _Total(msgspec.Struct, frozen=True):
 class Selection(Generic[T]):
     """The documents that match some conditions, as returned by `Collection.where` and `Session.where`.
 
-    A selection is immutable and lazy: `where`, `order_by`, `limit`, `offset` and `include` return a new one, and every
-    other method, as well as iteration, runs a query.
+    A selection is immutable and lazy: `where`, `order_by`, `limit`, `offset`, `include` and `skip_invalid` return a new
+    one, and every other method, as well as iteration, runs a query. Reading or writing a match that is not valid for
+    the class raises `DocumentDoesNotFit`.
     """
 
     __slots__ = ("_documents", "_query", "_scope")
@@ -133,9 +136,14 @@ class Selection(Generic[T]):
             conditions: Field expressions, or RQL conditions as strings.
             parameters: The values of the `$name` parameters in those strings.
         """
-        earlier_conditions, order, limit, offset, includes = self._query
+        earlier_conditions, order, limit, offset, includes, skips_invalid = self._query
         query = Criteria(
-            earlier_conditions + conditions_of(self._documents, conditions, parameters), order, limit, offset, includes
+            earlier_conditions + conditions_of(self._documents, conditions, parameters),
+            order,
+            limit,
+            offset,
+            includes,
+            skips_invalid,
         )
         return Selection(self._documents, self._scope, query)
 
@@ -148,13 +156,15 @@ class Selection(Generic[T]):
         for key in keys:
             if shapes.is_a(shapes.sole(key.path.kind), timedelta):
                 raise InvalidArgument(f"queries cannot sort by a timedelta, got '{key.path.title}'. Store seconds.")
-        conditions, _, limit, offset, includes = self._query
-        return Selection(self._documents, self._scope, Criteria(conditions, tuple(keys), limit, offset, includes))
+        conditions, _, limit, offset, includes, skips_invalid = self._query
+        return Selection(
+            self._documents, self._scope, Criteria(conditions, tuple(keys), limit, offset, includes, skips_invalid)
+        )
 
     def limit(self, count: int) -> Selection[T]:
         """Keep at most this many documents."""
-        conditions, order, _, offset, includes = self._query
-        query = Criteria(conditions, order, _validate_count("limit", count), offset, includes)
+        conditions, order, _, offset, includes, skips_invalid = self._query
+        query = Criteria(conditions, order, _validate_count("limit", count), offset, includes, skips_invalid)
         return Selection(self._documents, self._scope, query)
 
     def offset(self, count: int) -> Selection[T]:
@@ -168,6 +178,10 @@ class Selection(Generic[T]):
         """
         includes = (Include(self._path(field), "" if of is None else prefix_of(of)) for field in fields)
         return self._with(includes=(*self._query.includes, *includes))
+
+    def skip_invalid(self) -> Selection[T]:
+        """Leave out the documents that are not valid for the class, instead of raising `DocumentDoesNotFit`."""
+        return self._with(skips_invalid=bool(self._documents.model.shapes))
 
     def _path(self, field: Field) -> FieldPath:
         return path_of(field, self._documents.root)
@@ -188,7 +202,9 @@ class Selection(Generic[T]):
         includes = [include.path.rql for include in self._query.includes] if self._query.includes else ()
         is_for_write = writes or (self._scope is not None and options.cluster_wide)
         guards = documents.database.query_guards() if self._scope is None else self._scope.query_guards
-        return Matching(documents, condition, options, includes, is_for_write, guards)
+        matching = Matching(documents, condition, options, includes, is_for_write, guards)
+        matching.skips_invalid = self._query.skips_invalid
+        return matching
 
     def _included(self, matching: Matching[T], rows: Iterable[Row[T]]) -> dict[str, msgspec.Raw]:
         """Return the included documents of some matches."""
@@ -237,8 +253,7 @@ class Selection(Generic[T]):
             tracked: T = self._scope.track(self._documents, row.stored)
             return tracked
         self._documents.database.note_read(row.stored)
-        record: T = row.record
-        return record if row.fits else self._documents.model.read(row.stored)
+        return row.require_object()
 
     # ---- reads
 
@@ -322,20 +337,26 @@ class Selection(Generic[T]):
         return self._summary().count()
 
     def select(self, *fields: Field) -> Results[Document]:
-        """Return only these fields of the matching documents, as dicts of their stored values."""
+        """Return only these fields of the matching documents, as dicts of JSON values and exact `Decimal`s."""
         if not fields:
             raise InvalidArgument("select() expects at least one field")
-        columns = (f"{_selected(path)} as {quoted(path.title)}" for path in map(self._path, fields))
+        paths = list(map(self._path, fields))
+        model = self._documents.model
+        columns = (f"{_selected(path)} as {quoted(path.title)}" for path in paths)
         select = f" select {', '.join(columns)}"
         matching = self._matching()
         database = self._documents.database
         needs_versions = self._is_guarded or database.is_in_transaction()
 
         def read() -> tuple[list[Row[T]], Answer, _Total]:
-            if not needs_versions and (answer := self._projected_by_index(matching, select)) is not None:
+            if not needs_versions and (answer := self._projected_by_index(matching, paths, select)) is not None:
                 return [], answer, _Total(answer.total_results)
             rows = self._page(matching)
-            answer = _projected(matching, rows, select)
+            if model.shapes:
+                texts = [project(model, row, paths) for row in rows]
+                answer = Answer(texts, {}, len(rows), matching.answer.index_name, matching.answer.is_stale)
+            else:
+                answer = _projected(matching, rows, select)
             return rows, answer, self._total(matching, len(answer.results))
 
         rows, answer, total = matching.at_one_moment(read)
@@ -345,13 +366,20 @@ class Selection(Generic[T]):
         else:
             database.note_read(*(row.stored for row in rows))
         results = Results(answer, Document.of)
+        if model.shapes:
+            results.keep_decimals(
+                {path.title: GenericAlias(list, path.kind) if path.is_fanned_out else path.kind for path in paths}
+            )
         total.set_in(results, matching)
         return results
 
-    def _projected_by_index(self, matching: Matching[T], select: str) -> Answer | None:
+    def _projected_by_index(self, matching: Matching[T], paths: list[FieldPath], select: str) -> Answer | None:
         """Let the database find, sort and project the page, or return None if its result might differ from Python's."""
         query = self._query
         take = EVERYTHING if query.limit is None else query.limit
+        is_short = take <= limits.BY_QUERY_BATCH  # Reading its objects costs less than testing all candidates.
+        if self._documents.model.shapes and (is_short or not are_read_as_stored(matching, paths)):
+            return None
         try:
             order = ordering.settled_order(matching, query.order)
             return None if order is None else matching.ask(Lookup(matching.upper, order, select, take, query.offset))
@@ -456,6 +484,9 @@ class Selection(Generic[T]):
 
         A document is deleted only if it still matches at that moment, and only such documents are counted. The call as
         a whole is not atomic: it writes in transactions of up to about 1,000 documents.
+
+        Raises:
+            DocumentDoesNotFit: The match of a condition is not valid for the class. The call stops, and leaves it.
         """
         model = self._documents.model
         edit = None if self._query.is_paged else self._edit(lambda: Plan(type=type_of(model), deletes=True))
@@ -463,6 +494,7 @@ class Selection(Generic[T]):
             return edited.match_count
         matching, database = self._matching(writes=True), self._documents.database
         self._check_classes(matching)
+        self._check_page(matching)
         if self._query.is_paged:
             refuse_doubtful_order(matching, self._query.order, self._query.offset, self._query.limit)
         if self._scope is not None:
@@ -473,15 +505,18 @@ class Selection(Generic[T]):
         database.refuse_in_transaction()
         may_be_shared = bool(model.shapes) and self._documents.name != model.collection
         is_everything = (
-            not self._query.is_paged and not may_be_shared and matching.at_one_moment(matching.certain) is ALWAYS
+            not self._needs_valid_matches
+            and not self._query.is_paged
+            and not may_be_shared
+            and matching.at_one_moment(matching.certain) is ALWAYS
         )
         if is_everything and not database.options.has_strong_writes:
             request = queries.request(f"from {quoted(self._documents.name)}", {}, database.options)
             delete_all = partial(database.backend.operations.change_matching, request.body, False)
             return Shield(database.backend.write_order).run(delete_all)
         if edit is not None:
-            return self._count_of(edit.run_in_parts(matching, self._refuse_sibling))
-        return self._count_of(self._write(matching, self._refuse_sibling, self._query.limit))
+            return self._count_of(edit.run_in_parts(matching, self._check_deletable))
+        return self._count_of(self._write(matching, self._check_deletable, self._query.limit))
 
     def _edit(self, make_plan: Callable[[], Plan]) -> ConditionalEdit | None:
         """Return the edit with which the writer can do the work of this call, if there is one."""
@@ -498,8 +533,27 @@ class Selection(Generic[T]):
         for row in rows:
             self._refuse_sibling(row)
 
+    def _check_page(self, matching: Matching[T]) -> None:
+        """Raise DocumentDoesNotFit if an invalid match outside the page of a write may decide what is on it."""
+        query = self._query
+        if not query.is_paged or matching.skips_invalid or not self._documents.model.shapes:
+            return
+        _require_objects(matching.stream(any_of(*(bounds.lacking_required(key.path) for key in query.order))))
+        _require_objects(ordering.page(matching, query.order, 0, query.offset))
+
+    @property
+    def _needs_valid_matches(self) -> bool:
+        """Whether a delete chooses among objects. One that empties the collection relies on no document's fields."""
+        return bool(self._documents.model.shapes and (self._query.conditions or self._query.is_paged))
+
+    def _check_deletable(self, row: Row[T]) -> None:
+        """Raise InvalidArgument if a match must not be deleted. The result None tells `_write` to delete."""
+        self._refuse_sibling(row)
+        if self._needs_valid_matches:
+            row.require_object()
+
     def _refuse_sibling(self, row: Row[T]) -> None:
-        """Raise InvalidArgument if a match belongs to another class. Its result None tells `_write` to delete."""
+        """Raise InvalidArgument if a match belongs to another class."""
         if self._documents.model.belongs_to_other_class(row.stored):
             raise InvalidArgument(
                 f"a delete by condition must match only objects of its own class, but document '{row.stored.id}' "
@@ -515,7 +569,7 @@ class Selection(Generic[T]):
             fields: New values by name. A value may be computed from the document: `stock=P.stock - 1`.
 
         Raises:
-            DocumentDoesNotFit: A value is not valid for the class.
+            DocumentDoesNotFit: A value or a match is not valid for the class.
         """
         documents = self._documents
         assignments, plain = self._new_values(values, fields)
@@ -553,7 +607,7 @@ class Selection(Generic[T]):
 
         If the update makes the condition false, concurrent callers never get the same document:
         `jobs.where(J.state == "new").order_by(J.created).claim(state="running")`. Without a match, it returns `None`.
-        A document that is not valid for the class is skipped with a warning.
+        A document that is not valid for the class is skipped, with a warning unless `skip_invalid` was called.
         """
         assignments, plain = self._new_values(values, fields)
         is_for_first = self._query.limit != 0 and not self._query.offset
@@ -586,7 +640,9 @@ class Selection(Generic[T]):
         """Update in this process. Return a lazy iterator of the writes or, in a session, the changed objects."""
         documents = self._documents
         matching = self._matching(writes=True)
-        matching.skips_invalid = is_claim
+        matching.warns_of_invalid = is_claim and not matching.skips_invalid
+        matching.skips_invalid |= is_claim
+        self._check_page(matching)
         if self._scope is None:
             documents.database.refuse_in_transaction()
             update = writing.Claim if is_claim else writing.Update
@@ -632,6 +688,11 @@ class Selection(Generic[T]):
                     )
                 return records[query.offset : end]
             count *= 2
+
+
+def _require_objects(rows: Iterable[Row[Any]]) -> None:
+    for row in rows:
+        row.require_object()
 
 
 def _projected(matching: Matching[Any], rows: list[Row[Any]], select: str) -> Answer:

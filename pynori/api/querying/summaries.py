@@ -27,7 +27,7 @@ from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.paths import FieldPath, Reading
 from pynori.api.querying.reports import scanned_groups
 from pynori.api.querying.rows import Row
-from pynori.api.querying.rql import NEVER, Clause, all_of, any_of
+from pynori.api.querying.rql import Clause, all_of, any_of
 
 Result = TypeVar("Result")
 _RESULT = "result"  # the name of the only column of a grouping
@@ -92,14 +92,16 @@ class Summary:
         key = SortKey(path, isinstance(aggregate, Max))
         matching.takes_any_order = True
         rows = matching.at_one_moment(partial(ordering.page, matching, [key], 0, 1))
-        return grouping.rows_of(grouping.groups_of(row.record for row in rows))[0][_RESULT]
+        return grouping.rows_of(grouping.groups_of(map(Row.require_object, rows)))[0][_RESULT]
 
     def _aggregate(self, matching: Matching[Any], grouping: Grouping) -> list[dict[str, Any]]:
         """Return the rows of a grouping of the matches within `limit` and `offset`."""
         groups = None if self._needs_objects() else scanned_groups(matching, grouping)
         if groups is None:
             find_rows = partial(self._rows, matching)
-            groups = self._summarize(matching, find_rows, lambda rows: grouping.groups_of(row.record for row in rows))
+            groups = self._summarize(
+                matching, find_rows, lambda rows: grouping.groups_of(map(Row.require_object, rows))
+            )
         return grouping.rows_of(groups)
 
     def _rows(self, matching: Matching[Any]) -> Iterable[Row[Any]]:
@@ -154,7 +156,9 @@ def _indexed_totals(matching: Matching[Any], path: FieldPath) -> tuple[Any, int]
         return None
     has_default = any(values != [None] for values in path.fallbacks)
     irregular = any_of(
-        bounds.other_forms(path), bounds.under_other_names(path), bounds.missing(path) if has_default else NEVER
+        bounds.other_forms(path),
+        bounds.under_other_names(path),
+        bounds.missing(path) if has_default else bounds.lacking_required(path),
     )
     if matching.has_candidate_in(irregular):
         return None

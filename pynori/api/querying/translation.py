@@ -1,9 +1,10 @@
 """Rewrites an RQL query so that it means what it would mean on the objects of a class, rather than on their documents.
 
-There are three adjustments:
+There are four adjustments:
 
 - The name of an attribute is replaced by the name under which it is stored.
 - A name that the class lacks causes a warning.
+- A test in `where` also finds its field under a former name. Other clauses cannot (`former_names_probe`).
 - A document that lacks a field matches as if it had the field's default, since that is what the program would read.
 
 For the last one, each comparison of a field with a default is recorded as a `Gap`. When the query runs, the comparison
@@ -20,7 +21,7 @@ import warnings
 from collections.abc import Callable, Iterator, Mapping
 from copy import copy
 from dataclasses import replace
-from functools import lru_cache
+from functools import lru_cache, reduce
 from typing import Any, NamedTuple
 
 import msgspec
@@ -29,6 +30,7 @@ from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.api.models import Model, no_such_field
 from pynori.api.names import NAMES_CACHED
+from pynori.api.querying.rql_spellings import Rename, has_former_name, tested_path, under_each_name
 from pynori.api.values import moment_of, to_json
 from pynori.errors import InvalidQuery, UnknownFieldWarning
 from pynori.rql import ast, format_query, parse
@@ -62,6 +64,8 @@ class Translated(NamedTuple):
     text: str
     gaps: list[Gap]
     unknown: list[str]
+    tests_renamed: bool = False  # `where` tests a field that has former names.
+    probe: str = ""  # the result of `former_names_probe`
 
 
 def translated(model: Model[Any], text: str, parameters: Mapping[str, Any]) -> str:
@@ -71,9 +75,14 @@ def translated(model: Model[Any], text: str, parameters: Mapping[str, Any]) -> s
     translation = _translated(model, text)
     for message in translation.unknown:
         warnings.warn(message, UnknownFieldWarning, stacklevel=_caller_level())
-    if not translation.gaps:
+    if not (translation.gaps or translation.tests_renamed):
         return translation.text
     return _with_defaults(model, text, tuple(_holds(gap, parameters) for gap in translation.gaps))
+
+
+def former_names_probe(model: Model[Any], text: str) -> str:
+    """Return a query for the documents in which a query would miss a value under a former name, or "" for none."""
+    return _translated(model, text).probe
 
 
 def _caller_level() -> int:
@@ -95,28 +104,40 @@ def _translated(model: Model[Any], text: str) -> Translated:
     tests_groups = renamed.group_by and not is_report(renamed)
     tests = [] if renamed.where is None or tests_groups else list(_tests_in(renamed.where, is_exact=False))
     gaps = [Gap(test, is_exact, *gap) for test, is_exact, path in tests for gap in names.gaps(path)]
-    return Translated(renamed, text if renamed == query else format_query(renamed), gaps, names.unknown)
+    nodes = () if query.where is None or tests_groups else ast.walk(query.where)
+    tested = [path for path in map(tested_path, nodes) if path is not None and names.renames(path)]
+    missed = [
+        condition
+        for original, path in names.paths
+        if not any(original is tested_one for tested_one in tested)
+        for condition in has_former_name(path, names.renames(path))
+    ]
+    probe = format_query(ast.Query(query.source, where=reduce(lambda *pair: Or(pair), missed))) if missed else ""
+    return Translated(
+        renamed, text if renamed == query else format_query(renamed), gaps, names.unknown, bool(tested), probe
+    )
 
 
 @lru_cache(4 * NAMES_CACHED)
 def _with_defaults(model: Model[Any], text: str, holding: tuple[bool | None, ...]) -> str:
-    """Return the query's text with its comparisons corrected for documents that lack a field.
+    """Return the query's text with its comparisons corrected for documents that lack a field or its current name.
 
     `holding` says for each gap whether its comparison is true for the default, or has None if that is unknown.
     """
     translation = _translated(model, text)
     assert translation.query is not None and translation.query.where is not None
+    names = _Names(model, translation.query)
 
     def completed(node: Expression) -> Expression:
         node_gaps = [(gap, holds) for gap, holds in zip(translation.gaps, holding, strict=True) if gap.test is node]
-        if not node_gaps:
+        if (path := tested_path(node)) is None:
             return ast.with_children(node, completed)
         # Of all comparisons, only `!=` matches a document that lacks the field.
         finds_missing = isinstance(node, Comparison) and node.operator == "!="
         for gap, holds in node_gaps:
             if holds is not None and holds != finds_missing:
                 node = Or((node, gap.missing)) if holds else And((node, Not(gap.missing)))
-        return node
+        return under_each_name(node, path, names.renames(path))
 
     where = completed(translation.query.where)
     return (
@@ -129,6 +150,7 @@ class _Names:
 
     def __init__(self, model: Model[Any], query: ast.Query) -> None:
         self.unknown: list[str] = []
+        self.paths: list[tuple[Path, Path]] = []  # each that `renamed` has met, as written and with stored names
         self._kind = model.kind
         self._query = query
         self._is_report = is_report(query)
@@ -212,7 +234,15 @@ class _Names:
                 parts[index] = field.name + bracket + rest
             elif not name.startswith("@") and getattr(declared[0].of, "model_config", {}).get("extra") != "allow":
                 self.unknown.append(no_such_field(declared[0].of.__name__, name, declared[0].by_attribute))
-        return replace(path, parts=tuple(parts))
+        stored_path = replace(path, parts=tuple(parts))
+        self.paths.append((path, stored_path))
+        return stored_path
+
+    def renames(self, path: Path) -> list[Rename]:
+        """Return the parts of a path that documents may have under several names."""
+        return [
+            (index, field.read_names) for index, _, field in self._fields_along(path) if field and field.read_names[1:]
+        ]
 
     def _fields_along(self, path: Path) -> Iterator[tuple[int, list[Shape], FieldShape | None]]:
         """Walk a path for as far as classes describe it.

@@ -62,8 +62,9 @@ class Update:
         self._texts: Members = {}  # The JSON of the new values, once the first document has shown it.
 
     def __call__(self, row: Row[Any]) -> bytes:
+        row.require_object()
         stored = row.stored
-        if self._texts and row.is_valid() and stored.json.find(CLASS.encode()) < 0:
+        if self._texts and stored.json.find(CLASS.encode()) < 0:
             members, metadata = stored_members(stored.json)
             if self._texts.items() <= members.items():
                 return stored.json

@@ -1,9 +1,11 @@
-"""Enforces a unique field that has a default, against the documents that lack the field.
+"""Enforces a unique field against the documents whose value only their class can tell.
 
-Such a document is read with the default, so it effectively has that value. But the field's index has only stored
-values, and only the class knows the default. So the writing program makes an extra check before each write that has the
-default, or lacks the field itself: it looks for another document whose object has the same value. The write
-guards those queries (`checked_writes.py`).
+The writer compares what is stored under the field's current name. But a class may read the value from a former name,
+convert it, as pydantic does "10", or supply a default. So the writing program makes an extra check: it looks for
+another document whose object has the same value. The write guards those queries (`checked_writes.py`).
+
+An older version of the program may store a former name at any time, so a renamed field is checked at each write. No
+version stores "10" for 10, so the check for such values ends once the collection has none.
 
 The class is run only on documents that are stored or being stored, because its code may have side effects.
 """
@@ -12,7 +14,9 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Hashable, Iterator, Sequence
+from decimal import Decimal
 from functools import cached_property, partial
+from itertools import product
 from typing import Annotated, Any
 
 import msgspec
@@ -21,56 +25,76 @@ from pynori.api.backend import Command
 from pynori.api.connected import Connected
 from pynori.api.document import Members, members_of
 from pynori.api.documents import Documents
-from pynori.api.mapping import codec
+from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.shapes import Shape
-from pynori.api.models import Model
 from pynori.api.names import folded
 from pynori.api.query_guards import QueryGuards
 from pynori.api.querying import bounds
 from pynori.api.querying.conditions import AllOf, Among, AnyOf, Condition, EqualsIgnoringCase
 from pynori.api.querying.matching import Matching
-from pynori.api.querying.paths import FieldPath
-from pynori.api.querying.rql import Clause, any_of
+from pynori.api.querying.paths import FieldPath, Form, stored_form
+from pynori.api.querying.rql import NEVER, Clause, any_of
 from pynori.api.records import ReceivedDocument, Stored
-from pynori.api.unique_values import quick_value_of
+from pynori.api.unique_values import quick_value_of, texts_of
 from pynori.api.values import adapted_value, to_json
-from pynori.documents.unique_rules import UniqueRule
-from pynori.errors import DocumentDoesNotFit, DuplicateValue
+from pynori.documents.unique_rules import Path, UniqueRule
+from pynori.errors import DocumentDoesNotFit, DuplicateValue, UnknownField
 
+_CONVERTED_FORMS = (Form.NUMBER, Form.BOOLEAN)
 _VALUES_PER_QUERY = 64  # The commit may have to run each query again, while other writes wait.
 
 
-class DefaultsCheck:
+class ReadingCheck:
     """The check for one rule.
 
-    `defaults` has the JSON value of each field that has a default other than None. If it is empty, no check is needed.
+    `defaults` has the JSON value of each field that has a default other than None.
     """
 
-    def __init__(self, rule: UniqueRule, model: Model[Any]) -> None:
+    def __init__(self, rule: UniqueRule, documents: Documents[Any], paths: Sequence[FieldPath]) -> None:
         self._rule = rule
         self._collection = rule.collection
-        self._model = model
+        self._model = model = documents.model
         self._fields = fields = rule.fields
-        declaring_shapes = {name: shape for shape in reversed(model.shapes) for name in fields if name in shape.by_name}
-        self._shapes = declaring_shapes
-        self._attributes = {name: shape.by_name[name].attribute for name, shape in declaring_shapes.items()}
-        defaults = {name: codec.default_of(shape, shape.by_name[name]) for name, shape in declaring_shapes.items()}
+        self._paths = dict(zip(fields, paths, strict=True))
+        self._shapes = {name: shape for shape in reversed(model.shapes) for name in fields if name in shape.by_name}
+        defaults = {name: codec.default_of(shape, shape.by_name[name]) for name, shape in self._shapes.items()}
         self.defaults = {name: value for name, value in defaults.items() if value not in (None, msgspec.UNSET)}
-        if len(declaring_shapes) < len(fields):  # a field of a subclass, which the other documents do not have
+        if len(self._shapes) < len(fields):  # a nested field or that of a subclass, which other documents do not have
             self.defaults = {}
+        self._renamed = any_of(*(bounds.under_other_names(path) for path in paths if path.is_renamed))
+        # It only ever becomes NEVER, so a thread that sees an earlier value merely checks once more.
+        self._converted = any_of(*(bounds.other_forms(path) for path in paths if path.form in _CONVERTED_FORMS))
+
+    @property
+    def is_needed(self) -> bool:
+        return bool(self.defaults) or self._concerns_all
+
+    @property
+    def _concerns_all(self) -> bool:
+        return self._renamed is not NEVER or self._converted is not NEVER
+
+    def covers(self, rule: UniqueRule) -> bool:
+        """Return whether a rule is this one, perhaps under former names."""
+        if (folded(rule.collection), rule.ignores_case) != (folded(self._collection), self._rule.ignores_case):
+            return False
+        spellings = product(*(map(_names_of, path.spellings) for path in self._paths.values()))
+        return list(rule.paths) in map(sorted, spellings)
 
     def __call__(self, database: Connected, commands: Sequence[Command], guards: QueryGuards) -> None:
         """Raise DuplicateValue if a put would give its object the same values as another document's object."""
-        versions = list(self._with_defaults(commands))
+        versions = list(self._doubtful_puts(commands))
         if not versions:
             return
         documents = Documents(database, self._collection, self._model)
-        paths = {name: documents.root.child(self._attributes[name]) for name in self._fields}
+        paths = self._paths
         matching = partial(Matching, documents, options=database.options, guards=guards)
-        lacking = any_of(*(bounds.missing(paths[name]) for name in self.defaults))
-        is_complete = all(self.defaults.keys() <= members_of(version.json).keys() for version in versions)
-        # If neither the puts nor any stored document lacks a field, the ordinary check of the index is enough.
-        if is_complete and not matching(AllOf([])).has_candidate_in(lacking):
+        if not Matching(documents, AllOf([]), database.options, is_for_write=True).has_candidate_in(self._converted):
+            self._converted = NEVER
+        puts = [members_of(version.json) for version in versions]
+        defaulted = [name for name in self.defaults if any(self._may_have_default(members, name) for members in puts)]
+        unusual = any_of(self._renamed, self._converted, *(bounds.missing(paths[name]) for name in defaulted))
+        # If the puts and all stored documents have their values as they are read, the writer's check is enough.
+        if all(map(self._is_complete, puts)) and not matching(AllOf([])).has_candidate_in(unusual):
             return
         new_values = self._new_values(versions, _stored_by_id(matching(AllOf([])), versions), paths)
         rewritten = {folded(command.id) for command in commands}
@@ -81,6 +105,14 @@ class DefaultsCheck:
                 values = [path.value_of(row.record) for path in paths.values()]
                 if folded(row.stored.id) not in rewritten and self._key_of(values) in wanted_keys:
                     raise self._duplicate(values, row.stored.id)
+
+    def _is_complete(self, members: Members) -> bool:
+        """Return whether a document needs neither a default nor a former name for its value."""
+        if not self.defaults.keys() <= members.keys():
+            return False
+        return self._renamed is NEVER or texts_of(self._rule, members) == texts_of(
+            self._rule, self._model.current(members)
+        )
 
     def _new_values(
         self, versions: Sequence[Stored], stored: dict[str, Stored], paths: dict[str, FieldPath]
@@ -112,11 +144,15 @@ class DefaultsCheck:
         return tuple(map(self._field_key, self._fields, map(self._text_of, self._fields, values)))
 
     def _text_of(self, name: str, value: Any) -> bytes:
-        shape = self._shapes[name]
+        if (shape := self._shapes.get(name)) is None:
+            return to_json(value if isinstance(value, Decimal) else stored_form(self._paths[name], value))
         return codec.field_text(shape, shape.by_name[name], value)
 
     def _field_key(self, name: str, text: bytes) -> Hashable:
-        key = quick_value_of(msgspec.structs.replace(self._rule, paths=((name,),)), {name: msgspec.Raw(text)})
+        path = self._rule.paths[self._fields.index(name)]
+        time_paths = frozenset([(name,)] if path in self._rule.time_paths else [])
+        rule = msgspec.structs.replace(self._rule, paths=((name,),), time_paths=time_paths)
+        key = quick_value_of(rule, {name: msgspec.Raw(text)})
         return text if key is None else key
 
     def _condition_for_any(self, paths: dict[str, FieldPath], wanted: Sequence[Sequence[Any]]) -> Condition:
@@ -140,10 +176,10 @@ class DefaultsCheck:
         return AnyOf.of(*((EqualsIgnoringCase if type(value) is str else Among)(path, [value]) for value in distinct))
 
     def concerns(self, command: Command) -> bool:
-        return next(self._with_defaults([command]), None) is not None
+        return next(self._doubtful_puts([command]), None) is not None
 
-    def _with_defaults(self, commands: Sequence[Command]) -> Iterator[Stored]:
-        """Yield the documents of those puts in which one of the fields is missing, or has its default."""
+    def _doubtful_puts(self, commands: Sequence[Command]) -> Iterator[Stored]:
+        """Yield the documents of those puts whose value another document may have without storing it so."""
         last_commands = {folded(command.id): command for command in commands if _is_whole(command.id)}
         for command in commands:
             if command.body is None or last_commands.get(folded(command.id), command) is not command:
@@ -152,7 +188,7 @@ class DefaultsCheck:
             if folded(version.collection) != folded(self._collection):
                 continue
             version = msgspec.structs.replace(version, id=command.id)
-            if any(self._may_have_default(members, name) for name in self.defaults):
+            if self._concerns_all or any(self._may_have_default(members, name) for name in self.defaults):
                 yield version
 
     def _may_have_default(self, members: Members, name: str) -> bool:
@@ -180,6 +216,32 @@ class DefaultsCheck:
             return None
         values = [path.value_of(record) for path in paths.values()]
         return None if any(value is None for value in values) else values
+
+
+def check_for(documents: Documents[Any], rule: UniqueRule) -> ReadingCheck | None:
+    """Return the check that a rule needs with the class of some documents, or None if the writer's is enough."""
+    paths = [path for names in rule.paths if (path := _path_named(documents.root, names)) is not None]
+    if len(paths) < len(rule.paths) or any(path.is_list for path in paths):
+        return None
+    check = ReadingCheck(rule, documents, paths)
+    return check if check.is_needed else None
+
+
+def _path_named(root: FieldPath, names: Path) -> FieldPath | None:
+    """Return the field that has these current names in documents, or None if the class lacks it."""
+    path = root
+    for name in names:
+        declared = filter(None, map(shapes.shape_of, shapes.options_of(path.kind)))
+        fields = (shape.by_name[name] for base in declared for shape in base.family() if name in shape.by_name)
+        try:
+            path = path.child(next((field.attribute for field in fields), name))
+        except UnknownField:
+            return None
+    return path if _names_of(path) == names else None
+
+
+def _names_of(path: FieldPath) -> Path:
+    return tuple(step.name for step in path.steps)
 
 
 def _stored_default(shape: Shape, name: str) -> bytes | None:

@@ -1,0 +1,48 @@
+"""Makes the searches of an index, which knows only stored names, find a field under each of its names."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import takewhile
+from typing import TYPE_CHECKING, Any
+
+from pynori.api.querying.paths import FieldPath
+from pynori.api.querying.rql import Clause, all_of, any_of, escaped, name_in_rql, negated
+from pynori.errors import InvalidQuery
+
+if TYPE_CHECKING:
+    from pynori.api.querying.matching import Matching
+
+
+def search_clause(path: FieldPath, words: str) -> Clause:
+    """Match the documents that have one of some words under the name from which their class reads a field."""
+    clauses = []
+    for spelling in path.spellings:
+        unless_overridden = negated(any_of(*_overriding(path, spelling)))
+        clauses.append(all_of(Clause(f"search({spelling.text}, {{}})", (words,)), unless_overridden))
+    return any_of(*clauses)
+
+
+def _overriding(path: FieldPath, spelling: FieldPath) -> Iterator[Clause]:
+    """Yield a clause for each property that counts before those of a spelling. The items of a list may differ."""
+    holder = ""
+    for step, spelt in zip(path.steps, spelling.steps, strict=True):
+        for name in takewhile(spelt.name.__ne__, step.read_names):
+            field = escaped(holder + name_in_rql(name))
+            yield Clause(f"(exists({field}) or exists({field}.Count))")
+        if spelt.rql.endswith(("[]", "[]'")):
+            return
+        holder += f"{spelt.rql}."
+
+
+def require_current_name(matching: Matching[Any], path: FieldPath, operation: str) -> None:
+    """Raise InvalidQuery if an operation that reads only the current name of a field would miss a candidate's value."""
+    if not path.is_renamed:
+        return
+    others = (spelling for spelling in path.spellings if spelling.rql != path.rql)
+    clauses = (all_of(Clause(f"exists({other.text})"), negated(any_of(*_overriding(path, other)))) for other in others)
+    for row in matching.rows_in(all_of(matching.upper, any_of(*clauses)), take=1):
+        raise InvalidQuery(
+            f"{operation} needs '{path.title}' under its current name, but document '{row.stored.id}' has a former "
+            "one. Migrate the collection."
+        )
