@@ -44,7 +44,7 @@ from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.history import marks_of
 from pynori.api.mapping.merging import Baseline, with_renewed
 from pynori.api.mapping.microseconds import without_nanoseconds
-from pynori.api.mapping.reading_back import Reading, read_back, shown_text
+from pynori.api.mapping.reading_back import Reading, read_back, shown_text, with_omitted_defaults
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.mapping.survival import loss_of
 from pynori.api.mapping.upgrades import with_upgraded_fields
@@ -336,8 +336,8 @@ class ClassModel(Model[T]):
     def shown(self, stored: Stored, value: T) -> bytes:
         current = self._form.of_text(stored.json)
         try:
-            written = members_of(self._text_of(value))
-        except InvalidArgument:  # A class may read what it cannot write, such as a secret.
+            written = members_of(with_omitted_defaults(value, msgspec.Raw(self._text_of(value))))
+        except (InvalidArgument, *codec.MISFITS):  # A class may read what it cannot write, such as a secret.
             return current
         members = members_of(current)
         for name, text in written.items():
@@ -346,12 +346,21 @@ class ClassModel(Model[T]):
         return to_json(members)
 
     def shows_as_stored(self, text: bytes) -> bool:
-        if self._reads_whole is None:
+        if not self.is_passive or len(self.shapes) > 1:
             return False
         try:
-            return text.startswith(self._text_of(self._load(text))[:-1] + b',"@metadata"')
+            value = self._load(text)
+            written = self._text_of(value)
+            if self._has_nested_defaults:  # A table itself supplies those of top-level fields.
+                written = bytes(with_omitted_defaults(value, msgspec.Raw(written)))
+            return type(value) is self.kind and text.startswith(written[:-1] + b',"@metadata"')
         except (InvalidArgument, *codec.MISFITS):
             return False
+
+    @cached_property
+    def _has_nested_defaults(self) -> bool:
+        root, *nested = filter(None, map(shape_of, shapes.types_within(self.kind)))
+        return root.library != "pydantic" and any(field.default for shape in nested for field in shape.fields)
 
     @cached_property
     def _has_sets(self) -> bool:

@@ -16,6 +16,7 @@ from typing import Annotated, Any, Optional
 
 import attrs
 import msgspec
+import pyarrow
 import pydantic
 import pytest
 
@@ -126,11 +127,11 @@ class Version:
 
 
 def as_data(value):
-    return (
-        value.model_dump()
-        if isinstance(value, pydantic.BaseModel)
-        else msgspec.to_builtins(value, builtin_types=[Decimal])
-    )
+    if isinstance(value, list):
+        return list(map(as_data, value))
+    if type(value).__name__ != "Row":
+        return value
+    return {name: as_data(getattr(value, name)) for name in type(value).__annotations__}
 
 
 def value_at(data, names):
@@ -243,7 +244,9 @@ class History:
 
     def step_put_untidy(self):
         document = self.rand.choice(self.versions).draw(self.rand) | self.version.draw(self.rand)
-        del document[self.rand.choice(list(document))]
+        for holder in (document, *(value for value in document.values() if isinstance(value, dict))):
+            if self.rand.random() < 0.6:
+                del holder[self.rand.choice(list(holder))]
         if self.rand.random() < 0.3:
             document[self.version.slots[0].name] = "broken"
         self.stored[self.dicts.put(document, id=self.new_id())] = document
@@ -267,6 +270,20 @@ class History:
         assert (selection if len(self.valid()) == len(self.stored) else selection.skip_invalid()).count() == len(
             matches
         )
+
+    def step_write_frame_back(self):
+        if not (valid := self.valid()):
+            return
+        results = self.rows.where().skip_invalid().all()
+        cells = results.to_arrow().to_pylist()
+        names, slot = self.draw_field()
+        row = self.rand.choice(cells)
+        self.stored[row["id"]] = valid[row["id"]]
+        value = slot.draw(self.rand)
+        for data in (row, self.stored[row["id"]]):
+            value_at(data, names[:-1])[slot.name] = value
+        options = self.rand.choice([{"original": results}, {"overwrite": True}])
+        self.rows.put_many(pyarrow.Table.from_pylist(cells), id="id", **options)
 
     def step_select_and_group(self):
         selection, matches = self.draw_selection()

@@ -351,6 +351,7 @@ class RecordCodec:
 
     def __init__(self, shape: Shape) -> None:
         self._shape = shape
+        self._fields = {name: field for field in shape.fields for name in field.other_names} | shape.by_name
         self._form = current_form_of(shape.of)
         parent = shape if shape.library == "pydantic" else None
         codec_fields = [field for field in shape.fields if field.is_stored and not field.is_custom]
@@ -416,7 +417,7 @@ class RecordCodec:
             members = self._form.of_members(members)
         values = {}
         for name, raw in members.items():
-            field = shape.by_name.get(name)
+            field = self._fields.get(name)
             if shape.library == "pydantic":
                 if not name.endswith(CLASS):
                     values[name] = self._for_pydantic(field, bytes(raw))

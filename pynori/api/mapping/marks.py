@@ -54,6 +54,7 @@ def _rivals(declared: Sequence[Shape], mark: Any) -> list[Shape]:
     """Return the classes with a mark: the declared ones, and then their subclasses from the newest to the oldest."""
     rivals = []
     waiting: list[type] = []
+    newer_classes: list[type] = []
     for base in declared:
         if mark in marks_of(base.of):
             rivals.append(base)
@@ -63,18 +64,25 @@ def _rivals(declared: Sequence[Shape], mark: Any) -> list[Shape]:
         subclass = waiting.pop()
         waiting += subclass.__subclasses__()
         shape = shape_of(subclass) if mark in marks_of(subclass) else None
-        if shape is not None and not (rivals and any(_replaces(rival, shape) for rival in rivals)):
+        if (
+            shape is not None
+            and shape not in rivals
+            and not any(_replaces(newer, shape, mark) for newer in newer_classes)
+        ):
             rivals.append(shape)
+        newer_classes.append(subclass)
     return rivals
 
 
-def _replaces(newer: Shape, older: Shape) -> bool:
-    """Return whether a class is a new definition of another. `slots=True` makes one too, before it has its title."""
-    if (newer.of.__module__, newer.of.__name__) != (older.of.__module__, older.of.__name__):
+def _replaces(kind: type, older: Shape, mark: str) -> bool:
+    """Return whether a class is a new definition of one that has a mark. `slots=True` makes such a definition too."""
+    if kind.__name__ != older.of.__name__ or kind.__module__ != older.of.__module__ or _is_bound(older):
         return False
-    if newer.of is not older.of and _is_bound(older):
+    if (newer := shape_of(kind)) is None or (has_declared_mark(older.of) and mark not in marks_of(kind)):
         return False
-    return newer.by_name.keys() == older.by_name.keys() or (_title(newer) == _title(older) and _is_bound(newer))
+    is_draft = older.library == "attrs" and "__attrs_attrs__" not in vars(older.of)
+    has_same_fields = is_draft or newer.by_name.keys() == older.by_name.keys()
+    return has_same_fields or (_title(newer) == _title(older) and _is_bound(newer))
 
 
 def _is_bound(shape: Shape) -> bool:

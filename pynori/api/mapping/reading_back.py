@@ -17,11 +17,12 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pynori.api.document import Members, decode, members_of
+from pynori.api.mapping.codec import field_text
 from pynori.api.mapping.merging import with_renewed
 from pynori.api.mapping.origins import Origin, corresponds, is_list, is_object, texts_of_items
-from pynori.api.mapping.shapes import FieldShape, Shape
+from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.mapping.survival import loss_of
-from pynori.api.values import to_json
+from pynori.api.values import registered, to_json
 from pynori.errors import DocumentDoesNotFit
 
 
@@ -122,3 +123,24 @@ def shown_text(stored: msgspec.Raw | None, written: msgspec.Raw, has_sets: bool)
         return msgspec.Raw(to_json(items))
     is_same_type = type(decode(stored)) is type(decode(written))
     return stored if is_same_type and corresponds(stored, written) else written
+
+
+def with_omitted_defaults(value: Any, written: msgspec.Raw) -> msgspec.Raw:
+    """Add the defaults that msgspec leaves out of a value's JSON, as of a dataclass that was read without them."""
+    if isinstance(value, str | int | float | None) or registered(type(value)):
+        return written
+    if isinstance(value, list | tuple) and is_list(written) and len(items := texts_of_items(written)) == len(value):
+        return msgspec.Raw(to_json(list(map(with_omitted_defaults, value, items))))
+    if not is_object(written):
+        return written
+    members = members_of(written)
+    if isinstance(value, dict) and len(value) == len(members):
+        members = dict(zip(members, map(with_omitted_defaults, value.values(), members.values()), strict=True))
+    elif (shape := shape_of(type(value))) is not None and shape.library != "pydantic":
+        for field in shape.fields:
+            part = shape.value_of(value, field)
+            if field.name in members:
+                members[field.name] = with_omitted_defaults(part, members[field.name])
+            elif part is not None and part is not msgspec.UNSET:
+                members[field.name] = msgspec.Raw(field_text(shape, field, part))
+    return msgspec.Raw(to_json(members))

@@ -291,7 +291,7 @@ class FieldPath:
         values = [data.get(stored_name(record, self.steps[0]))]
         for step in self.steps[1:]:
             values = _members(values, step._replace(attribute=step.name))
-        if values.count(None) > sum(item is None for item in self.values_of(record)):  # The class omits defaults.
+        if values.count(None) > sum(item is None for item in self.values_of(record)):  # A subclass renames it.
             return value
         return values[0] if len(values) == 1 and not self.is_fanned_out else values
 
