@@ -291,7 +291,10 @@ class Results(Generic[T]):
         """Return some results with the values that their objects have. Raises DocumentDoesNotFit."""
         if self._kind is Any or self._row_kind is Any:
             return texts
+        from pynori.api.written_form import written_form_test
+
         model = model_of(self._kind)
+        is_as_written = written_form_test(model) or model.shows_as_stored
         read = model.convert if self._are_parts_typed else model.read
 
         def shown(text: msgspec.Raw) -> msgspec.Raw:
@@ -303,7 +306,7 @@ class Results(Generic[T]):
                     raise
                 return text
 
-        return [text if model.shows_as_stored(bytes(text)) else shown(text) for text in texts]
+        return [text if is_as_written(bytes(text)) else shown(text) for text in texts]
 
     @property
     def _row_kind(self) -> Any:

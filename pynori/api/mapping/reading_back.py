@@ -127,7 +127,7 @@ def shown_text(stored: msgspec.Raw | None, written: msgspec.Raw, has_sets: bool)
 
 def with_omitted_defaults(value: Any, written: msgspec.Raw) -> msgspec.Raw:
     """Add the defaults that msgspec leaves out of a value's JSON, as of a dataclass that was read without them."""
-    if isinstance(value, str | int | float | None) or registered(type(value)):
+    if not (is_object(written) or is_list(written)) or registered(type(value)):
         return written
     if isinstance(value, list | tuple) and is_list(written) and len(items := texts_of_items(written)) == len(value):
         return msgspec.Raw(to_json(list(map(with_omitted_defaults, value, items))))

@@ -52,7 +52,9 @@ def has_class_named(name: str, near: type) -> bool:
     class_names = {name, *(kind.__name__ for kind in marked_classes.members() if name in marks_of(kind))}
     for module in list(sys.modules):
         if module == "__main__" or module.partition(".")[0] == package:
-            classes = (value for value in map(_names_in(module).get, class_names) if issubclass(type(value), type))
+            classes: Iterable[Any] = (
+                value for value in map(_names_in(module).get, class_names) if issubclass(type(value), type)
+            )
             if any(name in marks_of(kind) and kind not in near.__mro__ for kind in classes):
                 return True
     return False

@@ -7,16 +7,17 @@ from typing import Any
 
 import msgspec
 
-from pynori.api.document import METADATA
+from pynori.api.document import METADATA, members_of
 from pynori.api.increments import decode_exactly
 from pynori.api.mapping import shapes
 from pynori.api.models import Model
 from pynori.api.querying import bounds
 from pynori.api.querying.matching import Matching
-from pynori.api.querying.paths import FieldPath
+from pynori.api.querying.paths import FieldPath, Reading
 from pynori.api.querying.rows import Row
 from pynori.api.querying.rql import any_of
 from pynori.api.values import to_json
+from pynori.api.written_form import written_form_test
 
 
 def are_read_as_stored(matching: Matching[Any], paths: Sequence[FieldPath]) -> bool:
@@ -30,7 +31,17 @@ def are_read_as_stored(matching: Matching[Any], paths: Sequence[FieldPath]) -> b
 
 def project(model: Model[Any], row: Row[Any], paths: Sequence[FieldPath]) -> msgspec.Raw:
     """Return the JSON of some fields of a match, as a query's `select` would. Raises DocumentDoesNotFit."""
+    is_as_written = written_form_test(model)
+    if is_as_written and is_as_written(row.stored.json) and all(map(_is_declared_at_top, paths)):
+        members = members_of(row.text)
+        texts = {path.title: row.stored.id if path.is_id else members[path.steps[0].name] for path in paths}
+        texts[METADATA] = msgspec.Raw(bytes(members[METADATA])[:-1] + b',"@projection":true}')
+        return msgspec.Raw(to_json(texts))
     record = row.require_object()
     shown = decode_exactly(model.shown(row.stored, record))
     values = {path.title: path.stored_value_in(shown, record) for path in paths}
     return msgspec.Raw(to_json(values | {METADATA: shown[METADATA] | {"@projection": True}}))
+
+
+def _is_declared_at_top(path: FieldPath) -> bool:
+    return len(path.steps) == 1 and not path.is_ambiguous and path.reading is Reading.PLAIN
