@@ -34,6 +34,7 @@ nav:
       - tutorial.md
       - concepts.md
       - modelling.md
+      - changing-classes.md
   - Guides to programming:
       - python.md
       - expressions.md
