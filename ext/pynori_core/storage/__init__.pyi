@@ -1,5 +1,5 @@
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from types import TracebackType
 from typing import Any, Literal, Protocol, Self, final
 
@@ -13,7 +13,10 @@ class DiskHandle:
     def __init__(self, directory: str | os.PathLike[str] | None = None) -> None: ...
     def size(self, name: str) -> int: ...
     def read(self, name: str, offset: int, size: int) -> bytes: ...
+    def add_file(self, name: str, pieces: Iterable[bytes]) -> None: ...
     def names(self) -> list[str]: ...
+
+OVERWRITTEN_MARKER: str
 
 def is_vacant(directory: str) -> bool:
     """Whether a directory holds nothing but what a new volume has, or what a creation that was cut off has left."""

@@ -44,7 +44,8 @@ cdef extern from "pynori_disk.h" nogil:
     void prefetch_descriptor "pyn_prefetch"(int descriptor, uint64_t offset, uint64_t size) noexcept
 
     int O_RDONLY, O_RDWR, O_CREAT, O_EXCL, O_TRUNC, O_CLOEXEC, O_DIRECTORY, F_DUPFD_CLOEXEC, AT_FDCWD, AT_REMOVEDIR
-    int POSIX_FADV_RANDOM
+    int POSIX_FADV_RANDOM, LOCK_SH, LOCK_EX, LOCK_NB
+    int flock(int descriptor, int operation) noexcept
     int posix_fadvise(int descriptor, long long offset, long long size, int advice) noexcept
     int PROT_READ, PROT_WRITE, MAP_SHARED
     void* MAP_FAILED
@@ -114,6 +115,8 @@ cdef const char* DATA_NAME = "data.pynori"
 cdef const char* SEALS_NAME = "seals.pynori"
 cdef const char* UNSETTLED_NAME = "data.creating"
 cdef const char* FIRST_JOURNAL_NAME = "journal.0000000000000001"
+cdef const char* DESCRIPTORS_PATH = "/proc/self/fd/"
+cdef const char* READER_IDENTITY = "a process that has opened it read-only"
 
 cdef enum EntryKind:               # of a directory in which an environment is to be made; bits
     ENTRY_UNSETTLED = 1
@@ -336,6 +339,13 @@ cdef int directory_of(RealDisk* real, const char* name) noexcept nogil:
 cdef void set_path(RealDisk* real, const char* path) noexcept nogil:
     cdef char working[4096]
     strncpy(real.path, path, PATH_MAX_BYTES - 1)
+    memset(real.absolute_path, 0, PATH_MAX_BYTES)
+    # A directory that is opened through a descriptor must still notice when another one takes its name.
+    if (strncmp(path, DESCRIPTORS_PATH, strlen(DESCRIPTORS_PATH)) == 0
+            and strchr(path + strlen(DESCRIPTORS_PATH), c"/") == NULL
+            and readlinkat(AT_FDCWD, path, real.absolute_path, PATH_MAX_BYTES - 1) > 0):
+        strncpy(real.path, real.absolute_path, PATH_MAX_BYTES)
+        return
     if path[0] == c"/":
         strncpy(real.absolute_path, path, PATH_MAX_BYTES - 1)
     elif (getcwd(working, PATH_MAX_BYTES) == NULL
@@ -422,29 +432,85 @@ cdef int real_open(Disk* disk, const char* name, int flags, DiskFile** file) noe
     return 0
 
 
+cdef int lock_file(RealDisk* real, const char* name, int kind, int* descriptor) noexcept nogil:
+    """Open a file for reading and lock it without waiting. Return 0 or an errno value."""
+    cdef int result = 0
+    descriptor[0] = openat(real.directory, name, O_RDONLY | O_CLOEXEC)
+    if descriptor[0] < 0:
+        return errno
+    if flock(descriptor[0], kind | LOCK_NB) != 0:
+        result = errno
+        close_descriptor(descriptor[0])
+    return result
+
+
+cdef bint is_lock_refused(RealDisk* real, const char* name, int kind) noexcept nogil:
+    cdef int descriptor
+    cdef int result = lock_file(real, name, kind, &descriptor)
+    if result == 0:
+        unlock_descriptor(descriptor)
+        close_descriptor(descriptor)
+    return result == EAGAIN
+
+
+cdef void read_holder(RealDisk* real, const char* name, char* holder, size_t holder_size) noexcept nogil:
+    """Read the identity that a writer has left in the lock file."""
+    cdef int descriptor = openat(real.directory, name, O_RDONLY | O_CLOEXEC)
+    memset(holder, 0, holder_size)
+    if descriptor < 0:
+        return
+    read_descriptor(descriptor, holder, holder_size - 1, 0)    # a shorter text is what is expected
+    close_descriptor(descriptor)
+    if strchr(holder, c"\n") != NULL:
+        strchr(holder, c"\n")[0] = 0
+
+
+cdef int write_identity(int descriptor) noexcept nogil:
+    """Name this process in the lock file. The name only serves messages, so a full disk may refuse it."""
+    cdef char text[128]
+    cdef iovec vector
+    identity_text(text, sizeof(text))
+    vector.iov_base = text
+    vector.iov_len = strlen(text)
+    cdef int result = write_descriptor(descriptor, &vector, 1, 0)
+    if result == 0 and ftruncate(descriptor, <long long>strlen(text)) != 0:
+        result = errno
+    return 0 if result == ENOSPC or result == EDQUOT else result
+
+
 cdef int real_lock(Disk* disk, const char* name, char* holder, size_t holder_size) noexcept nogil:
     cdef RealDisk* real = <RealDisk*>disk.extra
     cdef int descriptor = openat(real.directory, name, O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
-    cdef int result
-    cdef char text[128]
-    cdef iovec vector
-    memset(holder, 0, holder_size)
     if descriptor < 0:
         return errno
-    result = lock_descriptor(descriptor)
+    cdef int result = lock_descriptor(descriptor)
+    snprintf(holder, holder_size, "%s", READER_IDENTITY)
     if result == 0:
-        identity_text(text, sizeof(text))
-        vector.iov_base = text
-        vector.iov_len = strlen(text)
-        result = write_descriptor(descriptor, &vector, 1, 0)
-        if result == 0 and ftruncate(descriptor, <long long>strlen(text)) != 0:
-            result = errno
+        result = EAGAIN if is_lock_refused(real, DATA_NAME, LOCK_EX) else write_identity(descriptor)
+    elif result == EAGAIN and is_lock_refused(real, name, LOCK_SH):
+        read_holder(real, name, holder, holder_size)
     if result != 0:
-        if result == EAGAIN:
-            read_descriptor(descriptor, holder, holder_size - 1, 0)    # a shorter text is what is expected
-            if strchr(holder, c"\n") != NULL:
-                strchr(holder, c"\n")[0] = 0
         close_descriptor(descriptor)
+        return result
+    real.lock = descriptor
+    fork_watch(&real.fork_mark, drop_lock_in_child, real)
+    return 0
+
+
+cdef int real_lock_shared(Disk* disk, const char* name, char* holder, size_t holder_size) noexcept nogil:
+    """Exclude writers but not other readers, without writing. If a copy lacks the lock file, lock its data file."""
+    cdef RealDisk* real = <RealDisk*>disk.extra
+    cdef int descriptor
+    cdef int result = lock_file(real, name, LOCK_SH, &descriptor)
+    if result == ENOENT:
+        result = lock_file(real, DATA_NAME, LOCK_SH, &descriptor)
+        if result == ENOENT:
+            return 0               # Opening the data file reports this.
+        if result == 0 and inode_at(real.directory, name) != 0:    # A writer has come in between.
+            close_descriptor(descriptor)
+            result = EAGAIN
+    if result != 0:
+        read_holder(real, name, holder, holder_size)
         return result
     real.lock = descriptor
     fork_watch(&real.fork_mark, drop_lock_in_child, real)
@@ -674,23 +740,23 @@ cdef void note_entry(void* kinds, const char* name) noexcept nogil:
         (<int*>kinds)[0] |= ENTRY_OTHER
 
 
-cdef bint path_vacant(const char* path) noexcept nogil:
+cdef bint path_vacant(int start, const char* path) noexcept nogil:
     """Whether an environment may be created here. A journal without `data.creating` is somebody's data."""
     cdef int kinds = 0
-    return path_list(AT_FDCWD, path, note_entry, &kinds) == 0 and not kinds & ENTRY_OTHER and kinds != ENTRY_JOURNAL
+    return path_list(start, path, note_entry, &kinds) == 0 and not kinds & ENTRY_OTHER and kinds != ENTRY_JOURNAL
 
 
 def is_vacant(directory):
     """Whether a directory holds nothing but what a new volume has, or what a creation that was cut off has left."""
     cdef bytes path = os.fsencode(directory)
-    return path_vacant(path)
+    return path_vacant(AT_FDCWD, path)
 
 
 cdef int create_in_place(Disk* disk) noexcept nogil:
     """Begin in a locked directory with an empty unsettled data file, which is durable before any journal is."""
     cdef RealDisk* real = <RealDisk*>disk.extra
     cdef int descriptor
-    if not path_vacant(real.path):
+    if not path_vacant(real.directory, b"."):
         return EEXIST              # another process was faster
     real_unlink(disk, FIRST_JOURNAL_NAME)
     real_unlink(disk, SEALS_NAME)
@@ -707,7 +773,7 @@ cdef int disk_create_real(const char* directory, const char* allow_filesystem, D
     cdef char final[4096]
     cdef char holder[128]
     cdef size_t size = strlen(directory)
-    cdef bint in_place = path_vacant(directory)  # it may be a mount point or a link, which no rename can replace
+    cdef bint in_place = path_vacant(AT_FDCWD, directory)  # no rename can replace a mount point or a link
     cdef int result
     disk[0] = NULL
     if size == 0 or size >= PATH_MAX_BYTES - 16:

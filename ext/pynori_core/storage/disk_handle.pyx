@@ -45,6 +45,24 @@ cdef class DiskHandle:
             raise OSError(result, os.strerror(result), name)
         return bytes(content)
 
+    def add_file(self, str name not None, pieces):
+        """Create a file from an iterable of bytes, without syncing it. Raises OSError."""
+        cdef DiskFile* file = NULL
+        cdef bytes encoded = name.encode()
+        cdef bytes piece
+        cdef uint64_t offset = 0
+        cdef int result = self.disk.open(self.disk, encoded, DISK_CREATE, &file)
+        if result != 0:
+            raise OSError(result, os.strerror(result), name)
+        try:
+            for piece in pieces:
+                result = disk_write(file, <const char*>piece, len(piece), offset)
+                if result != 0:
+                    raise OSError(result, os.strerror(result), name)
+                offset += len(piece)
+        finally:
+            self.disk.close(file)
+
     cdef DiskFile* open_file(self, str name) except NULL:
         cdef DiskFile* file = NULL
         cdef bytes encoded = name.encode()

@@ -87,7 +87,11 @@ cdef Env* env_new(const EnvOptions* options, ErrorDetail* error) noexcept nogil:
 
 cdef int take_lock(Env* env, const char* directory, ErrorDetail* error) noexcept nogil:
     cdef char holder[128]
-    cdef int result = env.disk.lock(env.disk, b"lock", holder, sizeof(holder))
+    cdef int result
+    if env.read_only and env.disk.lock == real_lock and (<RealDisk*>env.disk.extra).lock < 0:
+        result = real_lock_shared(env.disk, b"lock", holder, sizeof(holder))
+    else:
+        result = env.disk.lock(env.disk, b"lock", holder, sizeof(holder))
     if result == EAGAIN:
         error_set(error, E_BUSY, "%s is open already, by %s", directory, holder)
         return E_BUSY

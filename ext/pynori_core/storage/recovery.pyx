@@ -17,8 +17,8 @@ from libc.stdlib cimport calloc, free, qsort, realloc
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CORRUPT, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, E_VERSION, OK, atomic_load_pointer, atomic_store_pointer,
-    error_clear, error_set,
+    E_CORRUPT, E_DISK_FULL, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, E_VERSION, OK, atomic_load_pointer,
+    atomic_store_pointer, error_clear, error_set,
 )
 
 cdef enum:
@@ -616,6 +616,13 @@ cdef void keep_spares(Recovery* recovery, uint64_t current) noexcept nogil:
             env.disk.unlink(env.disk, name)
 
 
+cdef int continue_last_journal(Recovery* recovery, ErrorDetail* error) noexcept nogil:
+    """Go on in the last journal as after a clean close, which needs no space. Its tail is zeroed and it is synced."""
+    recovery.tail_clean = False    # The header will name the last record, so that must be durable too.
+    return zero_tail(recovery, error) \
+        or journal_resume(&recovery.env.journal, recovery.reader.number, recovery.offset, recovery.chain, error)
+
+
 cdef int make_break(Recovery* recovery, ErrorDetail* error) noexcept nogil:
     cdef Env* env = recovery.env
     cdef FileHeader header
@@ -633,6 +640,9 @@ cdef int make_break(Recovery* recovery, ErrorDetail* error) noexcept nogil:
     size_bytes = size_bytes if size_bytes > JOURNAL_BYTES_FIRST else JOURNAL_BYTES_FIRST
     if result == OK:
         result = journal_start(&env.journal, recovery.reader.number + 1, size_bytes, True, error)
+        if result == E_DISK_FULL and recovery.limit_txn == UINT64_MAX:
+            error_clear(error)
+            result = continue_last_journal(recovery, error)
     if result != OK:
         return result
     env.journal.chain = recovery.chain
@@ -640,8 +650,8 @@ cdef int make_break(Recovery* recovery, ErrorDetail* error) noexcept nogil:
     header.checkpoint_txn = recovery.last_txn
     header.user_txn = recovery.user_txn
     header.file_pages = recovery.file_pages
-    header.journal_first = recovery.reader.number + 1
-    header.journal_offset = 0
+    header.journal_first = env.journal.current.number
+    header.journal_offset = env.journal.offset
     header.journal_chain = recovery.chain
     header.log_journal, header.log_txn = recovery.log_journal, recovery.log_txn
     result = pager_store_header(&env.pager, &header, error)

@@ -325,7 +325,9 @@ cdef int purge(Writer* writer, const Command* command, Output* results) noexcept
     header.kind = COMMAND_PURGE
     header.size = sizeof(ResultHeader)
     header.user_txn = writer.user_txn
-    code = departures_purge(&writer.tables, order.etag_max, order.count_max, &gone)
+    code = horizon_note_departures(writer, &order)
+    if code == OK:
+        code = departures_purge(&writer.tables, order.etag_max, order.count_max, &gone)
     if code == OK:
         code = extensions_purge(writer, &order, &gone)
     if code == OK:
@@ -360,6 +362,8 @@ cdef int purge_one(Writer* writer, uint64_t etag) noexcept nogil:
     code = subject_find(writer, &subject)
     if code == OK and (not subject.found or subject.exists or subject.entry.row_id != etag):
         return E_NOT_FOUND
+    if code == OK:
+        code = horizon_note_tombstone(writer, &item)
     if code == OK:
         code = row_retire(writer, &subject)
     if code == OK:
