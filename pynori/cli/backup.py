@@ -53,9 +53,9 @@ def command(
 
 
 def _back_up_folder(folder: str, order: BackupOrder) -> str:
-    from pynori.embed.definitions import data_directory_of
     from pynori.embed.held import Held
     from pynori.embed.joined import Joined
+    from pynori.embed.store import data_directory_of
 
     if (data := data_directory_of(Path(folder).resolve())) and (key := key_of(data / "System")):
         order = replace(order, state_key=key.text())

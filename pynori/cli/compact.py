@@ -9,16 +9,19 @@ from pathlib import Path
 import click
 
 from pynori.cli.caution import DRY_RUN, show_dry_run
-from pynori.cli.files import DIRECTORY, environments, using, whole_file
+from pynori.cli.files import DIRECTORY, environments, using
 from pynori.cli.keys import key_of, with_keys
 from pynori.cli.terminal import say
+from pynori.errors import DatabaseInUse
+from pynori.runtime.net.local_sockets import FileLock
 
 
 @click.command
 @DIRECTORY
+@click.option("--keep-tombstones", is_flag=True, help="Keep the record of deletions, for stored positions of watches.")
 @DRY_RUN
 @with_keys
-def command(directory: Path, dry_run: bool) -> None:
+def command(directory: Path, keep_tombstones: bool, dry_run: bool) -> None:
     """Rewrite the files of a closed database without free space.
 
     \b
@@ -27,7 +30,11 @@ def command(directory: Path, dry_run: bool) -> None:
 
     The new files need disk space next to the old ones, and replace them at the end, so an interruption leaves one set
     intact. To compact a database of a running server, use `POST /admin/compact`.
+
+    A folder of `pynori.open` also loses its expired documents, and the tombstones that no index or subscription needs.
     """
+    from pynori.embed.store import data_directory_of
+
     found = environments(directory.resolve())
     for database in found:
         if database.parent.name == "Indexes" and database.parent.parent in found:
@@ -38,7 +45,9 @@ def command(directory: Path, dry_run: bool) -> None:
             _preview(database)
             continue
         with using(database):
-            before, after = compact_closed(database)
+            before, after = compact_closed(
+                database, keep_tombstones or data_directory_of(directory.absolute()) is not None
+            )
         say(f"{database}: {before:,} bytes before, {after:,} now")
 
 
@@ -54,36 +63,37 @@ def _preview(directory: Path) -> None:
     show_dry_run(f"rewrite {directory}, which has {size:,} bytes. Its disk has {free:,} bytes free")
 
 
-def compact_closed(directory: Path) -> tuple[int, int]:
+def compact_closed(directory: Path, keep_tombstones: bool = False) -> tuple[int, int]:
     """Compact a database that no process has open. Returns its bytes on disk before and after."""
     from pynori_core.documents import DocumentStore
     from pynori_core.tools import Compaction
 
-    from pynori.embed.store import CONFIGURATION, DEFINITIONS, INDEXES
-    from pynori.runtime.files.folders import sync_directory
+    from pynori.embed.store import data_directory_of
+    from pynori.embed.upkeep import purge_closed
     from pynori.runtime.files.replacement import finish_replacement, replace_files
     from pynori.server.databases.compaction import size_bytes
 
     finish_replacement(directory)
-    target = directory.with_name(f".compacting-{directory.name}")
-    if target.exists():
-        shutil.rmtree(target)
-    before = size_bytes(directory)
-    with (
-        closing(DocumentStore.open(str(directory), "A", key=key_of(directory))) as store,
-        closing(Compaction(store, str(target), "A")) as compaction,
-    ):
-        compaction.copy()
-        compaction.finish()
-    # A folder of `pynori.open` keeps its definitions at any moment. Indexes that an interruption loses are built anew.
-    for name in (DEFINITIONS, CONFIGURATION):
-        if (directory / name).exists():
-            with whole_file(target / name) as file:
-                file.write((directory / name).read_bytes())
-        sync_directory(target)
-    replace_files(directory, target)
-    if (target / INDEXES).is_dir():
-        shutil.move(target / INDEXES, directory / INDEXES)
-    if target.exists():
-        shutil.rmtree(target)
+    key = key_of(directory)
+    is_embedded = data_directory_of(directory) is None
+    # The folder's lock makes programs wait. If one has it, the engine's refusal names that program.
+    lock = FileLock.take(directory)
+    DocumentStore.open(str(directory), "A", key=key).close()
+    if lock is None:
+        raise DatabaseInUse("another program is opening the database")
+    with closing(lock):
+        target = directory.with_name(f".compacting-{directory.name}")
+        if target.exists():
+            shutil.rmtree(target)
+        before = size_bytes(directory)
+        if is_embedded and not keep_tombstones:
+            purge_closed(directory, key)
+        with (
+            closing(DocumentStore.open(str(directory), "A", key=key)) as store,
+            closing(Compaction(store, str(target), "A")) as compaction,
+        ):
+            compaction.copy()
+            compaction.finish()
+        # The directory has other files too, and handles that are idle may be bound to it.
+        replace_files(directory, target, in_place=True)
     return before, size_bytes(directory)

@@ -111,6 +111,7 @@ class DatabaseOptions:
     embedder: Embedder | None = None  # turns texts into vectors
     key: Key | None = None  # encrypts its files
     buckets: bytes | None = None  # A bitmap of the buckets that a shard holds. Any other id is an error.
+    read_only: bool = False  # The store was opened for reading only, and nothing is written beside it either.
 
 
 class Database:
@@ -275,7 +276,8 @@ class Database:
 
     def temporary_file(self, memory_bytes_max: int) -> IO[bytes]:
         """A file without a name beside the database, encrypted if the database is. It is in memory up to a size."""
-        return temporary_file(memory_bytes_max, self._directory, encrypted=self.options.key is not None)
+        folder = None if self.options.read_only else self._directory
+        return temporary_file(memory_bytes_max, folder, encrypted=self.options.key is not None)
 
     async def close_compacted(
         self,

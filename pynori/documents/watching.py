@@ -6,25 +6,38 @@ change vector of what the reader has seen from the other instances.
 Etags differ between instances. After a failover, the reader therefore starts at the new instance's entry in the vector,
 and skips the changes that the vector covers. Such a position ends with `|skips`. Once the reader has caught up, it
 stops skipping, because a resolved conflict is a new change even though its vector is already covered.
+
+**Invariant:** a page has every deletion that its reader could need, or PositionTooOld is raised. A reader that began
+from the start never saw the documents that were deleted before then. Until it has caught up, its positions therefore
+have a fourth field, `began=VECTOR`, with the state of the database at that time.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import closing
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import msgspec
 from pynori_core.base import EngineError
 from pynori_core.documents import DocumentSnapshot, StreamItem, canonical_vector
 
 from pynori import limits
+from pynori.documents.horizons import read_horizon
 from pynori.documents.stream.readers import Departure, heads, with_departures
 from pynori.documents.wire import ChangedDocument, ChangePage, Counts, Kind, counts_of, covers, merged
-from pynori.errors import InvalidArgument, with_our_errors
+from pynori.errors import InvalidArgument, PositionTooOld, with_our_errors
 
 KINDS: dict[str, Kind] = {"DOCUMENT": "put", "TOMBSTONE": "delete", "CONFLICT": "conflict"}
 SKIPS = "skips"
+BEGAN = "began="
+
+
+class _Position(NamedTuple):
+    etag: int  # This instance continues after it.
+    seen: Counts
+    skips: bool  # whether the changes that `seen` covers are left out
+    began: Counts  # The reader needs none of the deletions that this covers.
 
 
 class Watched(Protocol):
@@ -39,20 +52,25 @@ class Watched(Protocol):
 def changes_after(database: Watched, position: str | None, collection: str | None) -> ChangePage:
     """Return the next page of changes. A position of "" means the beginning, and None the present.
 
-    Raises: InvalidArgument.
+    Raises: InvalidArgument, PositionTooOld.
     """
     database_vector = counts_of(database.change_vector)  # Read before the snapshot, which thus contains all of it.
     with closing(database.snapshot()) as snapshot:
         last_etag = snapshot.counts()[2]
         if position is None:
-            first_etag, seen, skips = last_etag, database_vector, False
+            start = _Position(last_etag, database_vector, False, {})
+        elif position == "":
+            start = _Position(0, {}, False, merged(database_vector, {database.id: last_etag}))
         else:
-            first_etag, seen, skips = _parse_position(position, database.id)
+            start = _parse_position(position, database.id)
+        first_etag, seen, skips, began = start
         if first_etag > last_etag:
             raise InvalidArgument(
                 "the position is after the last change, so the database is older than it. Start a new watch."
             )
-        suffix = _position_suffix(seen, database.id, skips)
+        if first_etag < last_etag:
+            _require_deletions(snapshot, start, database.id, collection)
+        suffix = _position_suffix(seen, database.id, skips, began)
         changes: list[ChangedDocument] = []
         size_bytes = 0
         batch = heads(snapshot, first_etag, limits.WATCH_ITEMS_STEP)
@@ -74,7 +92,7 @@ def changes_after(database: Watched, position: str | None, collection: str | Non
     # The reader has caught up. It goes on skipping only while this instance lacks changes that the reader has seen.
     keeps_skipping = skips and not covers(database_vector, seen)
     next_position = (
-        f"{database.id}|{last_etag}|{_position_suffix(merged(seen, database_vector), database.id, keeps_skipping)}"
+        f"{database.id}|{last_etag}|{_position_suffix(merged(seen, database_vector), database.id, keeps_skipping, {})}"
     )
     if changes:
         changes[-1].position = next_position
@@ -84,10 +102,33 @@ def changes_after(database: Watched, position: str | None, collection: str | Non
 def common_position(positions: Sequence[str]) -> str:
     """Return a position that counts only what all of these count. They are at the same etag of one instance."""
     own_id, etag, *_ = positions[0].split("|")
-    _, vectors, skips = zip(*(_parse_position(position, own_id) for position in positions), strict=True)
+    starts = [_parse_position(position, own_id) for position in positions]
+    seen = _common_counts([start.seen for start in starts])
+    began = _common_counts([merged(start.seen, start.began) for start in starts])
+    skips = any(start.skips for start in starts)
+    return f"{own_id}|{etag}|{_position_suffix(seen, own_id, skips, {} if began == seen else began)}"
+
+
+def _common_counts(vectors: Sequence[Counts]) -> Counts:
     minimum_vector = {id: min(vector.get(id, 0) for vector in vectors) for id in vectors[0]}
-    seen = {id: count for id, count in minimum_vector.items() if count}
-    return f"{own_id}|{etag}|{_position_suffix(seen, own_id, any(skips))}"
+    return {id: count for id, count in minimum_vector.items() if count}
+
+
+def needed_after(position: str, own_id: str) -> int:
+    """Return the etag after which a reader at a position needs the deletions of this instance."""
+    start = _parse_position(position, own_id)
+    return max(start.etag, start.began.get(own_id, 0))
+
+
+def _require_deletions(snapshot: DocumentSnapshot, start: _Position, own_id: str, collection: str | None) -> None:
+    """Raise PositionTooOld if a deletion that the reader could need has been purged."""
+    horizon = read_horizon(snapshot, collection)
+    if horizon.etag <= max(start.etag, start.began.get(own_id, 0)):
+        return
+    if not start.skips or not covers(merged(start.seen, start.began), horizon.vector):
+        raise PositionTooOld(
+            'deletions after this position have been purged. Discard what you have read, and watch with since="".'
+        )
 
 
 def _concerns(item: StreamItem | Departure, collection: str | None) -> bool:
@@ -95,19 +136,25 @@ def _concerns(item: StreamItem | Departure, collection: str | None) -> bool:
     return item.collection != "@hilo" if collection is None else item.collection.lower() == collection.lower()
 
 
-def _parse_position(position: str, own_id: str) -> tuple[int, Counts, bool]:
-    """Parse a position into the etag after which this instance continues, the vector seen, and whether to skip it."""
+def _parse_position(position: str, own_id: str) -> _Position:
+    """Parse a position for the instance `own_id`. Raises InvalidArgument."""
     if position == "":
-        return 0, {}, False
+        return _Position(0, {}, False, {})
     try:
         id, etag, vector, *rest = position.strip().split("|")
         seen = merged(counts_of(canonical_vector(vector)), counts_of(canonical_vector(f"A:{etag}-{id}")))
+        began_vector = next((field.removeprefix(BEGAN) for field in rest if field.startswith(BEGAN)), "")
+        began = counts_of(canonical_vector(began_vector))
     except (AttributeError, ValueError, EngineError):
         raise InvalidArgument(f"expected the position of a change or a watch, got {position!r:.80}") from None
-    return seen.get(own_id, 0), seen, id != own_id or rest == [SKIPS]
+    return _Position(seen.get(own_id, 0), seen, id != own_id or SKIPS in rest, began)
 
 
-def _position_suffix(seen: Counts, own_id: str, skips: bool) -> str:
+def _position_suffix(seen: Counts, own_id: str, skips: bool, began: Counts) -> str:
     """Return the part of a position after the etag."""
-    vector = ", ".join(f"A:{number}-{id}" for id, number in seen.items() if id != own_id)
-    return f"{vector}|{SKIPS}" if skips else vector
+    fields = [", ".join(f"A:{number}-{id}" for id, number in seen.items() if id != own_id)]
+    if began:
+        fields.append(BEGAN + ", ".join(f"A:{number}-{id}" for id, number in began.items()))
+    if skips:
+        fields.append(SKIPS)
+    return "|".join(fields)

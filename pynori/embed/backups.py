@@ -8,7 +8,7 @@ server has its record, identities and compare-exchange values in that server's c
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
 from pathlib import Path
 from typing import Protocol
 
@@ -28,8 +28,9 @@ from pynori.cluster.model.compare_exchange import POSITION, TRANSACTIONS, VALUES
 from pynori.cluster.model.records import RESTORING_ON, complete, group_id
 from pynori.cluster.model.sharding import SEPARATOR, State, state_of
 from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions
-from pynori.embed.definitions import FolderDefinitions, data_directory_of, read_configuration
-from pynori.embed.store import INDEXES, NODE_TAG
+from pynori.embed.definitions import FolderDefinitions, read_configuration
+from pynori.embed.purging import Purger
+from pynori.embed.store import INDEXES, NODE_TAG, data_directory_of, server_indexes_of
 from pynori.errors import DatabaseInUse, OperationFailed
 from pynori.runtime.time.clock import SystemClock
 from pynori.security.keys import Key
@@ -41,6 +42,7 @@ class Held(Protocol):
     id: str
     name: str
     store: DocumentStore
+    purger: Purger
 
     def snapshot(self) -> DocumentSnapshot: ...
     def while_still(self, index: Path, call: Callable[[], object]) -> bool: ...
@@ -92,6 +94,9 @@ class _FolderSource(Source):
         with closing(self.snapshot()) as snapshot:
             yield Moment(snapshot, SystemClock().now(), record)
 
+    def keeping_deletions(self) -> AbstractContextManager[object]:
+        return nullcontext(self._held.purger.hold(0))
+
     def while_still(self, index: Path, call: Callable[[], object]) -> bool:
         return self._held.while_still(index, call)
 
@@ -101,7 +106,7 @@ class _StoppedSource(_FolderSource):
 
     def __init__(self, held: Held, directory: Path, key: Key | None, state: Store) -> None:
         super().__init__(held, directory, key)
-        self.index_directory = directory.parent.with_name(INDEXES) / directory.name
+        self.index_directory = server_indexes_of(directory)
         self._state = state
         self._tables = state.load(SMALL_TABLES).tables
         self._record = self._tables["records"].get(self.name.lower())

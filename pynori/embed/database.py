@@ -22,8 +22,9 @@ from pynori.api.database import Database
 from pynori.api.options import Keywords, Options
 from pynori.api.records import Written
 from pynori.embed.held import Held
-from pynori.embed.store import MEMORY, NODE_TAG, make_store
+from pynori.embed.store import MEMORY, NODE_TAG, bind_folder, disk_errors, make_store
 from pynori.errors import InvalidArgument, with_our_errors
+from pynori.runtime.files.bound_folder import BoundFolder
 
 __all__ = ["MEMORY", "NODE_TAG", "EmbeddedBatch", "EmbeddedDatabase", "make_store", "open_database"]
 
@@ -32,15 +33,27 @@ def open_database(path: str | os.PathLike[str], **keywords: Unpack[Keywords]) ->
     """Open a database in a folder or in memory. `pynori.open` describes the arguments."""
     text, options = os.fspath(path), Options(**keywords)
     if text == MEMORY or (text == ":memory:" and not os.path.lexists(text)):
+        if options.read_only:
+            raise InvalidArgument(f"read_only needs a folder or a server, got {MEMORY}, which would stay empty")
         return EmbeddedDatabase(make_store(None), None, options)
     if "://" in text or (re.match(r"[\w.-]+:\d+(/|$)", text) and not os.path.lexists(text)):
         raise InvalidArgument(f"the address must be a folder, {MEMORY} or an http(s) URL, got '{text}'")
     from pynori.embed.joined import Joined, open_folder
 
     directory = Path(os.path.expanduser(text) if not os.path.lexists(text) else text)
-    database = EmbeddedDatabase(open_folder(directory, options), directory, options)
+    folder = bind_folder(directory, options.create and not options.read_only)
+    with disk_errors(directory):
+        if options.read_only:
+            from pynori.embed.reader import Reader
+
+            rejoin: type[Joined] = Reader
+            database = EmbeddedDatabase(Reader.open(folder, options), directory, options)
+        else:
+            rejoin = Joined
+            database = EmbeddedDatabase(open_folder(folder, options), directory, options)
+    database.connected.closers.callback(folder.close)
     if options.join:
-        database.connected.reopen = partial(Joined, directory.resolve(), options, None, database.id)
+        database.connected.reopen = partial(rejoin, folder, options, None, database.id)
     return database
 
 
@@ -62,7 +75,9 @@ class EmbeddedDatabase(Database):
 
     def __init__(self, store: DocumentStore | Backend, directory: Path | None, options: Options | None = None) -> None:
         options = options or Options()
-        super().__init__(store if isinstance(store, Backend) else Held(store, directory, options), options)
+        if not isinstance(store, Backend):
+            store = Held(store, None if directory is None else BoundFolder(directory), options)
+        super().__init__(store, options)
         self.directory = directory
 
     def __repr__(self) -> str:

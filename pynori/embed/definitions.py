@@ -23,9 +23,11 @@ from pynori_core.base import EngineError
 
 from pynori.cluster.commands import indexes as commands
 from pynori.documents.unique_rules import UniqueRule, rules_of
-from pynori.embed.store import CONFIGURATION, DEFINITIONS, INDEXES, NODE_TAG
+from pynori.embed.store import CONFIGURATION, DEFINITIONS, INDEXES, NODE_TAG, data_directory_of, server_indexes_of
 from pynori.errors import Corrupt, OperationFailed, StorageFailed
 from pynori.indexes.folders import IndexFolders
+from pynori.indexes.read_only import ReadOnlyFolders
+from pynori.runtime.files.bound_folder import real_path
 from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file
 
@@ -82,8 +84,11 @@ class FolderDefinitions:
     Raises Corrupt or StorageFailed if their file cannot be read or written.
     """
 
-    def __init__(self, directory: Path | None, database_id: str, key: Key | None = None) -> None:
+    def __init__(
+        self, directory: Path | None, database_id: str, key: Key | None = None, read_only: bool = False
+    ) -> None:
         self._key = key
+        self._is_read_only = read_only  # Automatic indexes are then defined only in memory.
         self._enforce: Callable[[list[UniqueRule]], None] = lambda rules: None
         self.index_directory = None if directory is None else directory / INDEXES
         self._path = None if directory is None else directory / DEFINITIONS
@@ -95,8 +100,10 @@ class FolderDefinitions:
         elif directory is not None:
             self._is_of_server = data_directory_of(directory) is not None
             if self._is_of_server:
-                self._path, self.index_directory = None, directory.parent.with_name(INDEXES) / directory.name
-                self._learn_from(IndexFolders(self.index_directory, database_id, key))
+                self._path, self.index_directory = None, server_indexes_of(directory)
+                self._learn_from(
+                    (ReadOnlyFolders if read_only else IndexFolders)(self.index_directory, database_id, key)
+                )
         self._rules = rules_of(self._saved.indexes.values())
 
     def _learn_from(self, folders: IndexFolders) -> None:
@@ -139,7 +146,7 @@ class FolderDefinitions:
             raise OperationFailed(
                 "this folder belongs to a server, which stores its index definitions. Change them there."
             )
-        if self._path is not None and saved != self._saved:
+        if self._path is not None and saved != self._saved and not self._is_read_only:
             _write(self._path, saved, self._key)
         self._saved = saved
         self._rules = rules_of(saved.indexes.values())
@@ -150,12 +157,6 @@ class FolderDefinitions:
 def _saved_of(static: Table, automatic: Table) -> Saved:
     is_plain = all(rule.is_plain for rule in rules_of(static.values()))
     return Saved(FORMAT if is_plain else FORMAT_WITH_NEW_RULES, static, automatic)
-
-
-def data_directory_of(directory: Path) -> Path | None:
-    """Return the server's data directory if this folder is one of a server's databases, and otherwise None."""
-    is_of_server = directory.parent.name == "Databases" and directory.parent.with_name("PYNORI").exists()
-    return directory.parent.parent if is_of_server else None
 
 
 def save_definitions(directory: Path, static: Table, automatic: Table, key: Key | None) -> None:
@@ -178,12 +179,14 @@ def _read(path: Path, key: Key | None, shape: type[Stored], repair: str) -> Stor
     try:
         saved = msgspec.json.decode(read_file(path, key), type=shape)
     except OSError as error:
-        raise StorageFailed(f"{path} cannot be read: {error.strerror}") from error
+        raise StorageFailed(f"{real_path(path)} cannot be read: {error.strerror}") from error
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise Corrupt(f"{path} is damaged: {error}. Delete it, and {repair} again.") from error
+        raise Corrupt(f"{real_path(path)} is damaged: {error}. Delete it, and {repair} again.") from error
     latest = FORMAT_WITH_NEW_RULES if shape is Saved else FORMAT
     if not FORMAT <= saved.format <= latest:
-        raise StorageFailed(f"{path} has format {saved.format}, but this version of Pynori reads format {latest}")
+        raise StorageFailed(
+            f"{real_path(path)} has format {saved.format}, but this version of Pynori reads format {latest}"
+        )
     return saved
 
 
@@ -191,4 +194,4 @@ def _write(path: Path, saved: Saved | Configured, key: Key | None) -> None:
     try:
         replace_file(path, msgspec.json.format(msgspec.json.encode(saved)), key)
     except OSError as error:
-        raise StorageFailed(f"{path} cannot be written: {error.strerror}") from error
+        raise StorageFailed(f"{real_path(path)} cannot be written: {error.strerror}") from error

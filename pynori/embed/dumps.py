@@ -26,8 +26,8 @@ from pynori.dumps.merging import merge_configuration
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import Writes
-from pynori.embed.definitions import FolderDefinitions, data_directory_of, read_configuration, save_configuration
-from pynori.embed.store import open_store
+from pynori.embed.definitions import FolderDefinitions, read_configuration, save_configuration
+from pynori.embed.store import bind_folder, data_directory_of, open_store
 from pynori.embed.subscriptions import FolderStore
 from pynori.errors import DatabaseInUse, from_engine
 from pynori.indexes.indexes import Indexes
@@ -38,6 +38,7 @@ from pynori.parts.assembly import CONFIGURATIONS
 from pynori.parts.compression import DatabaseCompression
 from pynori.parts.runner import Host, TaskRunner
 from pynori.parts.schemas import DatabaseSchemas
+from pynori.runtime.files.bound_folder import real_path
 from pynori.runtime.scheduling.loop_thread import LoopThread
 from pynori.runtime.time.clock import SystemClock
 from pynori.runtime.time.clock_watch import ClockWatch
@@ -63,9 +64,9 @@ class OpenFolder:
 
     async def _open(self, directory: Path, create: bool, key: Key | None) -> Database:
         store = open_store(directory, create, key)
-        database = Database(store, directory, directory.name, DatabaseOptions(key=key), SystemClock())
+        database = Database(store, directory, real_path(directory).name, DatabaseOptions(key=key), SystemClock())
         self._opened.push_async_callback(database.close)
-        await database.tombstones.stop()  # A folder keeps all tombstones, for `changes` and `watch`.
+        await database.tombstones.stop()  # Only `purging.py` knows who needs the tombstones of a folder.
         self._schemas = DatabaseSchemas(database)
         self._opened.push_async_callback(self._schemas.close)
         await self._opened.enter_async_context(database.contents.unswept())
@@ -161,7 +162,8 @@ def opened_folder(directory: Path, create: bool, key: Key | None = None) -> Iter
     opened = AsyncExitStack()
     with closing(LoopThread("dumps", asyncio.SelectorEventLoop())) as thread:
         try:
-            yield OpenFolder(thread, opened, directory.resolve(), create, key)
+            folder = opened.enter_context(closing(bind_folder(directory, create)))
+            yield OpenFolder(thread, opened, folder.path, create, key)
         except DatabaseInUse as error:
             raise DatabaseInUse(f"another program has {directory} open. Stop it first.") from error
         except EngineError as error:

@@ -19,7 +19,7 @@ import socket
 import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Self
 from weakref import WeakSet
 
 from pynori_core.base import Busy, EngineError
@@ -44,29 +44,33 @@ from pynori.api.records import Response, Stored
 from pynori.api.snapshot import Scan, sizes
 from pynori.api.unique import declare
 from pynori.documents.edits import Edit, EditDeclined
+from pynori.documents.horizons import LAST_PURGED
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest, encode_rules
-from pynori.documents.watching import changes_after
+from pynori.documents.watching import changes_after, needed_after
 from pynori.documents.wire import UNIQUE_PREFIX, ChangePage
 from pynori.embed.edits import EmbeddedEditor, Execute
 from pynori.embed.ids import NewIds
 from pynori.embed.operations import HeldOperations
+from pynori.embed.purging import Purger
 from pynori.embed.startup import many_imports
 from pynori.embed.steps import result_of
-from pynori.embed.store import CONFIGURATION, DEFINITIONS, MEMORY
+from pynori.embed.store import CONFIGURATION, DEFINITIONS, MEMORY, data_directory_of, open_store
 from pynori.errors import (
     Corrupt,
     DatabaseClosed,
     PynoriError,
+    ReadOnly,
     StorageFailed,
     from_engine,
     with_our_errors,
 )
+from pynori.runtime.files.bound_folder import BoundFolder
 from pynori.runtime.scheduling import threads
 from pynori.runtime.time.clock import SystemClock
 
 if TYPE_CHECKING:
-    from pynori.documents.guards import PrecedenceRequest
+    from pynori.documents.guards import Guards, PrecedenceRequest
     from pynori.documents.precedence import PrecedenceQueue
     from pynori.embed.commits import EmbeddedCommitter
     from pynori.embed.parts import EmbeddedParts
@@ -87,22 +91,22 @@ def _charge_and_decode(stored: Stored) -> Document:
 
 
 class Held(Backend):
-    """The backend over an open store. `directory` is None for a database in memory."""
+    """The backend over an open store. It closes that and its `folder`, which is None in memory."""
 
     is_local = True
     reads_inline = True
     operations: HeldOperations
 
-    def __init__(self, store: DocumentStore, directory: Path | None, options: Options) -> None:
+    def __init__(self, store: DocumentStore, folder: BoundFolder | None, options: Options) -> None:
         super().__init__(options.timeout_ms)
-        self.operations = HeldOperations(self, directory and directory.resolve(), options)
+        self.operations = HeldOperations(self, folder, options)
         self.id = format_database_id(store.database_id)
         self.store = store
         self.key = options.database_key
-        # Keep an absolute path, since the program may change its working directory.
-        self._directory = None if directory is None else directory.resolve()
-        self.name = "memory" if self._directory is None else self._directory.name
-        self.location = str(self._directory or MEMORY)
+        self.folder = folder
+        self.name = "memory" if folder is None else folder.location.name
+        self.location = MEMORY if folder is None else str(folder.location)
+        self.closed = threading.Event()
         self._options = options
         self._reader = DocumentReader(store)
         self._writer = DocumentWriter(store)
@@ -118,8 +122,9 @@ class Held(Backend):
         self._queries: EmbeddedQueries | None = None
         self._sleepers: set[Callable[[], object]] = set()  # callbacks, each called once after the next commit
         try:
+            self.purger = Purger(self)
             self._rules_at_open = rules = self._read_unique_rules()  # Only the query service changes them.
-            if rules is not None:
+            if rules is not None and not options.read_only:
                 self._writer.enforce_unique(encode_rules(rules))
             if self._directory is not None and (self._directory / CONFIGURATION).exists():
                 self.parts()
@@ -127,6 +132,29 @@ class Held(Backend):
             self._writer.close()
             store.close()
             raise
+
+    @classmethod
+    def open(cls, folder: BoundFolder, options: Options, *arguments: Any, create: bool) -> Self:
+        """Open the files of a folder, which stays the caller's. `arguments` are for the constructor of a subclass."""
+        own_folder = folder.copy()
+        try:
+            store = open_store(own_folder.path, create, options.database_key, options.read_only)
+            return cls(store, own_folder, options, *arguments)
+        except BaseException:
+            own_folder.close()
+            raise
+
+    @property
+    def _directory(self) -> Path | None:
+        return None if self.folder is None else self.folder.path
+
+    def current_location(self) -> str:
+        return MEMORY if self.folder is None else str(self.folder.current_location())
+
+    @property
+    def has_snapshots(self) -> bool:
+        with self._lock:
+            return not all(snapshot.closed for snapshot in self._snapshots)
 
     @property
     def is_forked(self) -> bool:
@@ -140,6 +168,7 @@ class Held(Backend):
     def close(self) -> None:
         if self.is_forked:
             return
+        self.purger.stop()
         with self._lock:
             if self._closing:
                 return
@@ -149,6 +178,14 @@ class Held(Backend):
         self._writer.close()
         for snapshot in snapshots:
             snapshot.close()
+        try:
+            self._close_store()
+        finally:
+            self.closed.set()
+            if self.folder is not None:
+                self.folder.close()
+
+    def _close_store(self) -> None:
         while True:
             try:
                 self.store.close()
@@ -161,6 +198,7 @@ class Held(Backend):
 
     def release(self) -> None:
         if not self.is_forked:
+            self.purger.stop()
             self._stop_background()
 
     def _stop_background(self) -> None:
@@ -308,6 +346,13 @@ class Held(Backend):
             with self._lock:
                 self._sleepers.discard(committed.set)
 
+    def hold_deletions(self, position: str, earlier: object = None) -> object:
+        return self.purger.hold(needed_after(position, self.id))
+
+    @with_our_errors
+    def last_purged_etag(self) -> int:
+        return self.store.position(LAST_PURGED)
+
     def worker_socket(self, turn: int) -> socket.socket:
         parts = self.parts()
         own, served = socket.socketpair()
@@ -354,6 +399,15 @@ class Held(Backend):
                 transaction.guards, transaction.native, lambda batch: self._write_now(transaction.with_native(batch))
             )
         return self.after_transactions(transaction.native, lambda: self._write_now(transaction))
+
+    @with_our_errors
+    def confirm_reads(self, checks: dict[str, str], guards: Guards) -> None:
+        """Raise ConcurrencyError if the documents or query results that a transaction has read have changed."""
+        transaction = Transaction([], checks, guards=guards)
+        if self._options.read_only:
+            self._committer().commit_now(guards, transaction.native, lambda batch: self.require_versions(transaction))
+        else:
+            self.write(transaction)
 
     def after_transactions(self, batch: Batch, write: Callable[[], list[CommandResult]]) -> list[CommandResult]:
         """Call `write` for a batch as soon as no transaction has precedence over it."""
@@ -416,8 +470,13 @@ class Held(Backend):
     @with_our_errors
     def execute(self, batch: Batch) -> list[CommandResult]:
         results = self._writer.execute(batch)
-        self._wake()
+        self._note_commit()
         return results
+
+    def _note_commit(self) -> None:
+        """React to a commit that may have deleted documents."""
+        self._wake()
+        self.purger.note_commit()
 
     @with_our_errors
     def put_parcel(self, parcel: bytes) -> None:
@@ -488,7 +547,7 @@ class Held(Backend):
         from pynori.embed.definitions import FolderDefinitions
 
         try:
-            return FolderDefinitions(self._directory, self.id, self.key).unique_rules()
+            return FolderDefinitions(self._directory, self.id, self.key, self._options.read_only).unique_rules()
         except (Corrupt, StorageFailed):  # Queries report it, and the writer keeps the rules that it has stored.
             return None
 
@@ -499,7 +558,7 @@ class Held(Backend):
         try:
             return UNIQUE_PREFIX.encode() in (self._directory / DEFINITIONS).read_bytes() or self.key is not None
         except FileNotFoundError:
-            return self._directory.parent.name == "Databases"  # a server keeps the definitions elsewhere
+            return data_directory_of(self._directory) is not None  # a server keeps the definitions elsewhere
         except OSError:
             return True
 
@@ -554,7 +613,13 @@ class Held(Backend):
                 from pynori.embed.parts import EmbeddedParts
 
                 self._parts = EmbeddedParts(
-                    self.store, self._writer, self._directory, self.name, self._options, self._after_commit, self._wake
+                    self.store,
+                    self._writer,
+                    self._directory,
+                    self.name,
+                    self._options,
+                    self._after_commit,
+                    self._note_commit,
                 )
                 self._precedence = self._parts.database.precedence
             return self._parts
@@ -567,6 +632,8 @@ class Held(Backend):
         from pynori.embed.backups import back_up
 
         assert self._directory is not None
+        if self._options.read_only and data_directory_of(self._directory) is not None:
+            raise ReadOnly("a backup of a server's folder may write to that server's state. Open it without read_only.")
         return back_up(self, self._directory, self.key, order).path
 
     def while_still(self, index: Path, call: Callable[[], object]) -> bool:

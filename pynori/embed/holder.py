@@ -18,7 +18,6 @@ import threading
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import count, islice
-from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
@@ -40,6 +39,7 @@ from pynori.embed.edits import edited_by
 from pynori.embed.held import Held
 from pynori.embed.slots import etag_before, is_done, record_number
 from pynori.errors import DatabaseClosed, InternalError, InvalidArgument, OutcomeNotKnown, PynoriError, with_our_errors
+from pynori.runtime.files.bound_folder import BoundFolder
 from pynori.runtime.net import local_sockets
 from pynori.runtime.scheduling import threads
 from pynori.runtime.system.imports import loaded
@@ -51,7 +51,7 @@ T = TypeVar("T")
 OF_BACKEND = frozenset((
     "checkpoint", "collections", "count", "delete_index", "head", "indexes", "last_etag", "new_ids", "parcel_after",
     "parcel_of_chunks", "put_indexes", "put_parcel", "read", "statistics", "back_up",
-    "release_moment", "end_precedence", "suspected_duplicates",
+    "release_moment", "end_precedence", "suspected_duplicates", "last_purged_etag",
 ))  # fmt: skip
 OF_OPERATIONS = frozenset((
     "append_series", "back_up_to", "change_matching", "configuration", "configure", "counters", "delete_attachment",
@@ -61,6 +61,7 @@ OF_OPERATIONS = frozenset((
 OF_GUEST = frozenset((
     "ask", "begin_scan", "begin_snapshot", "changes_after", "end_abandoned", "of_snapshot", "put_attachment", "scan_on",
     "become_worker", "ask_stamped", "hold_moment", "ask_held", "take_precedence", "declare_rule", "declare_unique",
+    "hold_deletions", "confirm_reads",
 ))  # fmt: skip
 _asking: dict[Channel, Cancellation] = {}  # the queries that run for other processes
 _asking_lock = threading.Lock()
@@ -71,10 +72,12 @@ class Holder(Held):
     closed.
     """
 
-    def __init__(self, store: DocumentStore, directory: Path, options: Options, lock: local_sockets.FileLock) -> None:
-        super().__init__(store, directory, options)
+    def __init__(
+        self, store: DocumentStore, folder: BoundFolder, options: Options, lock: local_sockets.FileLock
+    ) -> None:
+        super().__init__(store, folder, options)
         self._folder_lock = lock
-        self._socket_path = directory.resolve() / SOCKET
+        self._socket_path = folder.path / SOCKET
         self._guests: dict[Channel, threading.Thread] = {}
         self._stopping = threading.Event()
         try:
@@ -140,6 +143,7 @@ class Guest:
         self._channel = channel
         self._snapshot: DocumentSnapshot | None = None
         self._scans: dict[int, SnapshotScan] = {}
+        self._deletion_hold: object = None
         self._numbers = count()
 
     def serve(self) -> None:
@@ -151,6 +155,7 @@ class Guest:
                     self._answer(*self._channel.receive())
         finally:
             self._channel.close()
+            self._deletion_hold = None
             if self._snapshot is not None:
                 self._snapshot.close()
 
@@ -236,6 +241,12 @@ class Guest:
 
     def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> bytes:
         return msgspec.json.encode(self._held.changes_after(position, collection, wait_ms))
+
+    def hold_deletions(self, position: str) -> None:
+        self._deletion_hold = self._held.hold_deletions(position)
+
+    def confirm_reads(self, checks: dict[str, str], guards: Any) -> None:
+        self._held.confirm_reads(checks, msgspec.convert(guards, Guards))
 
     def become_worker(self) -> None:
         """Respond, and then hand this connection over to the subscriptions, whose protocol it speaks from then on."""

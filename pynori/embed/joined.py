@@ -18,7 +18,6 @@ import threading
 from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
 from itertools import chain, count
-from pathlib import Path
 from typing import Any, Literal, TypeVar, cast
 
 import msgspec
@@ -45,7 +44,7 @@ from pynori.embed.held import CLOSED, Held
 from pynori.embed.holder import COUNTED, OF_OPERATIONS, Holder
 from pynori.embed.joined_snapshot import JoinedSnapshot
 from pynori.embed.slots import ask_if_done
-from pynori.embed.store import open_store
+from pynori.embed.store import disk_errors
 from pynori.errors import (
     DatabaseClosed,
     DatabaseInUse,
@@ -56,11 +55,10 @@ from pynori.errors import (
     PreconditionFailed,
     PynoriError,
     RequestTimeout,
-    StorageFailed,
     WrongKey,
     with_our_errors,
 )
-from pynori.runtime.files.folders import sync_directory
+from pynori.runtime.files.bound_folder import BoundFolder
 from pynori.runtime.net import local_sockets
 from pynori.runtime.scheduling import threads
 from pynori.runtime.system.rand import SystemRand
@@ -75,61 +73,54 @@ NOT_OWN_EMBED = "embed= is used only by the process that opened the folder first
 _RESULT_UNREADABLE = "the write is stored, but the folder's new holder is too old to read its result. Upgrade it."
 _NEW_WRITES = frozenset(("commit", "edit", "upsert"))  # the calls in COUNTED that a holder of version 0.3.0 lacks
 # A release does not wait for abandoned writes, as they may be waiting for it.
-_Effect = Literal["read", "write", "release"]
-_EFFECTS: dict[str, _Effect] = {  # of the calls that are forwarded by name, except for reads
+Effect = Literal["read", "write", "release"]
+_EFFECTS: dict[str, Effect] = {  # of the calls that are forwarded by name, except for reads
     "append_series": "write", "change_subscription": "write", "configure": "write", "declare_rule": "write",
     "delete_attachment": "write", "delete_counter": "write", "delete_index": "write", "delete_series": "write",
     "expire": "write", "put_indexes": "write", "put_parcel": "write", "reset_index": "write",
     "change_matching": "write",
     "end_abandoned": "release", "end_precedence": "release", "release_moment": "release",
 }  # fmt: skip
+_HELD_BY_READER = "a process that has opened it read-only"  # how the engine names the owner of a shared lock
+_OpenFiles = Callable[[local_sockets.FileLock], Held]
 _now_ms = SystemClock().monotonic_ms
 
 
-def open_folder(directory: Path, options: Options) -> Backend:
-    """Open the files of a folder, or join the process that has them open. Raises the errors of `pynori.open`."""
-    with _disk_errors(directory):
-        if options.create and not directory.parent.exists():
-            missing = [parent for parent in directory.resolve().parents if not parent.exists()]
-            directory.parent.mkdir(parents=True, exist_ok=True)
-            for parent in missing:
-                sync_directory(parent.parent)
-        if options.join and options.create and not directory.exists():
-            directory.mkdir(0o700, exist_ok=True)  # The folder's lock decides which process creates the database.
-            sync_directory(directory.resolve().parent)
-        if not options.join or not directory.is_dir():
-            return Held(open_store(directory, options.create, options.database_key), directory, options)
-        backend_or_channel, id = _hold_or_connect(directory, options, options.create)
-    return (
-        backend_or_channel
-        if isinstance(backend_or_channel, Held)
-        else Joined(directory.resolve(), options, backend_or_channel, id)
-    )
+def open_folder(folder: BoundFolder, options: Options) -> Backend:
+    """Open the files of a folder, or join the process that has them open. The folder stays the caller's."""
+    if not options.join:
+        return Held.open(folder, options, create=options.create)
+    way, id = _hold_or_connect(folder, options, options.create)
+    return way if isinstance(way, Held) else Joined(folder, options, way, id)
 
 
-@contextlib.contextmanager
-def _disk_errors(directory: Path) -> Iterator[None]:
-    try:
-        yield
-    except PynoriError:
-        raise
-    except OSError as error:
-        raise StorageFailed(f"{directory} cannot be used: {error.strerror or error}") from error
+def _hold_or_connect(folder: BoundFolder, options: Options, create: bool) -> tuple[Held | Channel, str]:
+    def hold(lock: local_sockets.FileLock) -> Held:
+        folder.current_location()  # Nobody would look for new writes in a folder that has been replaced.
+        return Holder.open(folder, options, lock, create=create)
+
+    return find_holder(folder, options, hold)
 
 
-def _hold_or_connect(directory: Path, options: Options, create: bool) -> tuple[Held | Channel, str]:
-    """Become the folder's holder, or connect to its holder. Return the backend or the channel, and the database's id.
+def find_holder(folder: BoundFolder, options: Options, open_files: _OpenFiles) -> tuple[Held | Channel, str]:
+    """Connect to the folder's holder, or open its files if it has none. Also return the database's id.
 
     While a holder is starting or ending, neither works, so this retries until the timeout. Raises DatabaseInUse or
     OSError.
     """
+    directory = folder.location
     deadline_ms = _now_ms() + options.timeout_ms
     while _now_ms() < deadline_ms:
-        if (lock := local_sockets.FileLock.take(directory)) is not None:
-            holder = _hold(directory, options, create, lock)
-            return holder, holder.id
+        if (lock := local_sockets.FileLock.take(folder.path, is_shared=options.read_only)) is not None:
+            held = _open_locked(open_files, lock, deadline_ms)
+            if options.read_only:
+                lock.close()
+            return held, held.id
         with contextlib.suppress(ConnectionError, FileNotFoundError, TimeoutError, BlockingIOError):
-            channel = Channel(local_sockets.connect(directory / SOCKET, options.timeout_ms))
+            try:
+                channel = Channel(local_sockets.connect(folder.path / SOCKET, options.timeout_ms))
+            except PermissionError as error:
+                raise DatabaseInUse(f"{directory} is open in a process that only its own user may join") from error
             version, id, *more = channel.receive()
             if version != VERSION:
                 raise DatabaseInUse(f"{directory} is open in a process with another version of Pynori")
@@ -145,34 +136,40 @@ def _hold_or_connect(directory: Path, options: Options, create: bool) -> tuple[H
             channel.has_old_holder = len(more) < 2
             return channel, id
         threads.sleep(limits.JOIN_POLL_MS)
-    raise DatabaseInUse(_no_response_message(directory, options))
+    raise DatabaseInUse(_no_response_message(folder, options))
 
 
-def _hold(directory: Path, options: Options, create: bool, lock: local_sockets.FileLock) -> Holder:
-    """Open the files of a folder whose lock this process has taken. The lock is released if that fails."""
-    deadline_ms = _now_ms() + limits.HOLDER_GRACE_MS
+def _open_locked(open_files: _OpenFiles, lock: local_sockets.FileLock, deadline_ms: float) -> Held:
+    """Open the files of a folder whose lock this process has taken. The lock is released if that fails.
+
+    Readers get until the deadline to give the files up (`reader.py`).
+    """
+    grace_end_ms = _now_ms() + limits.HOLDER_GRACE_MS
     try:
         while True:
             try:
-                return Holder(open_store(directory, create, options.database_key), directory, options, lock)
-            except DatabaseInUse:
-                # A killed holder releases its locks one after the other, so the engine's lock may outlast the folder's.
-                if _now_ms() > deadline_ms:
-                    raise
+                return open_files(lock)
+            except DatabaseInUse as error:
+                if not error.message.endswith(_HELD_BY_READER):
+                    # A killed holder releases its locks one by one, so the engine's may outlast the folder's.
+                    if _now_ms() > grace_end_ms:
+                        raise
+                elif _now_ms() > deadline_ms:
+                    raise DatabaseInUse(f"{error}. End its scans and snapshots, or close it.") from error
                 threads.sleep(limits.JOIN_POLL_MS)
     except BaseException:
         lock.close()
         raise
 
 
-def _no_response_message(directory: Path, options: Options) -> str:
+def _no_response_message(folder: BoundFolder, options: Options) -> str:
     """Return the error message for a holder that does not respond. It names the holder if the engine's lock
     file does.
     """
     holder = "another process"
     with contextlib.suppress(OSError):
-        holder = (directory / "lock").read_text(errors="replace").strip("\0\n ") or holder
-    return f"{directory} is held by {holder}, which did not respond within {options.timeout:g} s"
+        holder = (folder.path / "lock").read_text(errors="replace").strip("\0\n ") or holder
+    return f"{folder.location} is held by {holder}, which did not respond within {options.timeout:g} s"
 
 
 def _abandon(order: WriteOrder, connection: socket.socket) -> None:
@@ -185,11 +182,12 @@ class Joined(Backend):
     Each running call has a channel of its own. If the holder ends during a call, the call is sent to the next holder.
     """
 
-    def __init__(self, directory: Path, options: Options, channel: Channel | None, id: str) -> None:
+    def __init__(self, folder: BoundFolder, options: Options, channel: Channel | None, id: str) -> None:
         super().__init__(options.timeout_ms)
         self.operations = cast("Operations", _JoinedOperations(self))
-        self.name, self.location = directory.name, str(directory)
-        self._directory = directory
+        self.name = folder.location.name
+        self.location = str(folder.location)
+        self._folder = folder.copy()
         self._options = options
         self._id = id
         self._process_id = os.getpid()
@@ -202,6 +200,7 @@ class Joined(Backend):
         # The slots that this process has locked and that no write is using now.
         self._slots: IdlePool[tuple[int, local_sockets.FileLock]] = IdlePool()
         self._snapshots: SharedWeakSet[JoinedSnapshot] = SharedWeakSet()
+        self._holding: SharedWeakSet[Channel] = SharedWeakSet()  # the channels of `hold_deletions`
 
     def close(self) -> None:
         if os.getpid() != self._process_id:
@@ -210,14 +209,20 @@ class Joined(Backend):
             self._is_closed = True
             for snapshot in self._snapshots.members():
                 snapshot.close()
+        for channel in self._holding.members():
+            channel.shut(socket.SHUT_RDWR)
         self._idle.clear()
         self._slots.clear()
+        self._folder.close()
         if self._held is not None:
             self._held.close()
 
     def release(self) -> None:
-        if self._held is not None:
-            self._held.release()
+        if (held := self._held) is not None:
+            held.release()
+
+    def current_location(self) -> str:
+        return str(self._folder.current_location())
 
     def _check_open(self) -> None:
         if self._is_closed or os.getpid() != self._process_id:
@@ -228,22 +233,29 @@ class Joined(Backend):
         holder.
         """
         self._check_open()
-        if self._held is not None:
-            return self._held
+        if (held := self._held) is not None:
+            return held
         if (channel := self._idle.take()) is not None:
             return channel
-        with self._connecting, _disk_errors(self._directory):
+        with self._connecting, disk_errors(self._folder.location):
             self._check_open()
             if self._held is not None:
                 return self._held
-            self._directory.stat()
-            backend_or_channel, id = _hold_or_connect(self._directory, self._options, create=False)
+            with contextlib.closing(self._folder.copy()) as folder:
+                backend_or_channel, id = self._connect(folder)
             if id != self._id:
                 backend_or_channel.close()
-                raise DatabaseClosed(f"{self._directory} now contains a different database. Open it again.")
+                raise DatabaseClosed(f"{self.location} now contains a different database. Open it again.")
             if isinstance(backend_or_channel, Held):
-                self._held, self.is_local = backend_or_channel, True
+                self._adopt(backend_or_channel)
             return backend_or_channel
+
+    def _connect(self, folder: BoundFolder) -> tuple[Held | Channel, str]:
+        return _hold_or_connect(folder, self._options, create=False)
+
+    def _adopt(self, held: Held) -> None:
+        self._held = held
+        self.is_local = True
 
     def _wait_for_abandoned(self) -> bool:
         """Let the holder finish the abandoned writes, so that a read shows their outcome. False: it has timed out."""
@@ -251,7 +263,7 @@ class Joined(Backend):
         return order.wait_for([write for write in order.ahead() if isinstance(write, AbandonedWrite)])
 
     def _run(
-        self, here: Callable[[Held], T], there: Callable[[Channel], T], more_ms: int = 0, effect: _Effect = "read"
+        self, here: Callable[[Held], T], there: Callable[[Channel], T], more_ms: int = 0, effect: Effect = "read"
     ) -> T:
         """Make a call with `here` if this process is the holder, or with `there` over a channel. Retry if the holder
         ends.
@@ -260,7 +272,7 @@ class Joined(Backend):
         """
         self._check_open()
         if self.write_order.pending and effect != "release" and not self._wait_for_abandoned():
-            silence = _no_response_message(self._directory, self._options)
+            silence = _no_response_message(self._folder, self._options)
             raise RequestTimeout(f"nothing was sent, because an earlier write has not ended: {silence}")
         for _ in range(limits.JOIN_TRIES_MAX):
             way = self._backend_or_channel()
@@ -273,14 +285,14 @@ class Joined(Backend):
             except PynoriError:
                 raise
             except TimeoutError:
-                raise RequestTimeout(_no_response_message(self._directory, self._options)) from None
+                raise RequestTimeout(_no_response_message(self._folder, self._options)) from None
             except OSError:
                 way.close()
                 self._idle.clear()
             finally:
                 if not (way.is_closed or way.is_reserved or self._is_closed):
                     self._idle.put(way)
-        raise DatabaseInUse(f"each process that held {self._directory} exited before it responded")
+        raise DatabaseInUse(f"each process that held {self.location} exited before it responded")
 
     def _call(self, kind: type[T], name: str, *arguments: Any, more_ms: int = 0) -> T:
         """Call a method of the holder's backend by its name. `kind` is the type of its result."""
@@ -399,8 +411,8 @@ class Joined(Backend):
         """Return a slot that no other write of any process is using, with the file lock that reserves it."""
         if (idle := self._slots.take()) is not None:
             return idle
-        folder = self._directory / SLOTS
-        with _disk_errors(folder):
+        with disk_errors(self._folder.location / SLOTS), contextlib.closing(self._folder.copy()) as bound:
+            folder = bound.path / SLOTS
             folder.mkdir(0o700, exist_ok=True)
             return next((slot, lock) for slot in count() if (lock := local_sockets.FileLock.take(folder / str(slot))))
 
@@ -440,7 +452,29 @@ class Joined(Backend):
                 self._snapshots.add(snapshot)
             return snapshot
 
-        return self._run(Held.snapshot, there)
+        return self._run(self._snapshot_here, there)
+
+    def _snapshot_here(self, held: Held) -> SnapshotSource:
+        return held.snapshot()
+
+    def hold_deletions(self, position: str, earlier: object = None) -> object:
+        """Implement `Backend.hold_deletions`. Another process keeps the hold for as long as a channel is open."""
+
+        def there(channel: Channel) -> object:
+            if channel.has_old_holder:  # It purges nothing.
+                return None
+            channel.call("hold_deletions", position)
+            channel.is_reserved = True
+            self._holding.add(channel)
+            return channel
+
+        if isinstance(earlier, Channel):
+            with contextlib.suppress(OSError):
+                return there(earlier)
+        return self._run(lambda held: held.hold_deletions(position), there)
+
+    def last_purged_etag(self) -> int:
+        return self._run(Held.last_purged_etag, lambda way: 0 if way.has_old_holder else way.call("last_purged_etag"))
 
     def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> ChangePage:
         arguments = position, collection, wait_ms

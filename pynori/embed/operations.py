@@ -35,6 +35,7 @@ from pynori import limits
 from pynori.api.options import Options
 from pynori.embed.store import MEMORY, PROBE
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError, with_our_errors
+from pynori.runtime.files.bound_folder import BoundFolder
 
 if TYPE_CHECKING:
     from pynori.documents.kinds import ExtensionCommand
@@ -70,14 +71,14 @@ class _Unwatched:
 
 
 class HeldOperations:
-    """The operations on an open store. `directory` is None for a database in memory."""
+    """The operations on an open store. `folder` is None for a database in memory."""
 
-    def __init__(self, held: OpenFiles, directory: Path | None, options: Options) -> None:
+    def __init__(self, held: OpenFiles, folder: BoundFolder | None, options: Options) -> None:
         self._held = held
-        self._directory = directory
+        self._folder = folder
         self._options = options
         self._probing = threading.Lock()
-        self._is_probed = directory is None
+        self._is_probed = folder is None
 
     def change_matching(self, query: bytes, patches: bool) -> int:
         from pynori.queries import by_query
@@ -179,22 +180,22 @@ class HeldOperations:
         from pynori.security.sealed_files import read_file, replace_file
 
         with self._probing:
-            if self._is_probed or self._directory is None or self._options.embed is None:
+            if self._is_probed or self._folder is None or self._options.embed is None:
                 return
             try:
                 vector = [float(number) for number in next(iter(self._options.embed([PROBE_TEXT])))]
             except Exception:  # The query that needs the model will report the error.
                 return
-            path = self._directory / PROBE
             key = self._options.database_key
             stored_vector = None
-            with suppress(OSError, PynoriError, msgspec.DecodeError):
-                stored_vector = msgspec.json.decode(read_file(path, key), type=list[float])
+            with suppress(OSError, PynoriError, msgspec.DecodeError), closing(self._folder.copy()) as folder:
+                stored_vector = msgspec.json.decode(read_file(folder.path / PROBE, key), type=list[float])
             if stored_vector is None or not _is_alike(stored_vector, vector):
                 if stored_vector is not None:
                     self._reset_embedding_indexes()
-                with suppress(OSError):
-                    replace_file(path, msgspec.json.encode(vector), key)
+                if not self._options.read_only:
+                    with suppress(OSError), closing(self._folder.copy()) as folder:
+                        replace_file(folder.path / PROBE, msgspec.json.encode(vector), key)
             self._is_probed = True
 
     def _reset_embedding_indexes(self) -> None:
@@ -300,7 +301,7 @@ class HeldOperations:
     def back_up_to(self, folder: str, incremental: bool) -> str:
         from pynori.backup.order import BackupOrder
 
-        if self._directory is None:
+        if self._folder is None:
             raise OperationFailed(f"backup() needs a database in a folder or on a server, got {MEMORY}")
         return self._held.back_up(msgspec.json.encode(BackupOrder(folder, incremental)))
 

@@ -17,6 +17,7 @@ import asyncio
 import contextlib
 import copy
 import socket
+import sys
 import threading
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
@@ -30,13 +31,17 @@ from pynori.api.cancellation import on_cancel
 from pynori.api.inline import require_thread
 from pynori.api.options import Options
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.embed.definitions import data_directory_of, read_configuration, save_configuration
+from pynori.documents.time_rules import EXPIRATION, Sweeper
+from pynori.embed.definitions import read_configuration, save_configuration
 from pynori.embed.loop_call import LoopCall
+from pynori.embed.store import data_directory_of
 from pynori.errors import DatabaseClosed, InvalidArgument, OperationFailed
 from pynori.parts.assembly import CONFIGURATIONS, Parts
+from pynori.parts.expiration import TimeRules
 from pynori.parts.revisions import changed_revisions
 from pynori.parts.runner import Host
 from pynori.parts.schemas import changed_schemas
+from pynori.parts.series_policies import SeriesPolicies
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.loop_thread import LoopThread
 from pynori.runtime.time.clock import SystemClock
@@ -72,6 +77,7 @@ class EmbeddedParts:
         """
         self.clock = SystemClock()
         self.is_closed = False
+        self.renew_index_holds: Wake = lambda: None
         self._after_commit = after_commit
         self._committed = committed
         self._announced_etag = store.last_etag
@@ -92,14 +98,17 @@ class EmbeddedParts:
         self, store: DocumentStore, writer: DocumentWriter, directory: Path | None, name: str, options: Options
     ) -> None:
         embedder = None if options.embed is None else Embedder(options.embed)
-        database_options = DatabaseOptions(embedder=embedder, key=options.database_key)
+        database_options = DatabaseOptions(embedder=embedder, key=options.database_key, read_only=options.read_only)
         async with contextlib.AsyncExitStack() as opened:
             self.database = database = Database(store, directory, name, database_options, self.clock, writer)
             opened.push_async_callback(database.close)
-            await database.tombstones.stop()  # keep all tombstones: `changes` and `watch` may start at any etag
+            await database.tombstones.stop()  # `purging.py` decides when, since not all readers may be loaded.
             self.parts = Parts(database, Host(self.clock, ClockWatch(self.clock)))
             opened.push_async_callback(self.cancel_calls)
             opened.push_async_callback(self.parts.close)
+            if options.read_only:
+                await database.contents.stop()
+                await self.parts.tasks.close()
             self._follow(self._record)
             database.listen(self._tell_program)
             opened.callback(database.unlisten, self._tell_program)
@@ -206,7 +215,25 @@ class EmbeddedParts:
     def _follow(self, record: dict[str, Any]) -> None:
         self._record = record
         for part in self.parts:
-            part.follow(record)
+            # The other parts only tell the writer what to do.
+            if not self.database.options.read_only or isinstance(part, TimeRules | SeriesPolicies):
+                part.follow(record)
+
+    # ---- before a purge
+
+    async def delete_expired(self) -> None:
+        """Delete all documents that have expired, if expiration is enabled."""
+        if self.database.may_expire:
+            await self.parts.tasks.close()  # Their sweep would compete with this one.
+            await Sweeper(self.database, EXPIRATION).sweep(self.clock.now(), sys.maxsize)
+
+    async def renew_holds(self) -> None:
+        """Make the subscriptions, and the indexes if they are loaded, hold just the tombstones that they need."""
+        from pynori.cluster.commands.subscriptions import RECORD_FIELD
+
+        if self._record.get(RECORD_FIELD):
+            await self.workers().subscriptions.advance_holds()
+        self.renew_index_holds()
 
     # ---- subscriptions
 

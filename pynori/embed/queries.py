@@ -85,8 +85,11 @@ class EmbeddedQueries(Part):
 
     async def _open(self) -> None:
         database = self._database
-        definitions = FolderDefinitions(database.directory, database.id, database.options.key)
-        definitions.give_rules_to(database.enforce_unique)
+        definitions = FolderDefinitions(
+            database.directory, database.id, database.options.key, database.options.read_only
+        )
+        if not database.options.read_only:
+            definitions.give_rules_to(database.enforce_unique)
         self.unique_rules = definitions.unique_rules
         threads = IndexThreads(self._thread.pool)
         self.indexes = Indexes(database, definitions, definitions.index_directory, threads, self._clock)
@@ -101,6 +104,7 @@ class EmbeddedQueries(Part):
         self._pipelines.index_host.recurrence.restore(self._history.at_open.scans)
         self.held_moments = HeldMoments(self._pipelines)
         database.note_commit()
+        self._embedded.renew_index_holds = self.indexes.renew_holds
         self._embedded.parts.add(self)
 
     async def _close_unused(self) -> None:
@@ -117,7 +121,8 @@ class EmbeddedQueries(Part):
         with suppress(PynoriError):  # The next close tries again.
             await self.indexes.delete_briefly_used()
         await self.indexes.close()
-        self._history.save(self._pipelines.index_host.recurrence.counts(), self.indexes.paged.copy())
+        if not self._database.options.read_only:
+            self._history.save(self._pipelines.index_host.recurrence.counts(), self.indexes.paged.copy())
 
     def answer(self, query: Query) -> tuple[Response, int]:
         """Return the response to a query, and the last etag of the documents that it has read."""

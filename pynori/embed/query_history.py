@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from pynori.embed.definitions import data_directory_of
+from pynori.embed.store import data_directory_of
 from pynori.errors import PynoriError
 from pynori.queries.plan.recurrence import ScanCount
 from pynori.security.keys import Key

@@ -47,5 +47,5 @@ class ReceiptedWrite:
         own_count = result_count(batch)
         self._receipt.add(batch)
         record_number(self._held.store, batch, self._slot, self._number)
-        receipts.drop_expired(batch)  # A folder has no periodic purge, because it keeps all tombstones.
+        receipts.drop_expired(batch)  # A folder has no periodic purge.
         return self._held.execute_in_turn(batch)[:own_count]

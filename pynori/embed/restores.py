@@ -13,6 +13,9 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
+from pynori_core.documents import DocumentSnapshot, DocumentStore
+from pynori_core.tools import restore_records
+
 from pynori.backup.chains import files_to_restore
 from pynori.backup.files import Piece
 from pynori.backup.names import BackupFile
@@ -20,9 +23,11 @@ from pynori.backup.order import RestoreOrder
 from pynori.backup.restoring import Restoration
 from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.cluster.model.records import DEFAULTS
+from pynori.documents.database import REPLICATION_POSITION
+from pynori.documents.horizons import POSITIONS, positions_under
 from pynori.dumps.catalog import is_set
-from pynori.embed.definitions import data_directory_of, save_configuration, save_definitions
-from pynori.embed.store import INDEXES, make_store
+from pynori.embed.definitions import save_configuration, save_definitions
+from pynori.embed.store import INDEXES, data_directory_of, make_store
 from pynori.errors import AlreadyExists, InvalidArgument, NotSupportedInSharding, with_our_errors
 from pynori.parts.assembly import CONFIGURATIONS
 from pynori.runtime.files.folders import sync_directory
@@ -58,6 +63,7 @@ def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
     with _building(directory) as hidden:
         with closing(make_store(hidden, restoration.key)) as store:
             restoration.fill(store, hidden / INDEXES)
+            _forget_replicas(store)
         save_definitions(hidden, record.get("Indexes", {}), record.get("AutoIndexes", {}), restoration.key)
         if not isinstance(record.get("SchemaValidation"), dict):  # versions up to 0.2.0 stored any value
             record = {**record, "SchemaValidation": None}
@@ -65,6 +71,14 @@ def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
         if configured := {field: record[field] for field in fields if is_set(field, record.get(field))}:
             save_configuration(hidden, configured, restoration.key)
     return {**restoration.result(), "LeftOut": list(_left_out(restoration))}
+
+
+def _forget_replicas(store: DocumentStore) -> None:
+    """Clear the positions of replication, by which the folder would count as a server's and keep its tombstones."""
+    with DocumentSnapshot(store) as snapshot:
+        names = [REPLICATION_POSITION + source for source, _ in positions_under(snapshot, REPLICATION_POSITION)]
+    if names:
+        restore_records(store, False, [(POSITIONS + name.encode(), bytes(8)) for name in names])
 
 
 def _import(order: RestoreOrder, files: list[BackupFile], directory: Path) -> dict[str, Any]:

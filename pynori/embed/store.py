@@ -5,21 +5,34 @@ A folder that contains something other than a database is refused.
 
 from __future__ import annotations
 
+import os
 import warnings
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import msgspec
 from pynori_core import base
 from pynori_core.base import Busy, EngineError
 from pynori_core.documents import DocumentSnapshot, DocumentStore
-from pynori_core.storage import is_vacant
+from pynori_core.storage import OVERWRITTEN_MARKER, is_vacant
 from pynori_core.writer import STRONG_COMMIT_ID, STRONG_EPOCH, UNGATED_COMMIT_ID
 
 from pynori.documents.kinds import BUCKETS_NOTE, Kind
-from pynori.errors import DatabaseDoesNotExist, DatabaseInUse, InvalidArgument, WrongKey, from_engine
+from pynori.errors import (
+    DatabaseDoesNotExist,
+    DatabaseInUse,
+    DiskFull,
+    InvalidArgument,
+    PynoriError,
+    StorageFailed,
+    WrongKey,
+    from_engine,
+)
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
-from pynori.runtime.files.replacement import finish_replacement
+from pynori.runtime.files.bound_folder import BoundFolder, real_path, with_real_paths
+from pynori.runtime.files.folders import sync_directory
+from pynori.runtime.files.replacement import REPLACING, finish_replacement
 from pynori.runtime.system.rand import SystemRand
 from pynori.security.keys import Key
 
@@ -31,42 +44,90 @@ INDEXES = "Indexes"
 PROBE = "embedding.json"
 
 
+@contextmanager
+def disk_errors(directory: Path) -> Iterator[None]:
+    """Turn an OSError into StorageFailed."""
+    try:
+        yield
+    except PynoriError:
+        raise
+    except OSError as error:
+        raise StorageFailed(f"{directory} cannot be used: {error.strerror or error}") from error
+
+
+def bind_folder(directory: Path, create: bool) -> BoundFolder:
+    """Open the directory of a database. If it is missing and `create` is set, create it durably with its parents."""
+    with disk_errors(directory):
+        if not directory.exists():
+            if not create:
+                raise DatabaseDoesNotExist(str(directory))
+            resolved = directory.resolve()
+            missing = [path for path in (resolved, *resolved.parents) if not path.exists()]
+            directory.mkdir(0o700, parents=True, exist_ok=True)  # A lock decides which process creates the database.
+            for path in missing:
+                sync_directory(path.parent)
+        elif not directory.is_dir():
+            raise InvalidArgument(f"'{directory}' is not empty and contains no database")
+        return BoundFolder(directory)
+
+
 def make_store(directory: Path | None, key: Key | None = None) -> DocumentStore:
     """Create a database in a folder, or in memory if `directory` is None."""
     database_id = SystemRand().random_bytes(16)
     return DocumentStore.create(str(directory or ""), database_id, NODE_TAG, in_memory=directory is None, key=key)
 
 
-def open_store(directory: Path, create: bool, key: Key | None = None) -> DocumentStore:
+def open_store(directory: Path, create: bool, key: Key | None = None, read_only: bool = False) -> DocumentStore:
     """Open the database in a folder. If the folder is missing or empty and `create` is set, create one.
 
     Raises DatabaseInUse, DatabaseDoesNotExist, InvalidArgument, WrongKey or StorageFailed.
     """
-    finish_replacement(directory)
+    location = real_path(directory)
+    if not read_only:
+        finish_replacement(directory)
+    elif (directory / REPLACING).exists() or (directory / OVERWRITTEN_MARKER).exists():
+        raise StorageFailed(f"the files in {location} were being replaced. Open it once without read_only.")
     try:
         if (directory / "data.pynori").exists():
-            store = DocumentStore.open(str(directory), NODE_TAG, key=key)
+            store = DocumentStore.open(str(directory), NODE_TAG, key=key, read_only=read_only)
             with ExitStack() as opened:
                 opened.callback(store.close)
-                _keep_to_shard(store, directory)
-                _warn_of_strong_member(store, directory)
+                _keep_to_shard(store, location)
+                _warn_of_strong_member(store, location)
                 opened.pop_all()
             return store
         if (directory / "PYNORI").exists():
-            raise InvalidArgument(
-                f"'{directory}' is a server's data directory. Open a folder in {directory}/Databases."
-            )
+            raise InvalidArgument(f"'{location}' is a server's data directory. Open a folder in {location}/Databases.")
         if directory.exists() and not is_vacant(str(directory)):
-            raise InvalidArgument(f"'{directory}' is not empty and contains no database")
+            raise InvalidArgument(f"'{location}' is not empty and contains no database")
         if not create:
-            raise DatabaseDoesNotExist(str(directory))
+            raise DatabaseDoesNotExist(str(location))
         return make_store(directory, key)
     except Busy as error:
-        raise DatabaseInUse(str(error)) from error
+        raise DatabaseInUse(with_real_paths(error)) from error
     except base.WrongKey as error:
-        raise WrongKey(f"{directory}: {error}") from error
+        raise WrongKey(f"{location}: {error}") from error
     except EngineError as error:
-        raise from_engine(error) from error
+        failure = from_engine(error)
+        advice = ""
+        if isinstance(failure, DiskFull):
+            advice = ". Free some space on its disk, or pass read_only=True to read the database."
+        elif not read_only and not os.access(directory, os.W_OK):
+            advice = ". To read a folder that cannot be written, pass read_only=True."
+        failure.args = (with_real_paths(failure.message) + advice,)
+        raise failure from error
+
+
+def data_directory_of(directory: Path) -> Path | None:
+    """Return the server's data directory if this folder is one of a server's databases, and otherwise None."""
+    parent = real_path(directory).parent
+    is_of_server = parent.name == "Databases" and parent.with_name("PYNORI").exists()
+    return parent.parent if is_of_server else None
+
+
+def server_indexes_of(directory: Path) -> Path:
+    """Return where a server keeps the indexes of one of its databases. A bound path stays bound."""
+    return directory / ".." / ".." / INDEXES / real_path(directory).name
 
 
 def _warn_of_strong_member(store: DocumentStore, directory: Path) -> None:

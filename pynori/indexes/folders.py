@@ -23,6 +23,7 @@ import msgspec
 from pynori_core.base import CorruptError
 from pynori_core.index import IndexStore
 
+from pynori.runtime.files.bound_folder import real_path
 from pynori.runtime.files.folders import finish_removal, leftovers, remove_folder
 from pynori.runtime.reporting import log
 from pynori.security.keys import Key
@@ -50,6 +51,8 @@ class Owner(msgspec.Struct):
 
 class IndexFolders:
     """The folder with all indexes of a database. If `directory` is None, they are in memory. All methods block."""
+
+    is_read_only = False
 
     def __init__(self, directory: Path | None, database_id: str, key: Key | None = None) -> None:
         self._key = key
@@ -93,16 +96,18 @@ class IndexFolders:
 
     def open(self, path: Path) -> tuple[IndexStore, Owner]:
         """The environment in a folder, and its owner. Raises CorruptError and other errors of the engine."""
-        store = IndexStore.open(str(path), key=self._key)
+        store = IndexStore.open(str(path), key=self._key, read_only=self.is_read_only)
         try:
             with store.read() as snapshot:
                 stored = snapshot.meta(OWNER_KEY)
             if stored is None:
-                raise CorruptError(f"the index in {path} has no owner record")
+                raise CorruptError(f"the index in {real_path(path)} has no owner record")
             try:
                 return store, msgspec.json.decode(stored, type=Owner)
             except msgspec.DecodeError as error:
-                raise CorruptError(f"the owner record of the index in {path} cannot be read: {error}") from None
+                raise CorruptError(
+                    f"the owner record of the index in {real_path(path)} cannot be read: {error}"
+                ) from None
         except BaseException:
             store.close()
             raise
@@ -152,7 +157,7 @@ class IndexFolders:
         aside = path.with_name(f"{DAMAGED}{path.name}")
         shutil.rmtree(aside, ignore_errors=True)
         shutil.move(path, aside)  # copies where a folder cannot be renamed
-        log.error("indexes", f"the index in {path} is damaged and was renamed to {aside.name}: {why}")
+        log.error("indexes", f"the index in {real_path(path)} is damaged and was renamed to {aside.name}: {why}")
 
 
 def remove_indexes(directory: Path | None) -> None:

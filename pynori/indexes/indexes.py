@@ -770,10 +770,17 @@ class Indexes:
                     self._dispose(narrower)
                     log.info("indexes", f"index {narrower.name} was replaced by {index.name}", db=self._database.name)
 
+    def renew_holds(self) -> None:
+        """Release the tombstones that the indexes have read or do not need."""
+        for index in self.all():
+            self._hold_tombstones(index)
+
     def _hold_tombstones(self, index: Index) -> None:
         """Keep the tombstones that the index has yet to read."""
         if index.store is not None:
             self._database.tombstones.hold(_holder(index), index.tombstones_needed_from)
+        elif index.path is not None:  # Its files may open another time, and continue where they were.
+            self._database.tombstones.hold(_holder(index), 0)
 
     async def _housekeeping(self) -> None:
         """Periodically release tombstones, mark unqueried automatic indexes as idle, and eventually delete them."""

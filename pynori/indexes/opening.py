@@ -23,8 +23,10 @@ from pynori.indexes.index import Index
 from pynori.indexes.outdated import is_outdated
 from pynori.indexes.output import OutputPermit
 from pynori.indexes.progress import IndexingError, IndexProgress, write_errors
+from pynori.indexes.read_only import ReadOnlyFolders
 from pynori.indexes.references import References
 from pynori.indexes.tables import Definition, UnreadableDefinition
+from pynori.runtime.files.bound_folder import with_real_paths
 from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import Clock, wire_time
 
@@ -73,7 +75,8 @@ class IndexOpener:
 
     def __init__(self, database: Database, directory: Path | None, clock: Clock) -> None:
         self._database = database
-        self._folders = IndexFolders(directory, database.id, database.options.key)
+        kind = ReadOnlyFolders if database.options.read_only else IndexFolders
+        self._folders = kind(directory, database.id, database.options.key)
         self._clock = clock
 
     async def existing(self, wanted: Mapping[str, Definition]) -> list[Environment]:
@@ -102,7 +105,7 @@ class IndexOpener:
                 if definition is not None:
                     owner = Owner(self._database.id, definition.name, content_of(definition), "")
                     # Forget the path of a folder that was renamed, because the next index may be given that path.
-                    why = f"{type(error).__name__}: {path}/{error}"
+                    why = with_real_paths(f"{type(error).__name__}: {path}/{error}")
                     environments.append(Environment(owner, why, None if is_aside else path))
                 continue
             if owner.database_id != self._database.id or owner.name.lower() not in wanted or self._is_ahead(store):
@@ -146,6 +149,10 @@ class IndexOpener:
             index.is_damaged = path is None
             return index
         opened: Index = await _in_thread(functools.partial(self._assemble, definition, store, path, owner.created))
+        if isinstance(self._folders, ReadOnlyFolders) and path is not None and opened.has_work():
+            await self.close(opened)
+            copy = await _in_thread(functools.partial(self._folders.open_copy, path))
+            opened = await _in_thread(functools.partial(self._assemble, definition, copy, path, owner.created))
         return opened
 
     async def make(self, definition: Definition) -> Index:
@@ -160,7 +167,13 @@ class IndexOpener:
         try:
             store, path = self._folders.make(definition.name, content_of(definition), created)
         except (EngineError, OSError) as error:
-            return Index(definition, self._database, self._clock, created, broken=f"{type(error).__name__}: {error}")
+            return Index(
+                definition,
+                self._database,
+                self._clock,
+                created,
+                broken=with_real_paths(f"{type(error).__name__}: {error}"),
+            )
         return self._assemble(definition, store, path, created)
 
     def _assemble(self, definition: Definition, store: IndexStore, path: Path | None, created: str) -> Index:
@@ -199,7 +212,7 @@ class IndexOpener:
         try:
             return self._folders.open(path)[0]
         except CorruptError as error:
-            return f"{type(error).__name__}: {path}/{error}"
+            return with_real_paths(f"{type(error).__name__}: {path}/{error}")
         except (EngineError, OSError) as error:
             log.error("indexes", f"the index in {path} cannot be opened: {error}", db=self._database.name)
             return None

@@ -39,8 +39,9 @@ def numbers(folder: Path) -> list[int]:
 
 
 def crashes_at(step: int, monkeypatch: pytest.MonkeyPatch, function, *arguments) -> bool:
-    """Run a function whose process ends before the `step`-th change of a name, counted from the refused exchange."""
+    """Run a function whose process ends before the `step`-th change of a name, within a replacement in place."""
     steps = itertools.count()
+    replace_in_place = replacement._replace_in_place
 
     def counted(real):
         def call(*given, **named):
@@ -52,12 +53,13 @@ def crashes_at(step: int, monkeypatch: pytest.MonkeyPatch, function, *arguments)
 
     with monkeypatch.context() as patched:
 
-        def refusing(first: str, second: str) -> None:
+        def counting(folder: Path, new: Path) -> None:
             for name in ("rename", "unlink", "rmdir"):
                 patched.setattr(os, name, counted(getattr(os, name)))
-            refuse(first, second)
+            replace_in_place(folder, new)
 
-        patched.setattr(replacement, "exchange", refusing)
+        patched.setattr(replacement, "exchange", refuse)
+        patched.setattr(replacement, "_replace_in_place", counting)
         try:
             function(*arguments)
         except Crash:

@@ -34,17 +34,17 @@ def exchange(first: str, second: str) -> None:
     tools.exchange(first, second)
 
 
-def replace_files(folder: Path, new: Path) -> None:
+def replace_files(folder: Path, new: Path, in_place: bool = False) -> None:
     """Give a closed environment the files of `new`, a folder beside it. Blocks. Raises: OSError.
 
     Afterwards `new` either is gone or holds all that `folder` held; the caller removes it. Journals that are on
-    another disk are replaced there.
+    another disk are replaced there. With `in_place`, the directory stays the same, and keeps its other files.
     """
     if (journals := own_journals(folder)) is not None:
         from pynori.runtime.files.journal_folders import move_journals
 
         move_journals(new, journals.parent, folder)
-    _replace(folder, new)
+    (_replace_in_place if in_place else _replace)(folder, new)
     if journals is not None:
         shutil.rmtree(journals, ignore_errors=True)
 
@@ -52,10 +52,13 @@ def replace_files(folder: Path, new: Path) -> None:
 def _replace(folder: Path, new: Path) -> None:
     try:
         exchange(str(folder), str(new))
-        return
     except OSError as error:
         if error.errno not in _CANNOT_EXCHANGE or error.filename2 is None:
             raise  # An error without a second file name comes from the sync after the exchange.
+        _replace_in_place(folder, new)
+
+
+def _replace_in_place(folder: Path, new: Path) -> None:
     old = (each.name for pattern in ("*.pynori", "journal.*") for each in folder.glob(pattern))
     with (new / _OBSOLETE).open("w") as file:
         file.writelines(f"{name}\n" for name in old if not (new / name).exists())

@@ -20,21 +20,21 @@ PATH_SIZE_MAX = 107  # of a socket's address
 
 
 class FileLock:
-    """The exclusive lock of a file or folder. It ends with `close`, or with its process."""
+    """The lock of a file or folder. It ends with `close`, or with its process."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptors = [descriptor]
         _open.add(self)
 
     @classmethod
-    def take(cls, path: Path) -> FileLock | None:
+    def take(cls, path: Path, is_shared: bool = False) -> FileLock | None:
         """Lock a file or folder without waiting, or return None if it is locked already.
 
         A missing file is created. Raises: OSError.
         """
         lock = cls(os.open(path, os.O_RDONLY if path.is_dir() else os.O_RDWR | os.O_CREAT, 0o600))
         try:
-            fcntl.flock(lock._descriptors[0], fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(lock._descriptors[0], (fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
         except BlockingIOError:
             return None
         return lock
