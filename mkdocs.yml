@@ -57,6 +57,7 @@ nav:
       - expiration.md
       - subscriptions.md
       - key-value.md
+      - folders.md
       - embedding.md
       - studio.md
       - exploring.md
