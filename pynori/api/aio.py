@@ -25,6 +25,7 @@ from pynori.limits import SESSION_REQUESTS_MAX
 
 if TYPE_CHECKING:
     from pynori.api.migrations.definitions import Migration, MigrationReport
+    from typing_extensions import TypeForm
 
 T = TypeVar("T")
 
@@ -91,7 +92,7 @@ class AsyncDatabase:
     def collection(self, kind: str, *, unique: UniqueFields = ()) -> AsyncCollection[Document]: ...
     @overload
     def collection(
-        self, kind: type[T], name: str | None = None, *, unique: UniqueFields = ()
+        self, kind: type[T] | TypeForm[T], name: str | None = None, *, unique: UniqueFields = ()
     ) -> AsyncCollection[T]: ...
     @overload
     def collection(

@@ -22,6 +22,7 @@ from pynori.api.mapping.vector import as_vector
 from pynori.api.models import no_such_field
 from pynori.api.values import moment_of
 from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.runtime.time.builtin import Builtin
 
 ID = "id"
 ID_BESIDE_OWN = "@id"  # The name of the column of ids if the documents have a property `id` with other values.
@@ -102,7 +103,7 @@ def array_of(documents: Sequence[msgspec.Raw], kind: Any, attribute: str) -> Any
             return numpy.array(rows, "f4").reshape(len(rows), size)
         if shapes.is_a(declared_type, date) or (declared_type is Any and moment_of(first)):
             moments = (value and value.astimezone(UTC).replace(tzinfo=None) for value in map(moment_of, values))
-            return numpy.array(list(moments), "M8[D]" if declared_type is date else "M8[us]")
+            return numpy.array(list(moments), "M8[D]" if declared_type is Builtin.DATE else "M8[us]")
         if declared_type is float or (None in values and type(first) in (int, float)):
             return numpy.array(values, float)
         kinds = set(map(type, values))

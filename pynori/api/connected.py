@@ -503,6 +503,15 @@ class Connected(Locked):
 _in_use: SharedWeakSet[Connected] = SharedWeakSet()
 
 
+def leave_folders() -> None:
+    """Let other processes hold the open folders. This one joins them, or holds them again, at its next call."""
+    for database in _in_use.members():
+        if database.reopen is not None:
+            backend = database.backend
+            database._use(database.reopen())
+            backend.close()
+
+
 def _rejoin_all() -> None:
     """In the child of a fork, give each open folder a new backend, which joins the process that has the files open."""
     for each in _in_use.members():

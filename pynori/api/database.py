@@ -38,6 +38,8 @@ from pynori.limits import SESSION_REQUESTS_MAX
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from typing_extensions import TypeForm
+
     from pynori.api.conflicts import ConflictedDocument
     from pynori.api.extensions import IndexState
     from pynori.api.hooks import Hooks
@@ -109,7 +111,9 @@ class Database(Closing):
     @overload
     def collection(self, kind: str, *, unique: UniqueFields = ()) -> Collection[Document]: ...
     @overload
-    def collection(self, kind: type[T], name: str | None = None, *, unique: UniqueFields = ()) -> Collection[T]: ...
+    def collection(
+        self, kind: type[T] | TypeForm[T], name: str | None = None, *, unique: UniqueFields = ()
+    ) -> Collection[T]: ...
     @overload
     def collection(self, kind: UnionType, name: str | None = None, *, unique: UniqueFields = ()) -> Collection[Any]: ...
     def collection(self, kind: Any, name: str | None = None, *, unique: UniqueFields = ()) -> Collection[Any]:

@@ -7,7 +7,6 @@ constraints, aliases or other options has no description, and the client edits i
 from __future__ import annotations
 
 import types
-from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum, Flag
 from functools import lru_cache
@@ -21,6 +20,7 @@ from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.models import Model
 from pynori.api.values import registered
 from pynori.documents.edits import Tree
+from pynori.runtime.time.builtin import Builtin
 
 _SIMPLE_TYPES: Final[dict[Any, str]] = {
     Any: "any",
@@ -29,8 +29,8 @@ _SIMPLE_TYPES: Final[dict[Any, str]] = {
     int: "int",
     float: "number",
     Decimal: "number",
-    date: "date",
-    datetime: "datetime",
+    Builtin.DATE: "date",
+    Builtin.DATETIME: "datetime",
     UUID: "uuid",
 }
 _HARMLESS_OPTIONS: Final = {"frozen", "from_attributes", "title", "validate_assignment"}  # of a pydantic model

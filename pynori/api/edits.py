@@ -9,7 +9,7 @@ from __future__ import annotations
 import decimal
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from datetime import UTC, date, datetime
+from datetime import UTC
 from decimal import Decimal
 from enum import Enum
 from typing import Any, Literal
@@ -29,6 +29,7 @@ from pynori.api.values import to_json
 from pynori.api.write_order import stop_if_cancelled
 from pynori.documents.edits import PLAN_SIZE_BYTES_MAX, Edit, Plan, Tree
 from pynori.errors import PynoriError
+from pynori.runtime.time.builtin import Builtin
 
 _EXACT_INTEGER_MAX = 2**53
 _DECIMAL_DIGITS_MAX = 19  # of a result in the engine
@@ -156,10 +157,10 @@ def _is_stored_as_given(kind: Any, value: Any) -> bool:
         )
     if given is not declared:
         return False
-    if given is datetime:
+    if given is Builtin.DATETIME:
         return value.tzinfo is UTC or (value.tzinfo is None and not value.fold)
     if given is Decimal:
         return bool(value.is_finite())
     if given is float:
         return math.isfinite(value)
-    return given is date or given is UUID or issubclass(given, Enum)
+    return given is Builtin.DATE or given is UUID or issubclass(given, Enum)

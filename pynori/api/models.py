@@ -18,7 +18,6 @@ from __future__ import annotations
 import contextlib
 import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
-from datetime import date, datetime
 from decimal import Decimal
 from functools import cached_property, lru_cache, partial
 from itertools import repeat
@@ -53,6 +52,7 @@ from pynori.api.records import ReceivedDocument
 from pynori.api.values import CUSTOM_TYPES, CustomType, is_pydantic, to_json
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
 from pynori.runtime.threadsafe.cache import LruCache
+from pynori.runtime.time.builtin import Builtin
 
 if TYPE_CHECKING:
     from pynori.api.mapping.vector_batch import VectorBatch
@@ -863,7 +863,7 @@ def _is_simple(kind: Any) -> bool:
     """Return whether pydantic writes a type exactly as this API stores it. The types inside it are not checked."""
     is_container = shapes.is_sequence(kind) or shapes.is_mapping(kind) or shapes.options_of(kind) != [kind]
     return (
-        kind in (str, int, float, bool, type(None), date, datetime, UUID)
+        kind in (str, int, float, bool, type(None), Builtin.DATE, Builtin.DATETIME, UUID)
         or (is_container and bool(get_args(kind)))
         or (
             is_pydantic(kind)

@@ -8,16 +8,16 @@ The two threads share only flags and `SimpleQueue`s, which an interrupt cannot l
 from __future__ import annotations
 
 import contextvars
+import queue  # gevent replaces its classes, possibly after this import.
 import threading
 from collections.abc import Callable, Iterator
 from functools import partial, wraps
 from operator import attrgetter
-from queue import SimpleQueue
 from typing import Any, Final, TypeVar, cast
 
 from pynori.api.write_order import Leftover, WriteOrder, ordered
 from pynori.errors import OperationCanceled, PynoriError
-from pynori.runtime.scheduling import threads
+from pynori.runtime.scheduling import green, threads
 from pynori.runtime.scheduling.waits import running
 
 T = TypeVar("T")
@@ -32,14 +32,17 @@ class Shield(Leftover):
         self._order = order
         self._is_running = False
         self._is_abandoned = False
-        self._requests: SimpleQueue[Iterator[bytes] | None] = SimpleQueue()  # for a piece; None: the write has ended
-        self._pieces: SimpleQueue[bytes | Exception | None] = SimpleQueue()  # None: the source has ended
+        # Each is a request for a piece, or None when the write has ended.
+        self._requests: queue.SimpleQueue[Iterator[bytes] | None] = queue.SimpleQueue()
+        self._pieces: queue.SimpleQueue[bytes | Exception | None] = queue.SimpleQueue()  # None: the source has ended
 
     def run(self, write: Callable[[], T]) -> T:
         """Return the result of the write, or raise its error."""
         main_thread = threading.main_thread()
         is_exiting = not main_thread.is_alive()  # No thread can be started then.
-        if threading.current_thread() is not main_thread or running.fiber is not None or is_exiting:
+        # gevent's timeouts and kills interrupt any greenlet.
+        is_interruptible = threading.current_thread() is main_thread or green.is_patched()
+        if not is_interruptible or running.fiber is not None or is_exiting:
             return write()
         results: list[T] = []
         errors: list[BaseException] = []

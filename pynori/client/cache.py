@@ -25,7 +25,7 @@ from pynori.client.node import Call, Reply
 from pynori.client.router import Router
 from pynori.documents.wire import STAMP_FIELD, ChangePage
 from pynori.errors import PynoriError
-from pynori.runtime.scheduling import threads
+from pynori.runtime.scheduling import green, threads
 from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.runtime.time.clock import SystemClock
@@ -54,6 +54,8 @@ def _with_stamp_of(confirmation: Reply, cached: Reply) -> Reply:
 
 class Cache:
     """The cached responses of one client. Any thread may read. `changes_after` is that method of the backend."""
+
+    _lock: green.PatchableLock[threading.Lock] = green.PatchableLock()
 
     def __init__(
         self, router: Router, mode: CacheMode, changes_after: Callable[[str | None, None, int], ChangePage]

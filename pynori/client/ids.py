@@ -18,6 +18,7 @@ from pynori.client.bulk_insert import IdRanges
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node
 from pynori.client.router import Router
+from pynori.runtime.scheduling import green
 from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.threadsafe.locking import Locked
 from pynori.runtime.threadsafe.try_lock import call_if_acquired
@@ -41,6 +42,8 @@ class _Asker:
 
 class ServerIds(Locked):
     """The id ranges of one client. Any thread may take ids. The child of a fork gets ranges of its own."""
+
+    _lock: Any = green.PatchableLock()
 
     def __init__(self, router: Router, database: str) -> None:
         super().__init__()

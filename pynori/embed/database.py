@@ -25,6 +25,7 @@ from pynori.embed.held import Held
 from pynori.embed.store import MEMORY, NODE_TAG, bind_folder, disk_errors, make_store
 from pynori.errors import InvalidArgument, with_our_errors
 from pynori.runtime.files.bound_folder import BoundFolder
+from pynori.runtime.scheduling import green
 
 __all__ = ["MEMORY", "NODE_TAG", "EmbeddedBatch", "EmbeddedDatabase", "make_store", "open_database"]
 
@@ -32,6 +33,10 @@ __all__ = ["MEMORY", "NODE_TAG", "EmbeddedBatch", "EmbeddedDatabase", "make_stor
 def open_database(path: str | os.PathLike[str], **keywords: Unpack[Keywords]) -> EmbeddedDatabase:
     """Open a database in a folder or in memory. `pynori.open` describes the arguments."""
     text, options = os.fspath(path), Options(**keywords)
+    if green.is_patched() or green.is_patched("queue"):
+        from pynori.embed.under_gevent import prepare_process
+
+        prepare_process()
     if text == MEMORY or (text == ":memory:" and not os.path.lexists(text)):
         if options.read_only:
             raise InvalidArgument(f"read_only needs a folder or a server, got {MEMORY}, which would stay empty")

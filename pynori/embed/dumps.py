@@ -7,7 +7,6 @@ folder's `configuration.json`.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import AsyncExitStack, closing, contextmanager
 from dataclasses import replace
@@ -160,7 +159,7 @@ def opened_folder(directory: Path, create: bool, key: Key | None = None) -> Iter
     PynoriError.
     """
     opened = AsyncExitStack()
-    with closing(LoopThread("dumps", asyncio.SelectorEventLoop())) as thread:
+    with closing(LoopThread("dumps")) as thread:
         try:
             folder = opened.enter_context(closing(bind_folder(directory, create)))
             yield OpenFolder(thread, opened, folder.path, create, key)

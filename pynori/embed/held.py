@@ -66,7 +66,7 @@ from pynori.errors import (
     with_our_errors,
 )
 from pynori.runtime.files.bound_folder import BoundFolder
-from pynori.runtime.scheduling import threads
+from pynori.runtime.scheduling import green, threads
 from pynori.runtime.time.clock import SystemClock
 
 if TYPE_CHECKING:
@@ -96,6 +96,8 @@ class Held(Backend):
     is_local = True
     reads_inline = True
     operations: HeldOperations
+
+    _loading: green.PatchableLock[threading.RLock] = green.PatchableLock()
 
     def __init__(self, store: DocumentStore, folder: BoundFolder | None, options: Options) -> None:
         super().__init__(options.timeout_ms)

@@ -60,7 +60,7 @@ from pynori.errors import (
 )
 from pynori.runtime.files.bound_folder import BoundFolder
 from pynori.runtime.net import local_sockets
-from pynori.runtime.scheduling import threads
+from pynori.runtime.scheduling import green, threads
 from pynori.runtime.system.rand import SystemRand
 from pynori.runtime.threadsafe.idle_pool import IdlePool
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
@@ -181,6 +181,8 @@ class Joined(Backend):
 
     Each running call has a channel of its own. If the holder ends during a call, the call is sent to the next holder.
     """
+
+    _connecting: green.PatchableLock[threading.Lock] = green.PatchableLock()
 
     def __init__(self, folder: BoundFolder, options: Options, channel: Channel | None, id: str) -> None:
         super().__init__(options.timeout_ms)

@@ -8,7 +8,7 @@ written in C, and safe from that.
 from __future__ import annotations
 
 import asyncio
-from queue import SimpleQueue
+import queue  # gevent replaces its classes, possibly after this import.
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
@@ -19,7 +19,7 @@ class LoopCall(Generic[T]):
 
     def __init__(self) -> None:
         self._ended_task: asyncio.Task[T] | None = None
-        self._wake_ups: SimpleQueue[None] = SimpleQueue()
+        self._wake_ups: queue.SimpleQueue[None] = queue.SimpleQueue()
 
     def end(self, task: asyncio.Task[T]) -> None:
         """Take the outcome of the finished task."""

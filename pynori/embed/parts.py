@@ -43,8 +43,9 @@ from pynori.parts.runner import Host
 from pynori.parts.schemas import changed_schemas
 from pynori.parts.series_policies import SeriesPolicies
 from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.scheduling import green
 from pynori.runtime.scheduling.loop_thread import LoopThread
-from pynori.runtime.time.clock import SystemClock
+from pynori.runtime.time.clock import DeletionClock, SystemClock
 from pynori.runtime.time.clock_watch import ClockWatch
 from pynori.vectors.embedder import Embedder
 
@@ -87,7 +88,7 @@ class EmbeddedParts:
         self._entering = threading.RLock()
         self._workers: FolderWorkers | None = None
         self._calls: set[asyncio.Task[Any]] = set()
-        self.thread = LoopThread("parts", asyncio.SelectorEventLoop())
+        self.thread = LoopThread("parts")
         try:
             self.open_on_loop(lambda: self._open(store, writer, directory, name, options), self._close)
         except BaseException:
@@ -103,7 +104,7 @@ class EmbeddedParts:
             self.database = database = Database(store, directory, name, database_options, self.clock, writer)
             opened.push_async_callback(database.close)
             await database.tombstones.stop()  # `purging.py` decides when, since not all readers may be loaded.
-            self.parts = Parts(database, Host(self.clock, ClockWatch(self.clock)))
+            self.parts = Parts(database, Host(DeletionClock(), ClockWatch(DeletionClock())))
             opened.push_async_callback(self.cancel_calls)
             opened.push_async_callback(self.parts.close)
             if options.read_only:
@@ -158,6 +159,11 @@ class EmbeddedParts:
         if self.thread.is_current():
             raise OperationFailed(
                 "the database cannot be used from its own thread, where a finalizer (__del__) may run"
+            )
+        if self.thread.is_green != green.is_patched():
+            raise OperationFailed(
+                "gevent has patched the process after the database started its threads. Call monkey.patch_all() "
+                "before pynori.open()."
             )
         call: LoopCall[T] = LoopCall()
 

@@ -41,6 +41,7 @@ from pynori.api.mapping.marks import mark_to_store, shape_marked
 from pynori.api.mapping.shapes import FieldShape, Shape, is_a, item_of, options_of, origin_of, shape_of, types_within
 from pynori.api.mapping.vector import as_vector, vector_text
 from pynori.api.values import is_pydantic, plain, pydantic_members, registered, to_json
+from pynori.runtime.time.builtin import unfrozen
 
 # The errors that mean that a value or a document does not fit its type.
 MISFITS = (ValueError, TypeError, msgspec.DecodeError)
@@ -180,6 +181,7 @@ def loader_of(kind: Any) -> Loader:
     The library's own parser is used unless the kind needs this module or the JSON contains `@class`. Raises NameError
     for an annotation that cannot be resolved.
     """
+    kind = unfrozen(kind)
     native = _native_loader(kind)
     by_parts = cache(lambda: _loader_by_parts(kind))  # Built at its first use, since a class may contain itself.
 
@@ -267,6 +269,8 @@ def _from_plain(wanted: Any, value: Any) -> Any:
     """Reverse `values.plain`: build a type that msgspec does not know from the string or number that it was
     stored as.
     """
+    if unfrozen(wanted) is not wanted:  # The annotation was evaluated while the time was frozen.
+        return msgspec.convert(value, unfrozen(wanted))
     bases = (str, PurePath) if isinstance(value, str) else (int, float) if type(value) in (int, float) else ()
     return origin_of(wanted)(value) if is_a(wanted, bases) else value
 

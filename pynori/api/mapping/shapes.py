@@ -14,7 +14,6 @@ import sys
 import typing
 from collections import Counter, abc, deque
 from collections.abc import Callable, Iterator
-from datetime import datetime
 from functools import lru_cache, partial
 from types import NoneType, UnionType
 from typing import Any, Literal, NamedTuple, get_args, get_origin
@@ -25,6 +24,7 @@ from pynori.api.mapping.history import split_annotation, split_notes
 from pynori.api.mapping.vector import Vector
 from pynori.api.values import is_pydantic
 from pynori.runtime.system.imports import loaded
+from pynori.runtime.time.builtin import Builtin, unfrozen
 
 CLASSES_CACHED = 1_024
 SEQUENCES = (list, set, frozenset, tuple, deque, abc.Sequence, abc.MutableSequence, abc.Set, abc.Collection)
@@ -240,7 +240,7 @@ def stands_for(kind: Any) -> Any:
     module, name = getattr(kind, "__module__", ""), getattr(kind, "__name__", "")
     if module in ("pydantic.networks", "ipaddress"):
         return str
-    return datetime if module == "pydantic.types" and name.endswith(("Date", "Datetime")) else kind
+    return Builtin.DATETIME if module == "pydantic.types" and name.endswith(("Date", "Datetime")) else kind
 
 
 def bare(kind: Any) -> Any:
@@ -255,7 +255,7 @@ def bare(kind: Any) -> Any:
         elif type(kind).__name__ == "TypeAliasType":
             kind = kind.__value__
         else:
-            return Any if isinstance(kind, typing.TypeVar) or kind is object else kind
+            return Any if isinstance(kind, typing.TypeVar) or kind is object else unfrozen(kind)
 
 
 def origin_of(kind: Any) -> Any:

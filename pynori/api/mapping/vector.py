@@ -14,7 +14,8 @@ if TYPE_CHECKING:
     import numpy
 
     Size = TypeVar("Size", bound=int)
-    VectorArray: TypeAlias = numpy.ndarray[tuple[Size], numpy.dtype[numpy.float32]]  # `Vector` for type checkers
+    # `Vector` for type checkers. With `Any`, a field accepts a list, and its uses are still checked as an array's.
+    VectorArray: TypeAlias = numpy.ndarray[tuple[Size], numpy.dtype[numpy.float32]] | Any
 
 
 class Vector:

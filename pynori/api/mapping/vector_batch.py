@@ -10,7 +10,6 @@ and the reason.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import date, datetime
 from itertools import repeat
 from operator import attrgetter, itemgetter
 from types import NoneType
@@ -24,8 +23,9 @@ from pynori.api.mapping import shapes
 from pynori.api.mapping.codec import MISFITS
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.api.values import registered, to_json
+from pynori.runtime.time.builtin import Builtin
 
-_SCALARS = (str, int, float, bool, NoneType, date, datetime, UUID)
+_SCALARS = (str, int, float, bool, NoneType, Builtin.DATE, Builtin.DATETIME, UUID)
 _ROWS_AT_ONCE = 256  # their matrix stays in the CPU's cache, and in memory that the allocator has already
 
 

@@ -55,6 +55,7 @@ from pynori.api.querying.conditions import (
 )
 from pynori.api.querying.paths import FieldPath, Form, Reading, Unforeseen, stored_form
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped, name_of_items, negated
+from pynori.runtime.time.builtin import Builtin
 
 EXACT_TEXT_LENGTH = 120  # characters that surely fit into the 512 bytes of a term
 EXACT_NUMBER_MAX = 2**53  # below it, doubles tell all integers apart
@@ -403,7 +404,7 @@ def other_forms(path: FieldPath) -> Clause:
     if form is Form.TEXT and path.reading is Reading.PLAIN:
         return NEVER
     if form is Form.TIME:
-        return _not_timestamps(path) if path.is_lax or datetime in path.stored_types else NEVER
+        return _not_timestamps(path) if path.is_lax or Builtin.DATETIME in path.stored_types else NEVER
     if not path.is_lax and Decimal not in path.stored_types:
         return NEVER
     numbers = _numbers(path)
@@ -658,11 +659,11 @@ def _of_time_range(path: FieldPath, low: datetime | None, high: datetime | None,
     The margin is needed because the index keeps tenths of microseconds, which Python drops, and because pydantic reads
     a date from a midnight in any time zone.
     """
-    if path.stored_types != {date}:
+    if path.stored_types != {Builtin.DATE}:
         margin = timedelta(microseconds=1)
     else:
         margin = timedelta(days=1) if path.is_lax else timedelta(0)
-    if path.stored_types == {date, datetime} and path.is_lax:
+    if path.stored_types == {Builtin.DATE, Builtin.DATETIME} and path.is_lax:
         margin = timedelta(days=1)
     inner = shifted(low, margin), shifted(high, -margin)
     outer = shifted(low, -margin), shifted(high, margin)
@@ -684,7 +685,7 @@ def _of_time_range(path: FieldPath, low: datetime | None, high: datetime | None,
 
 def _of_times(path: FieldPath, times: Sequence[date]) -> _UpperAndLower:
     """Return the bounds for equality with one of these dates or times. Many times are covered by a single range."""
-    if path.stored_types == {date} and not path.is_lax:
+    if path.stored_types == {Builtin.DATE} and not path.is_lax:
         clause = _equal_to(path, [day.isoformat() for day in times if not isinstance(day, datetime)])
         return clause, clause
     points = sorted(map(comparable, times))

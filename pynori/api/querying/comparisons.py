@@ -13,7 +13,7 @@ from __future__ import annotations
 import operator
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import date, datetime, timedelta
+from datetime import date, timedelta
 from decimal import Decimal
 from itertools import pairwise
 from typing import Any, ClassVar, Final, Literal, Protocol
@@ -23,6 +23,7 @@ from pynori.api.querying.conditions import INCOMPARABLE, Condition, Confirmed, c
 from pynori.api.querying.operands import OWN_TYPES, without_numpy
 from pynori.api.querying.paths import LISTS, FieldPath, Step, is_size_of, member_of
 from pynori.errors import InvalidArgument
+from pynori.runtime.time.builtin import Builtin
 
 Sign = Literal["==", "<", "<="]
 _Values = dict[FieldPath, Any]  # one value for each field of a comparison
@@ -35,8 +36,8 @@ _SAMPLES: Final[dict[Any, Any]] = {
     float: 1.0,
     Decimal: Decimal(1),
     str: _SOME_DAY.isoformat(),
-    date: comparable(_SOME_DAY),
-    datetime: comparable(_SOME_DAY),
+    Builtin.DATE: comparable(_SOME_DAY),
+    Builtin.DATETIME: comparable(_SOME_DAY),
     timedelta: timedelta(1),
 }
 

@@ -47,6 +47,7 @@ from pynori.api.querying.functions import Length, Substring, TimePart
 from pynori.api.querying.paths import FieldPath, Reading
 from pynori.documents.edits import PLAN_SIZE_BYTES_MAX, ClaimKey, FilterPlan, Plan, Tree
 from pynori.documents.scan_plans import TIME_PARTS
+from pynori.runtime.time.builtin import Builtin
 
 _SPECIAL_NAME: Final = re.compile(r"^$|^@|[.\[(]")  # such as `id()` or a dotted name, which have more than one meaning
 _PLAIN_TYPES: Final = (Any, str, int, float, bool, Literal)  # whose objects are the decoded JSON
@@ -99,7 +100,7 @@ def _reading_of(kind: Any) -> str:
 
 def claim_key(path: FieldPath, is_descending: bool) -> ClaimKey:
     kind = shapes.sole(_single_field(path).kind)
-    is_time = kind in (date, datetime)
+    is_time = kind in (Builtin.DATE, Builtin.DATETIME)
     if not is_time and shapes.origin_of(kind) not in _PLAIN_TYPES:
         raise NeedsClient
     return ClaimKey([step.name for step in path.steps], "time" if is_time else _reading_of(kind), is_descending)
@@ -173,7 +174,9 @@ def _test_tree(condition: FieldTest, kind: Any) -> Tree:
 def _range_tree(condition: Range, kind: Any) -> Tree:
     signs = (">=", "<=") if condition.includes_ends else (">", "<")
     ends = [(sign, end) for sign, end in zip(signs, condition.operands, strict=True) if end is not None]
-    if kind in (Any, date, datetime) and all(type(end) in (date, datetime) for _, end in ends):
+    if kind in (Any, Builtin.DATE, Builtin.DATETIME) and all(
+        type(end) in (Builtin.DATE, Builtin.DATETIME) for _, end in ends
+    ):
         return "and", *((sign, _field(condition.path, "time"), _ticks(end)) for sign, end in ends)
     return "and", *((sign, _field(condition.path, _reading_of(kind)), _operand(kind, end)) for sign, end in ends)
 
@@ -206,7 +209,8 @@ def _operand(kind: Any, operand: Any) -> Any:
 
 
 def _comparison_tree(sign: str, sides: tuple[object, object]) -> Tree:
-    time_kinds = (date,) if sign == "==" else (date, datetime)  # A naive datetime never equals an aware one.
+    # A naive datetime never equals an aware one.
+    time_kinds = (Builtin.DATE,) if sign == "==" else (Builtin.DATE, Builtin.DATETIME)
     times = [side for side in sides if isinstance(side, FieldPath) and shapes.sole(side.kind) in time_kinds]
     if len(times) == len(sides):
         return "compare", sign, *(_compared_field(side, "time") for side in times)
@@ -238,7 +242,7 @@ def _value_tree(term: object) -> Tree:
 def function_tree(function: object, path: FieldPath, stored: Tree) -> Tree:
     """Return the tree that applies a function to a stored value. It is the same in a condition and in a report."""
     kind = shapes.origin_of(shapes.sole(path.kind))
-    if isinstance(function, TimePart) and kind in (Any, str, date, datetime):
+    if isinstance(function, TimePart) and kind in (Any, str, Builtin.DATE, Builtin.DATETIME):
         return "part", stored, TIME_PARTS.index(function._part)
     if isinstance(function, Length) and kind in (Any, str, list, dict):
         return "length", stored

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import date, datetime, timedelta
+from datetime import date, timedelta
 from decimal import Decimal
 from typing import Any
 
@@ -20,6 +20,7 @@ from pynori.api.mapping import codec, shapes
 from pynori.api.querying.paths import LISTS, FieldPath
 from pynori.api.values import to_json
 from pynori.errors import InvalidArgument
+from pynori.runtime.time.builtin import Builtin
 
 NUMBERS = (int, float, Decimal)
 OWN_TYPES = (str, int, bool, type(None))  # Types whose values need no conversion.
@@ -127,5 +128,5 @@ def _fits(value: object, options: list[Any]) -> bool:
     if isinstance(value, NUMBERS) and not isinstance(value, bool):
         return any(origin in NUMBERS for origin in origins)
     if isinstance(value, date):
-        return date in origins or datetime in origins
+        return Builtin.DATE in origins or Builtin.DATETIME in origins
     return shapes.stands_for(str if isinstance(value, str) else type(value)) is str and str in origins

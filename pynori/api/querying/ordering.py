@@ -13,7 +13,7 @@ from __future__ import annotations
 import sys
 import weakref
 from collections.abc import Iterable, Iterator, Sequence
-from datetime import date, datetime, timedelta
+from datetime import date, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache, partial
@@ -35,6 +35,7 @@ from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, negat
 from pynori.api.values import moment_of
 from pynori.errors import InvalidQuery
 from pynori.runtime.threadsafe.cache import LruCache
+from pynori.runtime.time.builtin import Builtin
 
 T = TypeVar("T")
 # Two timestamps that are further apart than this sort the same way as strings and as times, whatever their zones.
@@ -240,7 +241,7 @@ def _irregular(key: SortKey, expects_numbers: bool = False) -> Clause:
         return ALWAYS
     if path.is_ambiguous and len(path.steps) == 1:
         return ALWAYS
-    if path.form is Form.TIME and path.is_lax and path.stored_types == {date, datetime}:
+    if path.form is Form.TIME and path.is_lax and path.stored_types == {Builtin.DATE, Builtin.DATETIME}:
         return ALWAYS
     parts = [bounds.other_forms(path), bounds.under_other_names(path)]
     if any(not isinstance(values, list) or any(value is not None for value in values) for values in path.fallbacks):
@@ -253,7 +254,8 @@ def _irregular(key: SortKey, expects_numbers: bool = False) -> Clause:
         parts.append(bounds.durations(path))
     if path.form is Form.MIXED:
         parts += [bounds.booleans(path), bounds.containers(path), bounds.empty_containers(path)]
-    if path.is_lax and path.stored_types == {date}:  # pydantic reads the midnights of all zones as the same date
+    # pydantic reads the midnights of all zones as the same date.
+    if path.is_lax and path.stored_types == {Builtin.DATE}:
         parts.append(Clause(f"{path.text}.Length > {len('2000-01-01')}"))
     if path.form is Form.UUID:
         parts.append(bounds.other_uuids(path))

@@ -17,7 +17,7 @@ import sys
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import date, datetime
+from datetime import date
 from decimal import Decimal
 from enum import Enum, IntEnum, auto
 from functools import cached_property
@@ -36,6 +36,7 @@ from pynori.api.models import ID_FIELDS, no_such_field
 from pynori.api.querying.rql import escaped, name_in_rql, name_of_items
 from pynori.api.values import registered, to_json
 from pynori.errors import UnknownField
+from pynori.runtime.time.builtin import Builtin
 
 LISTS = (list, tuple, set, frozenset, deque)
 SIZE_NAMES = ("Count", "Length")  # by which RQL knows the size of a list
@@ -152,7 +153,7 @@ class FieldPath:
             (Form.TEXT, {str}),
             (Form.NUMBER, {int, float, Decimal}),
             (Form.BOOLEAN, {bool}),
-            (Form.TIME, {date, datetime}),
+            (Form.TIME, {Builtin.DATE, Builtin.DATETIME}),
             (Form.UUID, {UUID}),
             (Form.MIXED, {str, int, float, bool, Any}),
         ):
@@ -593,7 +594,7 @@ def _stored_types_of(kind: Any) -> Iterable[Any]:
         types = {type(member.value) for member in kind}
         return types if types <= {str, int} and not is_lenient else [object]
     plain = shapes.stands_for(kind)
-    return [date if plain is datetime and kind.__name__.endswith("Date") else plain]
+    return [Builtin.DATE if plain is Builtin.DATETIME and kind.__name__.endswith("Date") else plain]
 
 
 def _fallbacks_of(shape: Shape, attribute: str) -> list[list[Any] | Unforeseen]:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
 from functools import partial, reduce
@@ -35,11 +34,12 @@ from pynori.documents.edits import PLAN_SIZE_BYTES_MAX
 from pynori.documents.scan_plans import DOCUMENT, ONE, REPORT_FUNCTION, Objects, ScanPlan, Tree, unpacked
 from pynori.errors import InvalidQuery, LimitExceeded, Overloaded
 from pynori.runtime.scheduling.waits import run_blocking
+from pynori.runtime.time.builtin import Builtin
 
 SCANNED_PER_READ: Final = 50  # The engine scans about so many documents while the client reads one.
 _LOOP_GROUPS_MAX: Final = 512  # The asyncio API decodes more in a thread.
 _PLAIN_KINDS: Final = (Any, str, int, float, bool, Literal)  # whose objects are the decoded JSON
-_TIMES: Final = (date, datetime)
+_TIMES: Final = (Builtin.DATE, Builtin.DATETIME)
 _TALLIED: Final = {"numbers": "count", "sum": "total", "min": "least", "max": "greatest", "distinct": "distinct_count"}
 
 
@@ -227,6 +227,6 @@ def _result_reader(function: str, kind: Any) -> Callable[[Any], Any]:
         return read
     if function == "sum":
         return float if kind is float else read
-    if kind is datetime:  # One point in time has many spellings.
+    if kind is Builtin.DATETIME:  # One point in time has many spellings.
         raise NeedsClient
     return int

@@ -11,8 +11,9 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Protocol, TypeVar
 
 from pynori import limits
-from pynori.runtime.scheduling import threads
+from pynori.runtime.scheduling import green, threads
 from pynori.runtime.scheduling.threads import Pool
+from pynori.runtime.time.clock import SystemClock
 
 T = TypeVar("T")
 
@@ -23,13 +24,21 @@ class OnLoop(Protocol):
     def __call__(self, work: Callable[[], Awaitable[T]]) -> T: ...
 
 
-class LoopThread:
-    """Starts a thread that runs `loop` until `close` is called."""
+class _SteadyLoop(asyncio.SelectorEventLoop):
+    """An event loop whose timers go on while a test has frozen the time."""
 
-    def __init__(self, name: str, loop: asyncio.AbstractEventLoop) -> None:
-        self.loop = loop
+    def time(self) -> float:
+        return SystemClock().monotonic_ms() / 1_000
+
+
+class LoopThread:
+    """Starts a thread that runs `loop`, or a new one, until `close` is called."""
+
+    def __init__(self, name: str, loop: asyncio.AbstractEventLoop | None = None) -> None:
+        self.loop = loop = loop or _SteadyLoop()
         self.pool = Pool(limits.LOOP_POOL_THREADS_MAX, f"pynori-{name}")
         loop.set_default_executor(self.pool)
+        self.is_green = green.is_patched()
         self._thread = threads.start(name, loop.run_forever)
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:

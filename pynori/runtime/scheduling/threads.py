@@ -15,12 +15,13 @@ from functools import partial
 from typing import Any, ParamSpec, TypeVar
 
 from pynori import limits
+from pynori.runtime.scheduling import green
 from pynori.runtime.scheduling.waits import run_blocking
 
 
 def start(name: str, call: Callable[..., object], *arguments: Any) -> threading.Thread:
     """Start a daemon thread that runs `call`. Raises RuntimeError if the process cannot create another thread."""
-    thread = threading.Thread(target=call, args=arguments, name=f"pynori-{name}", daemon=True)
+    thread = threading.Thread(target=green.as_thread(partial(call, *arguments)), name=f"pynori-{name}", daemon=True)
     thread.start()
     return thread
 
@@ -68,7 +69,7 @@ class Pool(ThreadPoolExecutor):
         run = partial(run_once, future, [partial(call, *arguments, **keywords)])
         if os.getpid() == self._process_id:
             with contextlib.suppress(RuntimeError):
-                super().submit(run)
+                super().submit(green.as_thread(run))
                 return future
         try:
             start("call", run)

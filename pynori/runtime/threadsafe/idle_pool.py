@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from typing import Generic, TypeVar
 
 from pynori.runtime.threadsafe.locking import Locked
@@ -15,6 +16,7 @@ class IdlePool(Locked, Generic[Resource]):
     def __init__(self) -> None:
         super().__init__()
         self._resources: list[Resource] = []
+        self._socket_class = socket.socket
 
     def put(self, resource: Resource) -> None:
         with self._lock:
@@ -23,6 +25,9 @@ class IdlePool(Locked, Generic[Resource]):
     def take(self) -> Resource | None:
         """Remove and return the resource that was put last, or None if the pool is empty."""
         with self._lock:
+            if self._socket_class is not socket.socket:  # Sockets from before gevent's patch would block all greenlets.
+                self._socket_class = socket.socket
+                self.clear()
             return self._resources.pop() if self._resources else None
 
     def clear(self) -> None:

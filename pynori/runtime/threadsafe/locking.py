@@ -47,15 +47,16 @@ class WrongThread(RuntimeError):
 class OwningThread:
     """The thread that created some state without a lock, and that alone may change it."""
 
-    __slots__ = ("_ident", "_name", "_state_name")
+    __slots__ = ("_get_ident", "_ident", "_name", "_state_name")
 
     def __init__(self, state_name: str) -> None:
         self._state_name = state_name
-        self._ident = threading.get_ident()
+        self._get_ident = threading.get_ident  # gevent may replace it with one that gives other numbers.
+        self._ident = self._get_ident()
         self._name = threading.current_thread().name
 
     def check(self) -> None:
         """Raise WrongThread unless the calling thread is the owner."""
-        if threading.get_ident() != self._ident:
+        if self._get_ident() != self._ident:
             caller = threading.current_thread().name
             raise WrongThread(f"only the thread {self._name} may change {self._state_name}, but {caller} tried to")

@@ -6,7 +6,9 @@ import time
 from datetime import UTC, datetime
 from typing import Protocol
 
-_FIRST_DAY = datetime(1, 1, 1, tzinfo=UTC)
+from pynori.runtime.time.builtin import Builtin
+
+_FIRST_DAY = Builtin.DATETIME(1, 1, 1, tzinfo=UTC)
 _SECONDS_PER_DAY = 86_400
 _TICKS_PER_SECOND = 10_000_000
 
@@ -24,15 +26,33 @@ class Clock(Protocol):
 
 
 class SystemClock:
-    """The machine's own clocks."""
+    """The machine's own clocks. freezegun sets the time of day, but does not stop the monotonic time."""
 
     __slots__ = ()
 
     def monotonic_ms(self) -> float:
-        return time.monotonic() * 1_000.0
+        return time.clock_gettime(time.CLOCK_MONOTONIC) * 1_000.0
 
     def now(self) -> datetime:
-        return datetime.now(UTC)
+        if datetime is Builtin.DATETIME:
+            return Builtin.DATETIME.now(UTC)
+        try:
+            frozen = datetime.now(UTC)
+        except IndexError:  # Another thread is just ending the freeze.
+            return Builtin.DATETIME.now(UTC)
+        return Builtin.DATETIME.combine(frozen.date(), frozen.timetz())
+
+
+class DeletionClock(SystemClock):
+    """The clock of background work that deletes by age. A time has come only if it has for the machine and the program.
+
+    A frozen future thus deletes no real data, and a frozen past does not lose what the program has just stored.
+    """
+
+    __slots__ = ()
+
+    def now(self) -> datetime:
+        return min(super().now(), Builtin.DATETIME.now(UTC))
 
 
 class ManualClock:
@@ -58,7 +78,7 @@ class ManualClock:
 
 def suspended_ms() -> float:
     """How long the machine has slept since it started. The monotonic clock does not count that."""
-    return (time.clock_gettime(time.CLOCK_BOOTTIME) - time.monotonic()) * 1_000.0
+    return (time.clock_gettime(time.CLOCK_BOOTTIME) - time.clock_gettime(time.CLOCK_MONOTONIC)) * 1_000.0
 
 
 def wire_time(moment: datetime) -> str:
