@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import socket
+import threading
 
 from pynori import limits
 from pynori.api.write_order import Leftover
 from pynori.embed.channel import Channel
 from pynori.runtime.net import local_sockets
+from pynori.runtime.threadsafe.try_lock import call_if_acquired
 
 _WAIT_S = 0.1  # The caller checks its own timeout in between.
 
@@ -24,8 +26,12 @@ class AbandonedWrite(Leftover):
         self._channel = Channel(local_sockets.take_over(connection))
         self._channel.connection.settimeout(_WAIT_S)
         self._channel.shut(socket.SHUT_WR)
+        self._reading = threading.RLock()  # gevent lets only one greenlet wait for a socket.
 
     def wait_briefly(self) -> bool:
+        return bool(call_if_acquired(self._reading, self._read_briefly, _WAIT_S))
+
+    def _read_briefly(self) -> bool:
         try:
             _read_to_end(self._channel.connection)
         except TimeoutError:

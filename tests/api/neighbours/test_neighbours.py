@@ -67,8 +67,18 @@ def test_greenlets_share_a_server(url):
     ],
 )
 def test_patches_that_cannot_work_are_refused(steps, reason):
-    with pytest.raises(AssertionError, match=reason):
-        run("-c", f"from gevent.monkey import patch_all; from pynori import open; {steps}")
+    program = f"""
+import os
+from gevent.monkey import patch_all
+from pynori import errors, open
+try:
+    {steps}
+except errors.PynoriError as error:
+    assert {reason!r} in str(error)
+    os._exit(0)  # Threads from before the patch cannot end cleanly.
+raise SystemExit("it was accepted")
+"""
+    run("-c", program)
 
 
 @pytest.mark.parametrize(("flag", "patch_first"), [("", ""), ("--preload", ""), ("--preload", "yes")])
