@@ -24,8 +24,9 @@ from pynori.errors import Overloaded
 from pynori.limits import SESSION_REQUESTS_MAX
 
 if TYPE_CHECKING:
-    from pynori.api.migrations.definitions import Migration, MigrationReport
     from typing_extensions import TypeForm
+
+    from pynori.api.migrations.definitions import Migration, MigrationReport
 
 T = TypeVar("T")
 
@@ -92,11 +93,15 @@ class AsyncDatabase:
     def collection(self, kind: str, *, unique: UniqueFields = ()) -> AsyncCollection[Document]: ...
     @overload
     def collection(
-        self, kind: type[T] | TypeForm[T], name: str | None = None, *, unique: UniqueFields = ()
+        self, kind: type[T], name: str | None = None, *, unique: UniqueFields = ()
     ) -> AsyncCollection[T]: ...
     @overload
     def collection(
-        self, kind: UnionType, name: str | None = None, *, unique: UniqueFields = ()
+        self, kind: TypeForm[T], name: str | None = None, *, unique: UniqueFields = ()
+    ) -> AsyncCollection[T]: ...
+    @overload
+    def collection(
+        self, kind: type[Any] | UnionType, name: str | None = None, *, unique: UniqueFields = ()
     ) -> AsyncCollection[Any]: ...
     @like(Database.collection)
     def collection(self, kind: Any, name: str | None = None, *, unique: UniqueFields = ()) -> AsyncCollection[Any]:

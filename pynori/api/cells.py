@@ -33,6 +33,8 @@ _EXACT_INTEGERS_END = 2**53  # of floats
 class ColumnTypes(Protocol):
     """What a single cell does not tell about the table that was read."""
 
+    are_guessed: bool  # The table may come from elsewhere, so a string that equals the stored one is that string.
+
     def has_json_text(self, path: Path) -> bool: ...
     def has_integers(self, path: Path) -> bool: ...
 
@@ -64,6 +66,8 @@ def merge_cell(text: msgspec.Raw | None, cell: Any, path: Path, types: ColumnTyp
     value: Any = None if text is None else decode(bytes(text))
     if _is_null(cell):
         return text if value is None else None
+    if types.are_guessed and type(cell) is str and cell == value:
+        return text
     if is_json(cell) and types.has_json_text(path):
         return _merge_json_text(text, cell)
     if isinstance(cell, dict):

@@ -46,8 +46,12 @@ class RowTarget:
         with suppress(DocumentDoesNotFit, InvalidArgument):
             first, second = (model.reread(self.members, self.stored.id) for _ in range(2))
             return {name: text for name, text in first.items() if second.get(name) == text}
-        defaults = {name: codec.default_of(model.shapes[0], field) for name, field in self._fields.items()}
-        return {name: json_of(value) for name, value in defaults.items() if value is not msgspec.UNSET} | self.members
+        return self._defaults | self.members
+
+    @cached_property
+    def _defaults(self) -> Members:
+        defaults = {name: codec.default_of(self._model.shapes[0], field) for name, field in self._fields.items()}
+        return {name: json_of(value) for name, value in defaults.items() if value is not msgspec.UNSET}
 
     def text_of(self, name: str) -> msgspec.Raw | None:
         """Return the JSON behind a column, or None if there is none."""
@@ -86,7 +90,8 @@ class RowTarget:
         kept = {name: text for name, text in self.members.items() if name in columns or name.endswith(codec.CLASS)}
         if not self._fields or len(kept) == len(self.members):
             return kept
-        return {name: text for name, text in self._class_members.items() if name in columns} | kept
+        shown = {name: text for name, text in self._class_members.items() if name in columns and name not in kept}
+        return kept | {name: text for name, text in shown.items() if text != self._defaults.get(name)}
 
     def body_with(self, members: Members, changes: Row) -> bytes:
         """Return the document's JSON for some properties and a result of `changes_for`. Raises InvalidArgument."""
@@ -123,6 +128,8 @@ def _has_stored_parts(value: Any) -> bool:
 
 class CollectionTypes:
     """The `ColumnTypes` of a table of the whole collection. Each column is queried at its first use."""
+
+    are_guessed = True
 
     def __init__(self, documents: Documents[Any]) -> None:
         self._documents = documents

@@ -77,6 +77,8 @@ def _name_of(key: Key) -> str:
 class Original:
     """The table as it was read, and its `ColumnTypes`."""
 
+    are_guessed = False
+
     def __init__(self, documents: Documents[Any], column: str, table: Any, edited_table: Any) -> None:
         if not isinstance(table, Results) and not is_table(table):
             raise InvalidArgument(

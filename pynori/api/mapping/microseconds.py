@@ -39,7 +39,10 @@ def _has_times(kind: Any) -> bool:
 
 def _cut(value: Any) -> Any:
     """Return a value without nanoseconds at any depth, or the very object if it has none."""
-    converted = plain(value) if type(value).__module__.startswith(("numpy", "pandas")) else value
+    try:
+        converted = plain(value) if type(value).__module__.startswith(("numpy", "pandas")) else value
+    except TypeError:  # The encoder reports it, with the name of its field.
+        return value
     if isinstance(converted, PreciseTime):
         return converted.coarse
     if not isinstance(converted, dict | list | tuple):

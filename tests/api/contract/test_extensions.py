@@ -80,7 +80,7 @@ def test_vectors(db: pynori.Database) -> None:
     assert len(photos.nearest(np.ones(3), 30)) == 30
     results = photos.query()
     assert results.to_numpy("embedding").shape == (40, 3) and results.to_numpy("year").sum() == 80_020
-    photos.put_many(results.to_pandas().assign(year=1), id="id")
+    photos.put_many(results.to_pandas().assign(year=1), id="id", overwrite=True)
     assert photos[ids[2]].embedding.tolist() == [1, 2, 0] and photos[ids[2]].year == 1
 
 

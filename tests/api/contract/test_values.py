@@ -208,7 +208,7 @@ def test_a_round_trip_changes_only_the_changed_column(db: pynori.Database, libra
         frame = pl.DataFrame(things.query()).with_columns(pl.col("price") * 2).lazy()
     ids = [thing.id for thing in things.query()]  # shards have their own order for a query that names none
     assert sorted(ids) == ["plain", "things/1"]
-    assert things.put_many(frame, id="id") == ids and len(things) == 2
+    assert things.put_many(frame, id="id", overwrite=True) == ids and len(things) == 2
     for id, text in zip(("things/1", "plain"), rest, strict=True):
         assert db.get_json(id).startswith(b'{"price":4,%b,"@metadata"' % text) and "@expires" in things[id].metadata
 
@@ -248,7 +248,7 @@ def test_the_table_has_the_schema_of_the_class(memory: pynori.Database) -> None:
         rows.put(Row("2026-01-03", 2**60 + 1, amount=Decimal("19.90")), id=2)
     frame = rows.query().to_pandas()
     assert frame.n.dtype == "Int64" and frame.n[1] == 2**60 + 1 and list(map(str, frame.amount)) == ["0.50", "19.90"]
-    rows.put_many(frame.assign(name="x"), id="id")
+    rows.put_many(frame.assign(name="x"), id="id", overwrite=True)
     assert memory.get("rows/1") == {"name": "x"} and str(rows[2].amount) == "19.90"
 
 
