@@ -29,7 +29,7 @@ import msgspec
 
 from pynori import limits
 from pynori.api.backend import BulkTransaction, Command, Load, Transaction, idle_work
-from pynori.api.document import METADATA, Members, bodies_of, members_of
+from pynori.api.document import ID_COLUMNS, METADATA, Members, bodies_of, members_of
 from pynori.api.documents import Documents
 from pynori.api.long_writes import current_long_write, next_transaction
 from pynori.api.models import Key
@@ -53,7 +53,6 @@ if TYPE_CHECKING:
 CONTAINERS: tuple[type, ...] = (list, tuple, deque, type({}.values()))
 # After these errors of the fast path, the general path retries, or finds the row.
 _REFUSALS = (ConcurrencyError, InvalidArgument, InvalidJson, LimitExceeded)
-ID_COLUMNS = ("id", "@id")  # The table of a query has its ids in one of them.
 
 
 @dataclass(slots=True)

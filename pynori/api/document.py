@@ -30,6 +30,7 @@ WRITE_ID = "@write-id"  # A property of the metadata by which a client recognize
 # Metadata that belongs to one read or write, and is dropped when the document is stored again.
 OF_ONE_READ = (WRITE_ID, "@projection", "@index-score", "@spatial")
 _NOT_IN_METADATA = (*OWN_METADATA, WRITE_ID)
+ID_COLUMNS = ("id", "@id")  # The table of a query has its ids in one of them.
 Members = dict[str, Any]  # the properties of a document, most of them as JSON text
 
 
@@ -53,7 +54,7 @@ class Document(dict[str, Any]):
     etag: int
     last_modified: str
     metadata: dict[str, Any]
-    _source: bytes | msgspec.Raw  # the JSON that it was decoded from; not set if there is none
+    _source: bytes  # the JSON that it was decoded from; not set if there is none
 
     def __init__(self, *fields: Any, **more: Any) -> None:
         super().__init__(*fields, **more)
@@ -84,7 +85,7 @@ class Document(dict[str, Any]):
     def from_json(cls, text: bytes | msgspec.Raw) -> Document:
         """Decode a document of a response, whose metadata has its id and version."""
         document = _new_dict(cls)
-        document._source = text
+        document._source = bytes(text)  # A Raw would keep the whole response in memory.
         document.update(decode(text))
         document.metadata = metadata = document.pop(METADATA, None) or {}
         metadata.pop(WRITE_ID, None)

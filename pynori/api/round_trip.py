@@ -13,9 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from pynori.api.bulk import ID_COLUMNS
 from pynori.api.cells import ColumnTypes, Path, Row, json_of, merge_cell, values_at
-from pynori.api.document import METADATA, Members, body_of, decode, stored_members
+from pynori.api.document import ID_COLUMNS, METADATA, Members, body_of, decode, stored_members
 from pynori.api.documents import Documents
 from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.microseconds import without_nanoseconds
@@ -46,12 +45,8 @@ class RowTarget:
         with suppress(DocumentDoesNotFit, InvalidArgument):
             first, second = (model.reread(self.members, self.stored.id) for _ in range(2))
             return {name: text for name, text in first.items() if second.get(name) == text}
-        return self._defaults | self.members
-
-    @cached_property
-    def _defaults(self) -> Members:
-        defaults = {name: codec.default_of(self._model.shapes[0], field) for name, field in self._fields.items()}
-        return {name: json_of(value) for name, value in defaults.items() if value is not msgspec.UNSET}
+        defaults = {name: codec.default_of(model.shapes[0], field) for name, field in self._fields.items()}
+        return {name: json_of(value) for name, value in defaults.items() if value is not msgspec.UNSET} | self.members
 
     def text_of(self, name: str) -> msgspec.Raw | None:
         """Return the JSON behind a column, or None if there is none."""
@@ -91,7 +86,11 @@ class RowTarget:
         if not self._fields or len(kept) == len(self.members):
             return kept
         shown = {name: text for name, text in self._class_members.items() if name in columns and name not in kept}
-        return kept | {name: text for name, text in shown.items() if text != self._defaults.get(name)}
+        try:
+            read = self._model.reread(kept, self.stored.id)
+        except DocumentDoesNotFit:
+            return kept | shown
+        return kept | {name: text for name, text in shown.items() if text != read.get(name)}
 
     def body_with(self, members: Members, changes: Row) -> bytes:
         """Return the document's JSON for some properties and a result of `changes_for`. Raises InvalidArgument."""

@@ -23,10 +23,10 @@ class _StoredNumber(float):
     is_in_place = False
 
 
-def with_stored_numbers(value: Any, source: bytes | msgspec.Raw) -> Any:
+def with_stored_numbers(value: Any, source: bytes) -> Any:
     """Return a value that was decoded from `source` and may have been changed, with `Raw` for its unchanged floats."""
     try:
-        if not source or _encode(_decode(source)) == bytes(source):
+        if _encode(_decode(source)) == source:
             return value
     except msgspec.ValidationError:
         pass  # It has a number that is too large for a float.
@@ -39,7 +39,7 @@ class _Restoration:
         self._kept: dict[int, bytes] = {}  # the spellings of the floats that are in their places, by `id()`
         self._strays: list[tuple[Any, Any]] = []  # the container and the key of each other float
 
-    def run(self, value: Any, source: bytes | msgspec.Raw) -> Any:
+    def run(self, value: Any, source: bytes) -> Any:
         stored = msgspec.json.Decoder(float_hook=self._parse).decode(source)
         try:
             restored = self._copy(value, stored)

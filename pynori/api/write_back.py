@@ -19,10 +19,10 @@ import msgspec
 from pynori import limits
 from pynori.api.arrow import rows_of
 from pynori.api.backend import Command, Transaction
-from pynori.api.bulk import ID_COLUMNS, BulkPut, Chunk, is_table, key_in
+from pynori.api.bulk import BulkPut, Chunk, is_table, key_in
 from pynori.api.cells import ColumnTypes, Path, Row, is_json, is_same_cell, merge_cell, values_at
 from pynori.api.columns import json_text
-from pynori.api.document import decode
+from pynori.api.document import ID_COLUMNS, decode
 from pynori.api.documents import Documents
 from pynori.api.mapping import shapes
 from pynori.api.models import Key
