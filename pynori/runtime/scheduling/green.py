@@ -30,6 +30,20 @@ def as_thread(call: Callable[[], object]) -> Callable[[], object]:
     return partial(_GreenThread().run, call) if is_patched() else call
 
 
+class PromptThread(threading.Thread):
+    """A green thread whose `start` does not wait. A timeout or a kill in that wait would leave it without an owner."""
+
+    def start(self) -> None:
+        self._starter = sys.modules["gevent"].spawn(super().start)
+
+    def is_alive(self) -> bool:
+        return not self._starter.dead or super().is_alive()
+
+    def join(self, timeout: float | None = None) -> None:
+        self._starter.join()
+        super().join(timeout)
+
+
 class _Forked(SystemExit):
     """Ends a green thread in the child of a fork. An event loop lets only SystemExit and KeyboardInterrupt pass."""
 

@@ -39,11 +39,7 @@ class LoopThread:
         self.pool = Pool(limits.LOOP_POOL_THREADS_MAX, f"pynori-{name}")
         loop.set_default_executor(self.pool)
         self.is_green = green.is_patched()
-        try:
-            self._thread = threads.start(name, loop.run_forever)
-        except BaseException:  # The thread runs even if the wait for its start was interrupted.
-            loop.call_soon_threadsafe(loop.stop)
-            raise
+        self._thread = threads.start(name, loop.run_forever)
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the loop, and block for its result. Ctrl-C ends the wait, but not the coroutine.
