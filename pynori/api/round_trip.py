@@ -6,7 +6,7 @@ tell an edit from another writer's change, and warns. `write_back.py` has the me
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from contextlib import suppress
 from functools import cache, cached_property
 from typing import TYPE_CHECKING, Any
@@ -14,13 +14,17 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from pynori.api.cells import ColumnTypes, Path, Row, json_of, merge_cell, values_at
-from pynori.api.document import ID_COLUMNS, METADATA, Members, body_of, decode, stored_members
+from pynori.api.document import ID_COLUMNS, METADATA, Members, body_of, decode, members_of, stored_members
 from pynori.api.documents import Documents
 from pynori.api.mapping import codec, shapes
+from pynori.api.mapping.merging import merged_text
 from pynori.api.mapping.microseconds import without_nanoseconds
+from pynori.api.mapping.origins import Origin
+from pynori.api.mapping.reading_back import shown_text
 from pynori.api.mapping.vector import as_vector
 from pynori.api.models import DICTS, Key, Model, field_loader
 from pynori.api.names import folded, quoted
+from pynori.api.records import ReceivedDocument
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
 
@@ -39,19 +43,25 @@ class RowTarget:
         self._fields = {field.name: field for base in model.shapes for shape in base.family() for field in shape.fields}
 
     @cached_property
-    def _class_members(self) -> Members:
-        """The properties as the class reads them, with defaults and with values that are under former names."""
+    def _shown(self) -> Members:
+        """The properties as a table shows them: with defaults, and with the values that are under former names."""
+        return self._show(self.stored) if self._fields else self.members
+
+    def _show(self, stored: Stored) -> Members:
+        """Return the properties as the class reads them. One that differs at each read counts as it is stored."""
         model = self._model
-        with suppress(DocumentDoesNotFit, InvalidArgument):
-            first, second = (model.reread(self.members, self.stored.id) for _ in range(2))
-            return {name: text for name, text in first.items() if second.get(name) == text}
-        defaults = {name: codec.default_of(model.shapes[0], field) for name, field in self._fields.items()}
-        return {name: json_of(value) for name, value in defaults.items() if value is not msgspec.UNSET} | self.members
+        try:
+            first, second = (members_of(model.shown(stored, model.read(stored))) for _ in range(2))
+        except DocumentDoesNotFit:
+            return members_of(stored.json)
+        return members_of(stored.json) | {name: text for name, text in first.items() if second.get(name) == text}
+
+    def _show_members(self, members: Members) -> Members:
+        return self._show(ReceivedDocument.written(self.stored, body_of(members, self.stored.collection)))
 
     def text_of(self, name: str) -> msgspec.Raw | None:
         """Return the JSON behind a column, or None if there is none."""
-        is_stored = name in self.members or name not in self._fields
-        return (self.members if is_stored else self._class_members).get(name)
+        return self._shown.get(name)
 
     def changes_for(self, row: Row) -> Row:
         """Return the values to store for those cells that do not show this document. Raises InvalidArgument."""
@@ -60,11 +70,13 @@ class RowTarget:
             is_id = name in ID_COLUMNS and name not in self.members and folded(str(cell)) == folded(self.stored.id)
             if name == METADATA or is_id:
                 continue
-            text = self.text_of(name)
-            if (value := self._merge(name, text, cell)) is text:
+            stored_text = self.members.get(name)
+            value = self._merge(name, stored_text, cell)
+            if stored_text is not None and value is stored_text:
                 continue
-            class_text = self._class_members.get(name, text) if name in self._fields else text
-            if class_text == text or self._merge(name, class_text, cell) is not class_text:
+            if (text := self.text_of(name)) is not stored_text:
+                value = self._merge(name, text, cell)
+            if value is not text:
                 changes[name] = value
         return changes
 
@@ -85,12 +97,9 @@ class RowTarget:
         kept = {name: text for name, text in self.members.items() if name in columns or name.endswith(codec.CLASS)}
         if not self._fields or len(kept) == len(self.members):
             return kept
-        shown = {name: text for name, text in self._class_members.items() if name in columns and name not in kept}
-        try:
-            read = self._model.reread(kept, self.stored.id)
-        except DocumentDoesNotFit:
-            return kept | shown
-        return kept | {name: text for name, text in shown.items() if text != read.get(name)}
+        remaining = self._show_members(kept)
+        lost = {name: text for name, text in self._shown.items() if name in columns and text != remaining.get(name)}
+        return kept | {name: text for name, text in lost.items() if name not in kept}
 
     def body_with(self, members: Members, changes: Row) -> bytes:
         """Return the document's JSON for some properties and a result of `changes_for`. Raises InvalidArgument."""
@@ -116,7 +125,21 @@ class RowTarget:
         if not merged:
             return members
         read = model.reread(members | merged, id)
-        return members | {name: text for name, text in merged.items() if read.get(name) == members.get(name)}
+        merged = {name: text for name, text in merged.items() if read.get(name) == members.get(name)}
+        return self._without_shown_defaults(members | merged, merged)
+
+    def _without_shown_defaults(self, members: Members, names: Iterable[str]) -> Members:
+        """Leave the nested defaults out of some properties, where they were shown but not stored or edited."""
+        for name in names:
+            stored, shown = self.members.get(name), self.text_of(name)
+            if stored is None or shown is None or stored == shown:
+                continue
+            if shown_text(stored, shown, has_sets=False) != shown:  # It has former names, which must not stay.
+                continue
+            lean = members | {name: merged_text(Origin(stored, shown), members[name])}
+            if decode(self._show_members(lean)[name]) == decode(self._show_members(members)[name]):
+                members = lean
+        return members
 
 
 def _has_stored_parts(value: Any) -> bool:

@@ -85,6 +85,7 @@ class Original:
                 f"original must be the results or the table that you have read, got a {type(table).__name__}"
             )
         self._documents = documents
+        self._table = table
         rows = list(rows_of(table))
         self._keys = [key_in(column, row, None) for row in rows]
         names = list(map(_name_of, self._keys))
@@ -126,7 +127,8 @@ class Original:
     def _decoded_documents(self) -> list[Row]:
         """The documents behind the rows. A data frame does not have them, so they are read as they are now."""
         if self._texts:
-            return list(map(decode, self._texts.values()))
+            columns = self._table.columns()
+            return [dict(zip(columns, values, strict=True)) for values in zip(*columns.values(), strict=True)]
         step = limits.PUT_MANY_DOCUMENTS
         parts = (self._keys[start : start + step] for start in range(0, len(self._keys), step))
         return [decode(stored.json) for keys in parts for stored in self._documents.find_many(keys) if stored]

@@ -6,7 +6,6 @@ The test is a msgspec decoder for the description of the class in `edit_types.py
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import date, datetime
 from functools import lru_cache, partial
 from types import GenericAlias
 from typing import Annotated, Any, Final, Literal, cast
@@ -17,10 +16,11 @@ import msgspec
 from pynori.api.edit_types import NeedsClient, type_of
 from pynori.api.mapping.shapes import CLASSES_CACHED
 from pynori.api.models import Model
+from pynori.runtime.time.builtin import Builtin
 
-_SIMPLE_TYPES: Final = {kind.__name__.lower(): kind for kind in (str, bool, int, date, datetime, UUID)} | {
-    "number": float
-}
+_SIMPLE_TYPES: Final = {
+    kind.__name__.lower(): kind for kind in (str, bool, int, Builtin.DATE, Builtin.DATETIME, UUID)
+} | {"number": float}
 _NO_VALUE: Final[Any] = Annotated[int, msgspec.Meta(ge=1, le=0)]
 
 

@@ -20,6 +20,7 @@ from pynori.api.querying.fields import Field, as_field, path_of
 from pynori.api.querying.paths import LISTS, FieldPath, Step, member_of
 from pynori.documents.scan_plans import LENGTH_MAX
 from pynori.errors import InvalidArgument
+from pynori.runtime.time.builtin import Builtin
 
 
 class Function(Computed):
@@ -181,7 +182,7 @@ def _kind_of(node: object) -> Any:
     if not isinstance(node, Applied):
         return type(node)
     kinds = list(map(_kind_of, node._operands))
-    if node._sign == "-" and kinds in ([date, date], [datetime, datetime]):
+    if node._sign == "-" and kinds in ([Builtin.DATE] * 2, [Builtin.DATETIME] * 2):
         return timedelta
     if kinds == [int, int]:
         return float if node._sign == "/" else int

@@ -15,9 +15,6 @@ without the field, the comparison gets an `or` or an `and not` for those documen
 from __future__ import annotations
 
 import operator
-import os
-import sys
-import warnings
 from collections.abc import Callable, Iterator, Mapping
 from copy import copy
 from dataclasses import replace
@@ -37,9 +34,9 @@ from pynori.rql import ast, format_query, parse
 from pynori.rql.ast import And, Between, Call, Comparison, Expression, In, Literal, Not, Or, Parameter, Path
 from pynori.rql.functions import REPORT_AGGREGATES
 from pynori.rql.reports import is_report
+from pynori.runtime.reporting.callers import warn_caller
 
 ORDERS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
-_PACKAGE = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
 
 
 class Gap(NamedTuple):
@@ -74,7 +71,7 @@ def translated(model: Model[Any], text: str, parameters: Mapping[str, Any]) -> s
         return text
     translation = _translated(model, text)
     for message in translation.unknown:
-        warnings.warn(message, UnknownFieldWarning, stacklevel=_caller_level())
+        warn_caller(message, UnknownFieldWarning)
     if not (translation.gaps or translation.tests_renamed):
         return translation.text
     return _with_defaults(model, text, tuple(_holds(gap, parameters) for gap in translation.gaps))
@@ -83,14 +80,6 @@ def translated(model: Model[Any], text: str, parameters: Mapping[str, Any]) -> s
 def former_names_probe(model: Model[Any], text: str) -> str:
     """Return a query for the documents in which a query would miss a value under a former name, or "" for none."""
     return _translated(model, text).probe
-
-
-def _caller_level() -> int:
-    """Return the `stacklevel` of the first caller outside Pynori, so that a warning points to the user's code."""
-    level, frame = 1, sys._getframe(1)
-    while frame.f_back is not None and frame.f_code.co_filename.startswith(_PACKAGE):
-        level, frame = level + 1, frame.f_back
-    return level
 
 
 @lru_cache(4 * NAMES_CACHED)

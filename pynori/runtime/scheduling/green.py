@@ -12,7 +12,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 from typing import Any, Generic, TypeVar
 
 from pynori.runtime.system.imports import loaded
@@ -30,18 +30,24 @@ def as_thread(call: Callable[[], object]) -> Callable[[], object]:
     return partial(_GreenThread().run, call) if is_patched() else call
 
 
-class PromptThread(threading.Thread):
-    """A green thread whose `start` does not wait. A timeout or a kill in that wait would leave it without an owner."""
+@cache
+def thread_class() -> type[threading.Thread]:
+    """Return the class of green threads. It is defined after the patch, which replaces its base."""
 
-    def start(self) -> None:
-        self._starter = sys.modules["gevent"].spawn(super().start)
+    class PromptThread(threading.Thread):
+        """Its `start` does not wait. A timeout or a kill in that wait would leave it without an owner."""
 
-    def is_alive(self) -> bool:
-        return not self._starter.dead or super().is_alive()
+        def start(self) -> None:
+            self._starter = sys.modules["gevent"].spawn(super().start)
 
-    def join(self, timeout: float | None = None) -> None:
-        self._starter.join()
-        super().join(timeout)
+        def is_alive(self) -> bool:
+            return not self._starter.dead or super().is_alive()
+
+        def join(self, timeout: float | None = None) -> None:
+            self._starter.join()
+            super().join(timeout)
+
+    return PromptThread
 
 
 class _Forked(SystemExit):

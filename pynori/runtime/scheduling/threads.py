@@ -21,7 +21,7 @@ from pynori.runtime.scheduling.waits import run_blocking
 
 def start(name: str, call: Callable[..., object], *arguments: Any) -> threading.Thread:
     """Start a daemon thread that runs `call`. Raises RuntimeError if the process cannot create another thread."""
-    thread_class = green.PromptThread if green.is_patched() else threading.Thread
+    thread_class = green.thread_class() if green.is_patched() else threading.Thread
     thread = thread_class(target=green.as_thread(partial(call, *arguments)), name=f"pynori-{name}", daemon=True)
     thread.start()
     return thread
