@@ -1,5 +1,6 @@
 """A table or a dict that is written back changes what was edited, and nothing else."""
 
+import asyncio
 import pickle
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -237,3 +238,16 @@ def test_a_dict_keeps_the_numbers_that_it_did_not_change(db):
         )
     rows.update(1, lambda row: row.update(cost=row.pop("price")))
     assert stored(db).endswith('"cost":19.90')
+
+
+def test_asyncio_takes_an_original():
+    async def main():
+        async with pynori.aopen("mem://") as db:
+            rows = db.collection("Rows")
+            await rows.put({"price": 2, "stock": 9}, id=1)
+            results = await rows.query()
+            await rows.increment(1, stock=-2)
+            await rows.put_many(results.to_pandas().assign(price=3), id="id", original=results)
+            return await rows.get(1)
+
+    assert asyncio.run(main()) == {"price": 3, "stock": 7}
