@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from pynori.api.backend import Backend, Operations, Transaction
-from pynori.api.records import Written
+from pynori.api.records import ReceivedResult
 from pynori.api.unique import stored_form
 from pynori.documents.wire import ExpiryResult
 from pynori.errors import ReadOnly
@@ -37,7 +36,7 @@ class ReadOnlyBackend(Backend):
     put = edit = upsert = increment = stage = put_parcel = new_id = new_ids = _refuse
     put_indexes = delete_index = checkpoint = worker_socket = _refuse
 
-    def write(self, transaction: Transaction) -> Sequence[Written]:
+    def write(self, transaction: Transaction) -> list[ReceivedResult]:
         if transaction.commands:
             _refuse()
         self.confirm_reads(transaction)

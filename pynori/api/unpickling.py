@@ -24,7 +24,7 @@ def reconnect(
     """
     known = _unpickled.get((location, options.read_only))
     if known is None or not _is_open_at(known, location) or known.options.key != options.key:
-        keywords = msgspec.structs.asdict(options) | {"create": options.create and not id}
+        keywords: dict[str, Any] = msgspec.structs.asdict(options) | {"create": options.create and not id}
         known = _unpickled[location, options.read_only] = pynori.open(location, **keywords).connected
     if id and known.backend.database_id() != id:
         raise DatabaseClosed(f"{location} now contains a different database. Open it again.")

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from pynori_core.documents import DocumentSnapshot, format_database_id
+from pynori_core.documents import DocumentSnapshot, format_database_id, key_of
 
-from pynori.documents.names import key_of
 from pynori.documents.wire import Counts
 
 LAST_PURGED = "purged/0/"  # The position with the etag of the last purged tombstone of any collection.

@@ -335,8 +335,7 @@ class KeyMissing(PreconditionFailed):
 class PositionTooOld(Conflict):
     """Deletions after the position of a change feed have been purged. Read everything again, from the start."""
 
-    status = 410
-    code = "position_too_old"
+    code = "position_too_old"  # Its status is not 410, which makes a client try the next node.
 
 
 class HistoryGone(Conflict):

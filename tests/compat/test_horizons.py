@@ -2,10 +2,14 @@
 
 from pathlib import Path
 
+import pytest
+
 import pynori
 from pynori.documents.horizons import read_horizon
 from tests.compat.make_horizons import ARCHIVE
 from tests.compat.make_schemas import unpack_folder
+from tests.compat.make_tables import HERE
+from tests.compat.test_tables import FORMATS
 from tests.embed.folders import state_of
 
 
@@ -16,11 +20,10 @@ def test_the_golden_horizons_are_read(tmp_path: Path) -> None:
         assert read_horizon(snapshot, "Others") == (0, {})
 
 
-def test_an_older_folder_is_read_without_a_write(tmp_path: Path) -> None:
-    unpack_folder(tmp_path, Path(__file__).parent / "schemas/1.tar.xz")
+@pytest.mark.parametrize("format", FORMATS)
+def test_an_older_folder_is_read_without_a_write(tmp_path: Path, format: str) -> None:
+    unpack_folder(tmp_path, HERE / format / "database.tar.xz")
     before = state_of(tmp_path)
     with pynori.open(tmp_path, read_only=True, scan_first=False) as db:
-        assert db.collections()
-        for name, count in db.collections().items():
-            assert len(db.query(f"from '{name}' where absent != 1")) == count
+        assert len(db.query("from Orders where absent != 1")) == db.collections()["Orders"]
     assert state_of(tmp_path) == before
