@@ -45,7 +45,10 @@ class RowTarget:
     @cached_property
     def _shown(self) -> Members:
         """The properties as a table shows them: with defaults, and with the values that are under former names."""
-        return self._show(self.stored) if self._fields else self.members
+        is_complete = self._fields.keys() <= self.members.keys()
+        return (
+            self.members if is_complete and self._model.shows_as_stored(self.stored.json) else self._show(self.stored)
+        )
 
     def _show(self, stored: Stored) -> Members:
         """Return the properties as the class reads them. One that differs at each read counts as it is stored."""
