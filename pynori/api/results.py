@@ -294,10 +294,12 @@ class Results(Generic[T]):
         from pynori.api.written_form import written_form_test
 
         model = model_of(self._kind)
-        is_as_written = written_form_test(model) or model.shows_as_stored
+        is_as_written = written_form_test(model)
         read = model.convert if self._are_parts_typed else model.read
 
         def shown(text: msgspec.Raw) -> msgspec.Raw:
+            if model.shows_as_stored(bytes(text)):
+                return text
             stored = ReceivedDocument.of(text)
             try:
                 return msgspec.Raw(model.shown(stored, read(stored)))
@@ -306,7 +308,7 @@ class Results(Generic[T]):
                     raise
                 return text
 
-        return [text if is_as_written(bytes(text)) else shown(text) for text in texts]
+        return [text if is_as_written and is_as_written(bytes(text)) else shown(text) for text in texts]
 
     @property
     def _row_kind(self) -> Any:

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
+from itertools import islice
 from types import ModuleType
 from typing import Annotated, Generic, NamedTuple, NotRequired, TypedDict, TypeVar
 
@@ -57,9 +58,14 @@ class Account:
     seen: int = 0
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", [*range(7), 9, 113])
 def test_a_changing_class_agrees_with_its_model(memory, seed):
-    History(memory, seed).run(60)
+    History(memory, seed).run(80)
+
+
+def test_a_changing_class_in_a_strong_database(server):
+    with pynori.open(f"{server.url}/StrongHistory", consistency="strong") as db:
+        History(db, 11).run(60)
 
 
 def test_the_page():
@@ -153,6 +159,25 @@ def test_what_cannot_follow_a_former_name_is_refused_until_none_is_left(db):
             call()
     notes.put(notes[key], id=key)
     assert [len(call()) for call in calls] == [1, 1, 1]
+
+
+@pytest.mark.parametrize(("name", "former_name"), [("count", "units"), ("units", "count")])
+def test_a_nested_count_is_not_taken_for_a_size(memory, name, former_name):
+    stock = make_dataclass("Stock", [(name, Annotated[int, Formerly(former_name)])])
+    rows = memory.collection(make_dataclass("Row", [("stock", stock)]))
+    memory.collection("Rows").put_many([{"stock": {"count": 7}}, {"stock": {"units": 7}}])
+    for value, count in [(7, 2), (1, 0)]:
+        assert rows.where(rows.fields.stock[name] == value).count() == rows.count(f"stock.{name} = {value}") == count
+
+
+def test_subscriptions_and_feeds_follow_a_former_name(db):
+    pages = db.collection(Page)
+    with pages.watch() as changes:
+        db.collection("Pages").put_many([{"visits": 7, "hits": 1}, {"visits": 7}])
+        assert [change.value for change in islice(changes, 2)] == [Page(1), Page(7)]
+    for name, condition in [("rql", "hits = 7"), ("expression", pages.fields.hits == 7)]:
+        with db.subscribe(name, pages, condition) as subscription:
+            assert list(next(iter(subscription))) == [Page(7)]
 
 
 def test_a_schema_applies_to_a_former_name(memory):

@@ -25,6 +25,8 @@ def under_each_name(test: Expression, path: Path, renames: Sequence[Rename]) -> 
     if not renames:
         return test
     (index, names), *inner_renames = renames
+    if index:  # Within an object, RQL always finds `count` and `length`, as its size if need be. So they come last.
+        names = tuple(sorted(names, key=lambda name: name.lower() in ("count", "length")))
     spellings = [_respelt(path, index, name) for name in names]
     tests = [
         under_each_name(_with_name(test, index, name), spelling, inner_renames)
