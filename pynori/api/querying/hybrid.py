@@ -21,11 +21,11 @@ from msgspec.structs import replace
 from pynori.api.names import folded
 from pynori.api.querying.lookups import EVERYTHING, SELECT_IDS, Lookup
 from pynori.api.querying.matching import Matching, ids_of
-from pynori.api.querying.nearest import nearest_rows, unscored_upper
+from pynori.api.querying.nearest import nearest_rows, require_current_name, unscored_upper
 from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rows import Row
 from pynori.api.querying.rql import Clause, all_of, any_of
-from pynori.api.querying.spellings import require_current_name, search_clause
+from pynori.api.querying.spellings import search_clause
 from pynori.documents.unique_rules import csharp_access
 from pynori.errors import IndexDoesNotExist, InvalidArgument
 

@@ -18,8 +18,8 @@ from pynori.api.querying.matching import Matching
 from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rows import Row
 from pynori.api.querying.rql import Clause, all_of, negated
-from pynori.api.querying.spellings import require_current_name
-from pynori.errors import InvalidArgument
+from pynori.api.querying.spellings import read_from_former_name
+from pynori.errors import InvalidArgument, InvalidQuery
 
 T = TypeVar("T")
 _SAMPLE_SIZE = 16  # This many documents are read to find out whether an untyped field holds words or vectors.
@@ -53,6 +53,17 @@ def nearest_rows(matching: Matching[T], path: FieldPath, to: Any, k: int) -> lis
         if len(matches) >= k or matching.answer.total_results < count or count == EVERYTHING:
             return matches[:k]
         count = min(count * _GROWTH, EVERYTHING)
+
+
+def require_current_name(matching: Matching[Any], path: FieldPath, operation: str) -> None:
+    """Raise InvalidQuery if a search that reads only the current name of a field would miss a candidate's value."""
+    if not path.is_renamed:
+        return
+    if rows := matching.rows_in(all_of(matching.upper, read_from_former_name(path)), take=1):
+        raise InvalidQuery(
+            f"{operation} needs '{path.title}' under its current name, but document '{rows[0].stored.id}' has a former "
+            "one. Migrate the collection."
+        )
 
 
 def unscored_upper(matching: Matching[Any]) -> Clause:

@@ -4,14 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import takewhile
-from typing import TYPE_CHECKING, Any
 
 from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rql import Clause, all_of, any_of, escaped, name_in_rql, negated
-from pynori.errors import InvalidQuery
-
-if TYPE_CHECKING:
-    from pynori.api.querying.matching import Matching
 
 
 def search_clause(path: FieldPath, words: str) -> Clause:
@@ -35,14 +30,8 @@ def _overriding(path: FieldPath, spelling: FieldPath) -> Iterator[Clause]:
         holder += f"{spelt.rql}."
 
 
-def require_current_name(matching: Matching[Any], path: FieldPath, operation: str) -> None:
-    """Raise InvalidQuery if an operation that reads only the current name of a field would miss a candidate's value."""
-    if not path.is_renamed:
-        return
+def read_from_former_name(path: FieldPath) -> Clause:
+    """Match the documents whose value for a field is not under its current name."""
     others = (spelling for spelling in path.spellings if spelling.rql != path.rql)
     clauses = (all_of(Clause(f"exists({other.text})"), negated(any_of(*_overriding(path, other)))) for other in others)
-    for row in matching.rows_in(all_of(matching.upper, any_of(*clauses)), take=1):
-        raise InvalidQuery(
-            f"{operation} needs '{path.title}' under its current name, but document '{row.stored.id}' has a former "
-            "one. Migrate the collection."
-        )
+    return any_of(*clauses)
