@@ -44,8 +44,8 @@ _now_ms = SystemClock().monotonic_ms
 
 def bind(change: Callable[..., object], workspace: Workspace, has_step: bool) -> Callable[[Document], object]:
     """Return a change as a function of the document alone."""
-    step = MigrationStep(workspace)
-    return (lambda document: change(document, step)) if has_step else change
+    workspace.freezes_copies = has_step
+    return (lambda document: change(document, MigrationStep(workspace))) if has_step else change
 
 
 class _Attempt:
@@ -57,14 +57,16 @@ class _Attempt:
         self.keys: list[str] = []  # whose visits have begun
         self.has_failed = False  # The function has raised an error, although its reads were current.
 
-    def visit(self, keys: list[str], function: Callable[[Document], object], until_ms: float) -> None:
+    def visit(
+        self, keys: list[str], function: Callable[[Document], object], until_ms: float, has_plain_floats: bool
+    ) -> None:
         """Visit the first document, and further ones while there is time and room."""
         workspace = self.workspace
         size_bytes_max = workspace.source.database.backend.batch_size_bytes
         for key in keys:
             self.keys.append(key)
             try:
-                workspace.visit(key, function)
+                workspace.visit(key, function, has_plain_floats)
             except Exception as error:
                 id = key if (stored := workspace.stored.get(key)) is None else stored.id
                 error.add_note(f"The migration of document '{id}' failed. Call migrate() again to resume.")
@@ -214,6 +216,11 @@ class Runner:
             return False
         try:
             self._commit_attempt(backlog, attempt, precedence.id)
+        except ConcurrencyError:
+            # The function may have given its own document a counter, which a second call would increment again.
+            if self._is_supervised or not attempt.workspace.accept_new_extensions():
+                raise
+            self._commit_attempt(backlog, attempt, precedence.id)
         except (DuplicateValue, SchemaViolation):
             precedence.end()
             self._confirm_reads(attempt)
@@ -230,7 +237,7 @@ class Runner:
         workspace = attempt.workspace
         workspace.prefetch(keys)
         function = bind(self._migration.change, workspace, self._has_step)
-        visit = partial(attempt.visit, keys, function, self._lease.renewal_due_ms)
+        visit = partial(attempt.visit, keys, function, self._lease.renewal_due_ms, not self._is_supervised)
         if self._is_supervised:
             attempt.supervision.run(visit)
         else:

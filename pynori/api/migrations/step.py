@@ -7,14 +7,13 @@ from typing import Any, Final
 
 from pynori.api.document import METADATA, Document, body_of
 from pynori.api.migrations.numbers import decode_with_texts
-from pynori.api.migrations.workspace import Copy, Workspace
+from pynori.api.migrations.workspace import EXTENSIONS, Copy, Workspace
 from pynori.api.models import DICTS, Model, model_of
 from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.errors import AlreadyExists, CollectionMismatch, DocumentDoesNotExist, InvalidArgument
 
 FORMER_COLLECTIONS: Final = "@former-collections"
-_EXTENSIONS: Final = ("@attachments", "@counters", "@timeseries")
-_NOT_COPIED: Final = (*_EXTENSIONS, "@flags", FORMER_COLLECTIONS)  # These describe one stored document.
+_NOT_COPIED: Final = (*EXTENSIONS, "@flags", FORMER_COLLECTIONS)  # These describe one stored document.
 
 
 class MigrationStep:
@@ -88,9 +87,11 @@ class MigrationStep:
         collection = _validate_collection(source.collection if collection is None else collection, id)
         target = source if new_id is None else self._find_target(new_id)
         stored = None if source.was_deleted else self._workspace.stored[folded(id)]
-        has_extensions = stored is not None and any(map(Document.of(stored).metadata.get, _EXTENSIONS))
+        has_extensions = stored is not None and any(map(Document.of(stored).metadata.get, EXTENSIONS))
         if target is not source and target.document is not None:
             raise AlreadyExists(f"document '{id}' cannot move to '{new_id}', which already exists")
+        if target is source and new_id not in (None, id, source.id):
+            raise InvalidArgument(f"ids are case-insensitive, so '{id}' cannot move to '{new_id}'")
         if target is source and folded(collection) == folded(source.collection):
             return source.id
         if target is source and not self._workspace.source.database.backend.is_cluster_wide:

@@ -19,16 +19,19 @@ import msgspec
 from pynori.api.backend import Command, Transaction
 from pynori.api.document import METADATA, OF_ONE_READ, OWN_METADATA, Document, body_of, encode, unwritable
 from pynori.api.mapping.shapes import shape_of
+from pynori.api.migrations.freezing import freeze, make_freezable
 from pynori.api.migrations.history import MIGRATIONS
-from pynori.api.migrations.numbers import decode_with_texts
+from pynori.api.migrations.numbers import decode_with_texts, plain_floats
 from pynori.api.migrations.sources import Source
 from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument, Stored
+from pynori.api.spellings import with_stored_numbers
 from pynori.api.values import to_json
 from pynori.errors import InvalidArgument
 
 MARKS_PREFIX: Final = "@migration-marks/"
 _MARK: Final = body_of({}, MIGRATIONS)
+EXTENSIONS: Final = ("@attachments", "@counters", "@timeseries")
 _NOT_STORED_AGAIN: Final = OWN_METADATA + OF_ONE_READ
 
 
@@ -62,6 +65,7 @@ class Workspace:
         self.changes: dict[str, Change] = {}
         self._copies: dict[str, Copy] = {}
         self.is_visiting = False
+        self.freezes_copies = False  # A function with a step may expect to change documents of its earlier calls.
         self.size_bytes = 0  # of the changes, and of the documents that were loaded singly
         self.changed_count = 0
         self.created_count = 0
@@ -95,20 +99,39 @@ class Workspace:
         key = folded(id)
         if key not in self._copies:
             stored = self._read(key)
-            self._copies[key] = Copy(id) if stored is None else _open_copy(stored)
+            self._copies[key] = Copy(id) if stored is None else self._open(stored)
         return self._copies[key]
 
-    def visit(self, key: str, function: Callable[[Document], object]) -> None:
+    def _open(self, stored: Stored) -> Copy:
+        copy = _open_copy(stored)
+        if self.freezes_copies:
+            make_freezable(copy.document)
+        return copy
+
+    def visit(self, key: str, function: Callable[[Document], object], has_plain_floats: bool = False) -> None:
         """Call the function for a document, unless that is gone or is a result of this migration."""
         stored = self._read(key)
         if stored is None or folded(stored.collection) != self._collection:
             return
         if self.has_marks and self._read(self._mark_of(key)) is not None:
             return
-        copy = _open_copy(stored)
+        copy = self._open(stored)
+        document = copy.document
+        assert document is not None
+        self._copies = {key: copy}
+        if has_plain_floats:
+            with plain_floats(document):
+                is_replaced = self._call(function, copy)
+        else:
+            is_replaced = self._call(function, copy)
+        if is_replaced:  # Its numbers may have passed through another library.
+            _restore_numbers(document, stored)
+        self._keep_copies(key)
+
+    def _call(self, function: Callable[[Document], object], copy: Copy) -> bool:
+        """Call the function for a working copy, and return whether its result has replaced the fields."""
         document = copy.document
         assert document is not None and copy.baseline is not None
-        self._copies = {key: copy}
         is_flat = copy.baseline.count(b"{") == 2  # the document and its metadata
         parts = [] if is_flat else _list_parts(document)
         self.is_visiting = True
@@ -116,14 +139,17 @@ class Workspace:
             returned = function(document)
         finally:
             self.is_visiting = False
-        if returned is not None and returned is not document:
-            others = [other.document for other in self._copies.values()]
-            _adopt_result(document, returned, [*parts, *_list_parts(document), *others])
-        self._keep_copies(key)
+        if returned is None or returned is document:
+            return False
+        others = [other.document for other in self._copies.values()]
+        _adopt_result(document, returned, [*parts, *_list_parts(document), *others])
+        return True
 
     def _keep_copies(self, visited_key: str) -> None:
         for key, copy in self._copies.items():
             body = None if copy.document is None else _encode(copy.document, copy.collection)
+            if self.freezes_copies and copy.document is not None:
+                freeze(copy.document)
             if copy.is_created and key > visited_key and folded(copy.collection) == self._collection:
                 mark = self._mark_of(key)
                 self.changes[mark] = Change(mark, MIGRATIONS, _MARK)
@@ -140,6 +166,18 @@ class Workspace:
                 self.created_count += 1
             else:
                 self.changed_count += 1
+
+    def accept_new_extensions(self) -> bool:
+        """Base the changes on the latest versions where only extensions differ, and return whether there were any."""
+        has_any = False
+        for key, latest in self.source.load(list(self.changes)).items():
+            read = self.stored[key]
+            if read is None or latest is None or read.change_vector == latest.change_vector:
+                continue
+            if _encode_without_extensions(read) == _encode_without_extensions(latest):
+                self.stored[key] = latest
+                has_any = True
+        return has_any
 
     def read_versions(self) -> dict[str, str]:
         """Return the change vector of each document that was read, or "" for a missing one."""
@@ -198,6 +236,23 @@ def _encode(document: Document, collection: str) -> bytes:
         return to_json({**document, METADATA: metadata})
     except (TypeError, ValueError, RecursionError) as error:
         raise unwritable(error) from error
+
+
+def _restore_numbers(document: Document, stored: Stored) -> None:
+    """Give the plain floats of a document the digits of the stored numbers that they equal."""
+    fields = dict(document)
+    restored = with_stored_numbers(fields, bytes(stored.json))
+    if restored is not fields:
+        document.clear()
+        document.update(decode_with_texts(encode(restored, None)))
+
+
+def _encode_without_extensions(stored: Stored) -> bytes:
+    document = _open_copy(stored).document
+    assert document is not None
+    for name in (*EXTENSIONS, "@flags"):
+        document.metadata.pop(name, None)
+    return _encode(document, stored.collection)
 
 
 def _list_parts(document: Document) -> list[Any]:

@@ -1,0 +1,94 @@
+"""What the function of a migration may do with the values that it receives."""
+
+import copy
+import json
+from dataclasses import dataclass
+from decimal import Decimal
+
+import msgspec
+import pytest
+
+import pynori
+from pynori import Migration
+from pynori.errors import InvalidArgument
+
+EXACT = Decimal("1234567890123456.78")
+
+
+@dataclass
+class Row:
+    price: Decimal
+
+
+@dataclass
+class FloatRow:
+    price: float
+    count: int
+
+
+def test_a_function_of_a_collection_gets_plain_floats_that_keep_their_digits(memory):
+    rows = memory.collection("Rows")
+    id = rows.put({"old": [EXACT], "small": 0.00001})
+
+    def move(row):
+        assert msgspec.json.decode(msgspec.json.encode(row)) == row
+        assert pynori.decimal_of(row["old"][0]) == EXACT
+        return {"price": copy.deepcopy(row)["old"][0]}
+
+    assert rows.migrate(move) == 1
+    assert memory.collection(Row)[id] == Row(EXACT)
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        lambda row: json.loads(json.dumps(row)) | {"count": 1},
+        lambda row, step: json.dumps({**row, "count": 1}),
+        lambda row: FloatRow(row["price"], 1),
+    ],
+)
+def test_a_returned_document_keeps_the_digits_that_it_has_not_changed(memory, function):
+    id = memory.collection(Row).put(Row(EXACT))
+    assert memory.collection("Rows").migrate(function, name="count") == 1
+    assert memory.collection(Row)[id] == Row(EXACT)
+
+
+@pytest.mark.parametrize(
+    ("keep", "change"),
+    [
+        (lambda row, step: row, lambda kept: kept.update(more=1)),
+        (lambda row, step: step.get("totals/1"), lambda kept: kept["rows"].append(1)),
+        (lambda row, step: step.get("totals/1")["rows"], lambda kept: kept.append(1)),
+    ],
+)
+def test_a_change_to_a_document_of_an_earlier_call_is_refused(memory, keep, change):
+    memory.put("totals/1", {"rows": []})
+    rows = memory.collection("Rows")
+    rows.put_many([{}, {}])
+    kept = []
+    copies = []
+
+    def fold(row, step):
+        if not kept:
+            kept.append(keep(row, step))
+            return
+        copies.append(copy.deepcopy(kept[0]))
+        change(copies[0])
+        step.delete(row.id)
+        change(kept[0])
+
+    with pytest.raises(InvalidArgument, match="read-only"):
+        memory.migrate([Migration("fold", "Rows", fold)])
+    assert copies != kept
+    assert len(rows) == 2
+
+
+def test_a_field_moves_into_a_counter_once(db):
+    pages = db.collection("Pages")
+    ids = pages.put_many([{"views": 10}] * 3)
+
+    def to_counter(page):
+        pages.counters(page.id).increment("views", page.pop("views"))
+
+    assert pages.migrate(to_counter) == 3
+    assert [(pages[id], pages.counters(id).all()) for id in ids] == [({}, {"views": 10})] * 3
