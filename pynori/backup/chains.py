@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
-from datetime import datetime, timedelta
+from datetime import timedelta
 from typing import Final
 
 import msgspec
@@ -23,28 +23,11 @@ from pynori.backup.destinations import Destination
 from pynori.backup.destinations_base import Archived
 from pynori.backup.files import FileReader, Summary
 from pynori.backup.names import BackupFile, Chain
+from pynori.documents.restore_points import RestorePoint, first_undoubted
 from pynori.errors import BackupDoesNotExist, Corrupt, InvalidArgument, StorageFailed
 from pynori.runtime.time.clock import SystemClock
 
 WITHOUT_MAJORITY: Final = "its node was cut off from the majority of the cluster, and may have missed changes"
-
-
-class RestorePoint(msgspec.Struct, frozen=True, rename="pascal"):
-    """One backup, in the form in which `/admin/restore/points` lists it."""
-
-    # The time of the state that it holds. For RavenDB's files and damaged ones, this is the time in the file's name.
-    date_time: datetime
-    location: str  # its folder
-    file_name: str  # with the folder
-    is_snapshot_restore: bool
-    is_encrypted: bool
-    is_incremental: bool
-    files_to_restore: int
-    database_name: str
-    node_tag: str
-    documents: int | None = None
-    error: str | None = None  # why it cannot be restored, as far as the summaries tell
-    doubt: str | None = None  # Why it is in doubt, if it is.
 
 
 def read_summary(destination: Destination, path: str) -> Summary:
@@ -105,19 +88,6 @@ def files_to_restore(destination: Destination, last: str = "") -> list[BackupFil
         by_point = {links.point(file): file for file in reversed(chain.files)}
         end = by_point[first_undoubted(list(by_point))]
     return list(links.back_from(end))[::-1]
-
-
-def first_undoubted(points: list[RestorePoint]) -> RestorePoint:
-    """Return the first backup that is not in doubt, of a list that has the newest first.
-
-    Raises InvalidArgument if all are in doubt.
-    """
-    if found := next((each for each in points if not each.doubt), None):
-        return found
-    raise InvalidArgument(
-        f"every backup is in doubt, the newest because {points[0].doubt}. "
-        f"To restore it anyway, name its file: {points[0].file_name}"
-    )
 
 
 def only_one_shard(name: str) -> InvalidArgument:

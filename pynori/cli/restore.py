@@ -10,7 +10,7 @@ from typing import Any
 import click
 import msgspec
 
-from pynori.backup.chains import RestorePoint, first_undoubted, only_one_shard, restore_points
+from pynori.backup.chains import only_one_shard, restore_points
 from pynori.backup.destinations import destination_at
 from pynori.backup.names import UNKNOWN_TIME, backup_file, is_part
 from pynori.backup.order import RestoreOrder
@@ -20,6 +20,7 @@ from pynori.cli.files import using
 from pynori.cli.named_database import ending_on_errors
 from pynori.cli.server import server_at, with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
+from pynori.documents.restore_points import RestorePoint, first_undoubted
 from pynori.errors import BackupDoesNotExist, InvalidArgument
 from pynori.runtime.time.clock import SystemClock
 from pynori.security.keys import key_in

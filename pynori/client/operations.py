@@ -26,10 +26,10 @@ from pynori.client.discovery import not_reachable, read_addresses, tls_for
 from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
+from pynori.documents.restore_points import RestorePoint, choose_for_program
 from pynori.documents.wire import MSGPACK, ExpiryResult, SeriesArrays
 from pynori.errors import (
     AlreadyExists,
-    BackupDoesNotExist,
     IndexDoesNotExist,
     InvalidArgument,
     OutcomeNotKnown,
@@ -325,12 +325,10 @@ def restore_on_server(backups: str, url: str, options: Options) -> None:
 
     try:
         points = post("/admin/restore/points?type=Local", {"FolderPath": backups}).json()["List"]
-        if len(names := sorted({point["DatabaseName"] for point in points})) != 1:
-            kind = InvalidArgument if names else BackupDoesNotExist
-            raise kind(f"{backups} must hold backups of one database, got {', '.join(names) or 'none'}")
+        point = choose_for_program(msgspec.convert(points, list[RestorePoint]), backups)
         order = {
-            "DatabaseName": name, "Type": "Local", "BackupLocation": points[0]["Location"],
-            "LastFileNameToRestore": points[0]["FileName"], "EncryptionKey": key and key.text(),
+            "DatabaseName": name, "Type": "Local", "BackupLocation": point.location,
+            "LastFileNameToRestore": point.file_name, "EncryptionKey": key and key.text(),
         }  # fmt: skip
         _result_of(node, post("/admin/restore/database", order), "/operations", options)
     except NoAnswer as error:
