@@ -861,6 +861,7 @@ ASYNC_THREADS_MAX: Final = 64  # calls of coroutines that one database runs at a
 LOOP_POOL_THREADS_MAX: Final = 16  # of an event loop inside another program
 FINALIZER_WAIT_MS: Final = 2_000  # for a dropped database to close; it goes on closing after that
 EMBEDDED_TOMBSTONES_KEPT: Final = 100_000  # the newest deletions, which a folder keeps for stored positions of watches
+COMPACT_TOMBSTONES_KEPT: Final = 1_000  # those of them that `pynori compact` keeps, for a watch that is slightly behind
 JOIN_POLL_MS: Final = 5  # between two looks for the holder of a folder
 JOIN_TRIES_MAX: Final = 100  # holders that may end during one call
 HOLDER_GRACE_MS: Final = 1_000  # for the last answer, and the last lock, of a holder that ends

@@ -59,7 +59,8 @@ class Purger:
         self._held = held
         self._holds: SharedWeakSet[DeletionHold] = SharedWeakSet()
         self._lock = threading.RLock()  # Guards the fields below. It is reentrant because a signal handler may write.
-        self._rounds = held.store.counts()[1] // ROUND_TOMBSTONES  # at the last look
+        self._count_at_open = held.store.counts()[1]
+        self._rounds = self._count_at_open // ROUND_TOMBSTONES  # at the last look
         self._thread: threading.Thread | None = None
         self._is_due = False
         self._is_stopping = False
@@ -92,12 +93,18 @@ class Purger:
             thread.join()
 
     def _run(self) -> None:
-        while self._take_turn():
-            with suppress(PynoriError, OSError):  # On a full disk, for example, the next round tries again.
-                self.purge(limits.EMBEDDED_TOMBSTONES_KEPT)
-            self.note_commit()
+        try:
+            while self._begin_round():
+                with suppress(PynoriError, OSError):  # On a full disk, for example, the next round tries again.
+                    self.purge(limits.EMBEDDED_TOMBSTONES_KEPT)
+                self.note_commit()
+        except BaseException:
+            with self._lock:
+                self._thread = None
+            raise
 
-    def _take_turn(self) -> bool:
+    def _begin_round(self) -> bool:
+        """Return whether a purge is due. If none is, the thread must end."""
         with self._lock:
             is_due = self._is_due
             self._is_due = False
@@ -117,7 +124,9 @@ class Purger:
         parts.on_loop(parts.renew_holds)
         etag = self._last_etag_to_purge(kept_count)
         while parts.on_loop(partial(self._purge_step, parts, etag)):
-            pass
+            # A program that closes purges more than it has added, and leaves the rest of an old backlog to the next.
+            if self._is_stopping and self._held.store.counts()[1] <= self._count_at_open - ROUND_TOMBSTONES:
+                return
 
     def belongs_to_server(self) -> bool:
         """Return whether replicas or ETL tasks, which only a server knows, may need the tombstones."""

@@ -6,6 +6,7 @@ import asyncio
 from contextlib import closing
 from pathlib import Path
 
+from pynori import limits
 from pynori.api.options import Options
 from pynori.embed.held import Held
 from pynori.embed.store import INDEXES
@@ -18,11 +19,15 @@ from pynori.text.filters import lower
 _LOOK_S = 0.02  # between two looks at whether an index has failed
 
 
-def purge_closed(directory: Path, key: Key | None) -> None:
-    """Delete the expired documents, bring the indexes up to date, and purge all tombstones that nobody needs."""
+def purge_closed(directory: Path, key: Key | None) -> int:
+    """Delete the expired documents, bring the indexes up to date, and purge the older tombstones that nobody needs.
+
+    Return how many were purged.
+    """
     with closing(BoundFolder(directory)) as folder, closing(Held.open(folder, Options(key=key), create=False)) as held:
         if held.purger.belongs_to_server():
-            return
+            return 0
+        held.purger.stop()  # The purge below does all of the work, and counts it.
         parts = held.parts()
         parts.on_loop(parts.delete_expired)
         if (folder.path / INDEXES).exists():
@@ -31,7 +36,9 @@ def purge_closed(directory: Path, key: Key | None) -> None:
             parts.on_loop(lambda: _catch_up(indexes, filled_collections))
     # Closing has made the progress of the indexes durable, and only that releases their tombstones.
     with closing(BoundFolder(directory)) as folder, closing(Held.open(folder, Options(key=key), create=False)) as held:
-        held.purger.purge(kept_count=0)
+        count_before = held.store.counts()[1]
+        held.purger.purge(limits.COMPACT_TOMBSTONES_KEPT)
+        return max(0, count_before - held.store.counts()[1])
 
 
 async def _catch_up(indexes: Indexes, filled_collections: set[str]) -> None:

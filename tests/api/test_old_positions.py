@@ -5,11 +5,15 @@ from pathlib import Path
 import pytest
 
 import pynori
+from pynori import limits
 from pynori.cli.compact import compact_closed
 from pynori.errors import PositionTooOld
 
 
-def test_only_a_position_before_a_purged_deletion_is_refused(tmp_path: Path, url: str) -> None:
+def test_only_a_position_before_a_purged_deletion_is_refused(
+    tmp_path: Path, url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "COMPACT_TOMBSTONES_KEPT", 0)
     with pynori.open(tmp_path / "db") as db:
         db.collection("Rows").put_many([{}] * 3)
         early = db.watch().position

@@ -20,6 +20,11 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path / "db"
 
 
+@pytest.fixture
+def no_tail(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "COMPACT_TOMBSTONES_KEPT", 0)
+
+
 def churn(db: pynori.Database, count: int, collection: str = "Rows") -> None:
     ids = db.collection(collection).put_many({"n": number} for number in range(count))
     with db.batch() as batch:
@@ -54,16 +59,20 @@ def test_compact_gives_the_space_back_and_idle_handles_go_on(folder: Path) -> No
         db.put_index("ByNumber", BY_NUMBER)
         position = db.watch().position
         churn(db, 20_000)
+        recent = db.watch().position
+        churn(db, 2)
         idle = pynori.open(folder)
     kept_bytes = compact_closed(folder, keep_tombstones=True)[1]
-    assert compact_closed(folder)[1] < kept_bytes / 2
+    _, size_bytes, purged_count = compact_closed(folder)
+    assert size_bytes < kept_bytes / 2 and purged_count == 19_002
     with idle:
-        assert idle.statistics().tombstones == 1 and numbers_in_index(idle) == []
+        assert len(list(idle.watch(since=recent, timeout=0))) == 2
+        assert idle.statistics().tombstones == 1_000 and numbers_in_index(idle) == []
         with pytest.raises(PositionTooOld):
             idle.watch(since=position)
 
 
-def test_indexes_that_are_not_loaded_get_their_deletions(folder: Path) -> None:
+def test_indexes_that_are_not_loaded_get_their_deletions(folder: Path, no_tail: None) -> None:
     nearest = "from Rows where vector.search(embedding.text(text), 'a', 0.1)"
     with pynori.open(folder, embed=embed) as db:
         db.put("owners/1", {"name": "Ada"})
@@ -85,7 +94,7 @@ def test_indexes_that_are_not_loaded_get_their_deletions(folder: Path) -> None:
         wait_until(lambda: purge(db) == 0)
 
 
-def test_a_subscription_keeps_its_deletions(folder: Path) -> None:
+def test_a_subscription_keeps_its_deletions(folder: Path, no_tail: None) -> None:
     with pynori.open(folder) as db:
         db.backend.operations.change_subscription(
             "create", {"Name": "s", "Query": "from Rows", "IncludeDeletions": True}
@@ -109,7 +118,7 @@ def test_an_open_watch_keeps_its_deletions(folder: Path, is_joined: bool) -> Non
         wait_until(lambda: purge(db) == 0)
 
 
-def test_the_folder_of_a_server_is_never_purged(tmp_path: Path) -> None:
+def test_the_folder_of_a_server_is_never_purged(tmp_path: Path, no_tail: None) -> None:
     (tmp_path / "PYNORI").touch()
     with pynori.open(folder := tmp_path / "Databases/shop") as db:
         churn(db, 5)
@@ -181,3 +190,12 @@ def test_a_feed_is_complete_or_refused(seed: int, monkeypatch: pytest.MonkeyPatc
                 position = ""
                 continue
             assert count is not None or seen == {document.id for document in db.scan(collection="Us")}
+
+
+def test_a_closing_program_leaves_an_old_backlog(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pynori.open(folder) as db:
+        churn(db, 3_000)
+    monkeypatch.setattr(purging, "ROUND_TOMBSTONES", 20)
+    with pynori.open(folder) as db:
+        db.backend.purger.stop()
+        assert purge(db) == 3_000 - limits.TOMBSTONES_PER_PURGE
