@@ -10,10 +10,15 @@ stops skipping, because a resolved conflict is a new change even though its vect
 **Invariant:** a page has every deletion that its reader could need, or PositionTooOld is raised. A reader that began
 from the start never saw the documents that were deleted before then. Until it has caught up, its positions therefore
 have a fourth field, `began=VECTOR`, with the state of the database at that time.
+
+An older copy of a folder that is put back issues the same etags again. A folder's positions therefore have the field
+`row=CHECKSUM`, of the row at their etag. A row can vanish, but no other ever takes its etag. So a different row there
+proves a different history, while a missing one proves nothing.
 """
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Sequence
 from contextlib import closing
 from typing import NamedTuple, Protocol
@@ -31,6 +36,7 @@ from pynori.errors import InvalidArgument, PositionTooOld, with_our_errors
 KINDS: dict[str, Kind] = {"DOCUMENT": "put", "TOMBSTONE": "delete", "CONFLICT": "conflict"}
 SKIPS = "skips"
 BEGAN = "began="
+ROW = "row="
 
 
 class _Position(NamedTuple):
@@ -49,10 +55,12 @@ class Watched(Protocol):
 
 
 @with_our_errors
-def changes_after(database: Watched, position: str | None, collection: str | None) -> ChangePage:
+def changes_after(
+    database: Watched, position: str | None, collection: str | None, checks_history: bool = False
+) -> ChangePage:
     """Return the next page of changes. A position of "" means the beginning, and None the present.
 
-    Raises: InvalidArgument, PositionTooOld.
+    With `checks_history`, the field `row` is issued and verified. Raises: InvalidArgument, PositionTooOld.
     """
     database_vector = counts_of(database.change_vector)  # Read before the snapshot, which thus contains all of it.
     with closing(database.snapshot()) as snapshot:
@@ -68,6 +76,8 @@ def changes_after(database: Watched, position: str | None, collection: str | Non
             raise InvalidArgument(
                 "the position is after the last change, so the database is older than it. Start a new watch."
             )
+        if checks_history and position:
+            _require_same_history(snapshot, position, database.id, first_etag)
         if first_etag < last_etag:
             _require_deletions(snapshot, start, database.id, collection)
         suffix = _position_suffix(seen, database.id, skips, began)
@@ -77,9 +87,13 @@ def changes_after(database: Watched, position: str | None, collection: str | Non
         items, read_etag = with_departures(
             snapshot, first_etag, batch, [collection] if collection else [], limits.WATCH_ITEMS_STEP
         )
+        names_rows = checks_history and not skips  # Version 0.3.0 overlooks `skips` beside another field.
+        end_field = _row_field(_row_at(snapshot, min(read_etag, last_etag))) if names_rows else ""
         for item in items:
             if _concerns(item, collection) and not (skips and covers(seen, counts_of(item.change_vector))):
                 next_position = f"{database.id}|{item.etag}|{suffix}"
+                if names_rows:
+                    next_position += _row_field(_row_at(snapshot, item.etag) if isinstance(item, Departure) else item)
                 kind = "delete" if isinstance(item, Departure) else KINDS[item.kind]
                 stored = snapshot.get(item.id) if kind == "put" else None
                 text = msgspec.Raw(b"null" if stored is None else stored.json)
@@ -88,12 +102,11 @@ def changes_after(database: Watched, position: str | None, collection: str | Non
                 if size_bytes > limits.WATCH_PAGE_SIZE_BYTES:
                     return ChangePage(changes, next_position, True, first_etag)
         if read_etag < last_etag:
-            return ChangePage(changes, f"{database.id}|{read_etag}|{suffix}", True, first_etag)
+            return ChangePage(changes, f"{database.id}|{read_etag}|{suffix}{end_field}", True, first_etag)
     # The reader has caught up. It goes on skipping only while this instance lacks changes that the reader has seen.
     keeps_skipping = skips and not covers(database_vector, seen)
-    next_position = (
-        f"{database.id}|{last_etag}|{_position_suffix(merged(seen, database_vector), database.id, keeps_skipping, {})}"
-    )
+    suffix = _position_suffix(merged(seen, database_vector), database.id, keeps_skipping, {})
+    next_position = f"{database.id}|{last_etag}|{suffix}{end_field}"
     if changes:
         changes[-1].position = next_position
     return ChangePage(changes, next_position, False, first_etag)
@@ -129,6 +142,31 @@ def _require_deletions(snapshot: DocumentSnapshot, start: _Position, own_id: str
         raise PositionTooOld(
             'deletions after this position have been purged. Discard what you have read, and watch with since="".'
         )
+
+
+def _require_same_history(snapshot: DocumentSnapshot, position: str, own_id: str, etag: int) -> None:
+    """Raise PositionTooOld if the row at a position's etag is not the one that was there when it was issued."""
+    position = position.strip()
+    if not position.startswith(f"{own_id}|") or f"|{ROW}" not in position:
+        return
+    row = _row_at(snapshot, etag)
+    if row is not None and _row_field(row) not in position:
+        raise PositionTooOld(
+            "the position is from another copy of this folder, which had different changes. "
+            'Discard what you have read, and watch with since="".'
+        )
+
+
+def _row_at(snapshot: DocumentSnapshot, etag: int) -> StreamItem | None:
+    """Return the document, tombstone or conflict that has an etag, if there is one."""
+    rows = snapshot.heads_since(max(etag - 1, 0), 1)
+    return rows[0] if rows and rows[0].etag == etag else None
+
+
+def _row_field(row: StreamItem | None) -> str:
+    """Return the field `row` of a position, with its separator."""
+    checksum = 0 if row is None else zlib.crc32(f"{row.last_modified}{row.id}".encode())
+    return f"|{ROW}{checksum:08x}"
 
 
 def _concerns(item: StreamItem | Departure, collection: str | None) -> bool:

@@ -124,6 +124,8 @@ class Held(Backend):
         self._queries: EmbeddedQueries | None = None
         self._sleepers: set[Callable[[], object]] = set()  # callbacks, each called once after the next commit
         try:
+            if folder is not None:
+                folder.bind_files()
             self.purger = Purger(self)
             self._rules_at_open = rules = self._read_unique_rules()  # Only the query service changes them.
             if rules is not None and not options.read_only:
@@ -340,10 +342,10 @@ class Held(Backend):
         committed = threading.Event()
         self._after_commit(committed.set)
         try:
-            page = changes_after(self, position, collection)
+            page = changes_after(self, position, collection, checks_history=True)
             if page.changes or page.has_more or not committed.wait(wait_ms / 1_000):
                 return page
-            return changes_after(self, page.position, collection)
+            return changes_after(self, page.position, collection, checks_history=True)
         finally:
             with self._lock:
                 self._sleepers.discard(committed.set)

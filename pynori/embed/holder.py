@@ -39,7 +39,7 @@ from pynori.embed.edits import edited_by
 from pynori.embed.held import Held
 from pynori.embed.slots import etag_before, is_done, record_number
 from pynori.errors import DatabaseClosed, InternalError, InvalidArgument, OutcomeNotKnown, PynoriError, with_our_errors
-from pynori.runtime.files.bound_folder import BoundFolder
+from pynori.runtime.files.bound_folder import BoundFolder, require_own_files
 from pynori.runtime.net import local_sockets
 from pynori.runtime.scheduling import threads
 from pynori.runtime.system.imports import loaded
@@ -112,6 +112,7 @@ class Holder(Held):
         if not self._stopping.is_set():
             self._stopping.set()
             with contextlib.suppress(OSError):
+                require_own_files(self._socket_path)
                 self._socket_path.unlink()
             self._listener.shutdown(socket.SHUT_RDWR)
             self._acceptor.join()

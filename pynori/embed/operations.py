@@ -35,7 +35,7 @@ from pynori import limits
 from pynori.api.options import Options
 from pynori.embed.store import MEMORY, PROBE
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError, with_our_errors
-from pynori.runtime.files.bound_folder import BoundFolder
+from pynori.runtime.files.bound_folder import BoundFolder, require_own_files
 
 if TYPE_CHECKING:
     from pynori.documents.kinds import ExtensionCommand
@@ -195,6 +195,7 @@ class HeldOperations:
                     self._reset_embedding_indexes()
                 if not self._options.read_only:
                     with suppress(OSError), closing(self._folder.copy()) as folder:
+                        require_own_files(self._folder.path)
                         replace_file(folder.path / PROBE, msgspec.json.encode(vector), key)
             self._is_probed = True
 
@@ -319,13 +320,12 @@ def restore_in_folder(backups: str, target: str, options: Options) -> None:
     from pynori.backup.chains import restore_points
     from pynori.backup.destinations import destination_at
     from pynori.backup.order import RestoreOrder
+    from pynori.documents.restore_points import choose_for_program
     from pynori.embed.restores import restore_folder
 
     if "://" in target:
         raise InvalidArgument(f"the target must be a folder or an http(s) URL, got '{target}'")
-    points = restore_points(destination_at(backups))
-    if len(names := sorted({point.database_name for point in points})) > 1:
-        raise InvalidArgument(f"{backups} must hold backups of one database, got {', '.join(names)}")
-    order = RestoreOrder(destination_at(points[0].location), points[0].file_name, options.database_key)
+    point = choose_for_program(restore_points(destination_at(backups)), backups)
+    order = RestoreOrder(destination_at(point.location), point.file_name, options.database_key)
     if left_out := restore_folder(order, Path(target).expanduser()).get("LeftOut"):
         warnings.warn(f"the restore left out {'; '.join(left_out)}", stacklevel=3)

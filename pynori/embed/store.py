@@ -32,7 +32,7 @@ from pynori.errors import (
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
 from pynori.runtime.files.bound_folder import BoundFolder, real_path, with_real_paths
 from pynori.runtime.files.folders import sync_directory
-from pynori.runtime.files.replacement import REPLACING, finish_replacement
+from pynori.runtime.files.replacement import finish_replacement, is_being_replaced
 from pynori.runtime.system.rand import SystemRand
 from pynori.security.keys import Key
 
@@ -85,7 +85,7 @@ def open_store(directory: Path, create: bool, key: Key | None = None, read_only:
     location = real_path(directory)
     if not read_only:
         finish_replacement(directory)
-    elif (directory / REPLACING).exists() or (directory / OVERWRITTEN_MARKER).exists():
+    elif is_being_replaced(directory) or (directory / OVERWRITTEN_MARKER).exists():
         raise StorageFailed(f"the files in {location} were being replaced. Open it once without read_only.")
     try:
         if (directory / "data.pynori").exists():

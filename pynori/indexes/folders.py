@@ -23,7 +23,7 @@ import msgspec
 from pynori_core.base import CorruptError
 from pynori_core.index import IndexStore
 
-from pynori.runtime.files.bound_folder import real_path
+from pynori.runtime.files.bound_folder import real_path, require_own_files
 from pynori.runtime.files.folders import finish_removal, leftovers, remove_folder
 from pynori.runtime.reporting import log
 from pynori.security.keys import Key
@@ -66,6 +66,7 @@ class IndexFolders:
             store = IndexStore.create(None)
             _write_owner(store, owner)
             return store, None
+        require_own_files(self._directory)
         self._directory.mkdir(parents=True, exist_ok=True)
         final = self._unused(folder_name(name, content))
         temporary = final.with_name(f"{HIDDEN}making-{final.name}")
@@ -83,6 +84,7 @@ class IndexFolders:
         """Open the auxiliary environment of the index at `path`, creating it if necessary."""
         if path is None:
             return IndexStore.create(None)
+        require_own_files(path)
         beside = path.with_name(path.name + suffix)
         return (IndexStore.open if beside.exists() else IndexStore.create)(str(beside), key=self._key)
 
@@ -96,6 +98,7 @@ class IndexFolders:
 
     def open(self, path: Path) -> tuple[IndexStore, Owner]:
         """The environment in a folder, and its owner. Raises CorruptError and other errors of the engine."""
+        require_own_files(path)
         store = IndexStore.open(str(path), key=self._key, read_only=self.is_read_only)
         try:
             with store.read() as snapshot:
@@ -129,31 +132,35 @@ class IndexFolders:
         for entry in leftovers(self._directory) if self._directory else ():
             if not entry.name.startswith(DAMAGED):
                 with suppress(OSError):
+                    require_own_files(entry)
                     finish_removal(entry)
 
     def takes_writes(self, path: Path) -> bool:
         """Return whether a test file of PROBE_BYTES can be written and synced in a folder."""
         probe = path / PROBE
-        try:
-            with probe.open("wb") as file:
-                file.write(bytes(PROBE_BYTES))
-                file.flush()
-                os.fsync(file.fileno())
-            return True
-        except OSError:
-            return False
-        finally:
-            probe.unlink(missing_ok=True)
+        with suppress(OSError):
+            require_own_files(path)
+            try:
+                with probe.open("wb") as file:
+                    file.write(bytes(PROBE_BYTES))
+                    file.flush()
+                    os.fsync(file.fileno())
+                return True
+            finally:
+                probe.unlink(missing_ok=True)
+        return False
 
     def remove(self, path: Path | None) -> None:
         """Remove an environment that nobody has open, with those that go with it."""
         if path is None:
             return
+        require_own_files(path)
         for folder in (path, *(path.with_name(path.name + suffix) for suffix in BESIDE)):
             remove_folder(folder)
 
     def put_aside(self, path: Path, why: object) -> None:
         """Keep a damaged environment under a name that nobody opens. An earlier one of the same index is removed."""
+        require_own_files(path)
         aside = path.with_name(f"{DAMAGED}{path.name}")
         shutil.rmtree(aside, ignore_errors=True)
         shutil.move(path, aside)  # copies where a folder cannot be renamed

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from pynori.runtime.files.bound_folder import require_own_files
 from pynori.runtime.files.folders import sync_directory
 from pynori.security.keys import Key
 from pynori.security.sealed import SealedWriter, read_sealed
@@ -18,6 +19,7 @@ def read_file(path: Path, key: Key | None) -> bytes:
 
 def replace_file(path: Path, content: bytes, key: Key | None) -> None:
     """Durable when this returns; a crash leaves the old file or the new one. Raises: OSError."""
+    require_own_files(path)
     temporary = path.with_suffix(".new")
     with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
         if key is None:

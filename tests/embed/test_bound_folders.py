@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import pynori
-from pynori.errors import DatabaseClosed, DatabaseInUse, PynoriError, StorageFailed
+from pynori.errors import DatabaseClosed, DatabaseInUse, PositionTooOld, PynoriError, StorageFailed
 from tests.embed.folders import BY_NUMBER, state_of
 
 
@@ -53,6 +53,38 @@ def test_a_replacement_is_not_touched(role: str) -> None:
     use(old)
     first.close()
     assert state_of(Path("live")) == before
+
+
+@pytest.mark.parametrize("written_count", [0, 1, 3_000])
+def test_files_that_replace_those_of_the_directory_are_not_touched(written_count: int) -> None:
+    old = pynori.open("live", scan_first=False)
+    if written_count:
+        old.collection("Others").put_many({"a": os.urandom(200).hex()} for _ in range(written_count))
+        old.query("from Others where a = 1")
+    os.mkdir("previous")
+    for path in list(Path("live").iterdir()):
+        path.rename(Path("previous", path.name))
+    shutil.copytree("next", "live", dirs_exist_ok=True)
+    before = state_of(Path("live"))
+    use(old)
+    assert state_of(Path("live")) == before
+
+
+def test_an_older_copy_refuses_the_positions_of_another_history() -> None:
+    with pynori.open("live") as db:
+        shared = db.watch().position
+        db.put("lost/1", {})
+        db.put("lost/2", {})
+        positions = [change.position for change in db.watch(since=shared, timeout=0)]
+    swap()
+    with pynori.open("live") as db:
+        for number in range(5):
+            db.put(f"new/{number}", {})
+        assert len(list(db.watch(since=shared, timeout=0))) == 5
+        for position in positions:
+            with pytest.raises(PositionTooOld, match="another copy"):
+                db.watch(since=position)
+            db.watch(since=position.partition("|row=")[0]).close()  # the form of 0.3.0
 
 
 def test_a_child_and_a_changed_link_keep_to_the_directory() -> None:

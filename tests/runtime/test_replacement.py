@@ -79,6 +79,41 @@ def test_a_compaction_survives_a_crash_at_each_step(tmp_path: Path, monkeypatch:
     assert step >= 4
 
 
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_files_that_are_put_back_after_a_crash_stay(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_changed: bool
+) -> None:
+    fill(tmp_path / "filled")
+    copy = shutil.copytree(tmp_path / "filled", tmp_path / "copy")
+    if is_changed:
+        with pynori.open(copy) as database:
+            database.delete("notes/0")
+    for step in itertools.count():
+        folder = shutil.copytree(tmp_path / "filled", tmp_path / str(step))
+        if not crashes_at(step, monkeypatch, compact_closed, folder):
+            break
+        for path in folder.glob("[!.]*"):
+            path.unlink()
+        shutil.copytree(copy, folder, dirs_exist_ok=True)
+        assert numbers(folder) == list(range(10 + is_changed, 20)) and check_of_database(folder) == []
+
+
+@pytest.mark.parametrize("has_digests", [False, True])
+def test_the_stored_forms_of_a_replacement_are_finished(tmp_path: Path, has_digests: bool) -> None:
+    staged = tmp_path / ".replacing"
+    staged.mkdir()
+    (tmp_path / "data.pynori").touch()
+    (staged / "data.pynori").write_text("abc")
+    (staged / "obsolete").touch()
+    if has_digests:
+        (staged / "made-for.1").write_text(
+            '[{"data.pynori":"e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"},'
+            '{"data.pynori":"ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"}]'
+        )
+    replacement.finish_replacement(tmp_path)
+    assert [path.read_text() for path in tmp_path.iterdir()] == ["abc"]
+
+
 @pytest.mark.parametrize(
     "words", (("check", "{}"), ("inspect", "{}", "tree", "items"), ("salvage", "{}", "--out", "{}.jsonl"))
 )

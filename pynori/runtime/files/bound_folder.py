@@ -3,19 +3,28 @@
 Linux resolves `/proc/self/fd/N/name` within the directory that N has open, whatever has become of that directory's
 name. Such a *bound path* works with every function that takes a path. It is valid only in this process and its forks,
 and only until its `BoundFolder` is closed. Without /proc, the ordinary path is used.
+
+The files of a directory can be replaced too. Code that creates, replaces or removes a file of an open database by its
+name therefore calls `require_own_files` first. The engine checks its commits itself.
 """
 
 from __future__ import annotations
 
+import errno
 import os
 import re
+from contextlib import suppress
 from pathlib import Path
 
 from pynori.errors import DatabaseClosed, StorageFailed
+from pynori.runtime.files.folders import DATA_FILE, read_headers
 
 _DESCRIPTORS = "/proc/self/fd"
 _BOUND_PATH = re.compile(rf"{_DESCRIPTORS}/\d+")
 _HAS_DESCRIPTORS = os.path.isdir(_DESCRIPTORS)
+_ENVIRONMENT_ID = slice(32, 48)  # `FileHeader.env_id`, in the data file
+# The identity of the open data file, by bound path. Only the owner of a descriptor changes its entry.
+_data_files: dict[str, set[tuple[int, bytes]]] = {}
 
 
 class BoundFolder:
@@ -27,6 +36,7 @@ class BoundFolder:
         self._descriptors.append(os.open(directory, os.O_PATH | os.O_DIRECTORY))
         self._status = os.fstat(self._descriptors[0])
         self._path = Path(f"{_DESCRIPTORS}/{self._descriptors[0]}") if _HAS_DESCRIPTORS else directory.resolve()
+        _data_files.pop(str(self._path), None)  # A daemonized process reuses the numbers of its descriptors.
         # The absolute path when it was first opened: with the symbolic links that the caller used, and without.
         self.given: Path = directory.absolute() if origin is None else origin.given
         self.location: Path = real_path(self._path) if origin is None else origin.location
@@ -37,6 +47,10 @@ class BoundFolder:
         if not self._descriptors:
             raise DatabaseClosed("the database is closed")
         return self._path
+
+    def bind_files(self) -> None:
+        """Tie the bound path to the data file, which the caller keeps open. Copies are not tied. Raises OSError."""
+        _data_files[str(self.path)] = _identify_data_file(str(self.path))
 
     def copy(self) -> BoundFolder:
         """Open the same directory again. Its location serves if the descriptor is gone, as in a daemonized process."""
@@ -59,6 +73,7 @@ class BoundFolder:
         while self._descriptors:
             descriptor = self._descriptors.pop()
             if self._is_at(descriptor):
+                _data_files.pop(str(self._path), None)
                 os.close(descriptor)
 
     __del__ = close
@@ -71,6 +86,27 @@ class BoundFolder:
 
     def _replaced_error(self) -> DatabaseClosed:
         return DatabaseClosed(f"{self.location} now contains a different database. Open it again.")
+
+
+def require_own_files(path: Path) -> None:
+    """Raise OSError if a path is in a bound folder that no longer has the data file to which it was tied."""
+    folder = _BOUND_PATH.match(str(path))
+    if folder is None or (identity := _data_files.get(folder[0])) is None:
+        return
+    with suppress(FileNotFoundError):
+        if _identify_data_file(folder[0]) & identity:
+            return
+    raise OSError(errno.ESTALE, "the database's files were deleted or replaced while they were open")
+
+
+def _identify_data_file(directory: str) -> set[tuple[int, bytes]]:
+    """Return the inode with the environment's id from each header, of which one may be damaged.
+
+    The id reveals another database that was copied over the file.
+    """
+    with open(f"{directory}/{DATA_FILE}", "rb", buffering=0) as file:
+        inode = os.fstat(file.fileno()).st_ino
+        return {(inode, header[_ENVIRONMENT_ID]) for header in read_headers(file.fileno())}
 
 
 def with_real_paths(message: object) -> str:

@@ -19,6 +19,14 @@ from typing import Final
 DELETED: Final = ".deleted-"
 PUT_ASIDE: Final = re.compile(r".+\.[0-9a-f]{8}\.old")  # the name of an instance's folder that a server has kept
 JOURNALS, JOURNALS_OWNER = "journals", "database"  # the links of `journal_folders.py`
+DATA_FILE: Final = "data.pynori"
+_HEADER_OFFSETS = (0, 65_536)
+_HEADER_SIZE_BYTES = 512
+
+
+def read_headers(descriptor: int) -> list[bytes]:
+    """Return both copies of a data file's header, without validating them (ext/FORMAT.md)."""
+    return [os.pread(descriptor, _HEADER_SIZE_BYTES, offset) for offset in _HEADER_OFFSETS]
 
 
 def sync_directory(directory: Path) -> None:

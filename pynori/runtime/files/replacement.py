@@ -6,21 +6,27 @@ rename is the commit point, after which the files are moved into place one by on
 
 Code that opens the environment must call `finish_replacement` first. Otherwise it may find a mixture of the files of
 two environments, which the engine refuses.
+
+A replacement names the files that it was made for. If someone has put others into the folder since, it is discarded.
 """
 
 from __future__ import annotations
 
 import errno
 import fcntl
+import hashlib
 import os
 import shutil
 from pathlib import Path
 from typing import Final
 
-from pynori.runtime.files.folders import own_journals, sync_directory
+import msgspec
+
+from pynori.runtime.files.folders import DATA_FILE, own_journals, read_headers, sync_directory
 
 REPLACING: Final = ".replacing"
 _OBSOLETE: Final = "obsolete"  # in that folder: the names of the old files that no new one overwrites
+_MADE_FOR: Final = "made-for.1"  # in that folder: the digests of the old and of the new files
 _CANNOT_EXCHANGE: Final = frozenset((errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP, errno.EXDEV, errno.EPERM))
 
 
@@ -59,15 +65,52 @@ def _replace(folder: Path, new: Path) -> None:
 
 
 def _replace_in_place(folder: Path, new: Path) -> None:
-    old = (each.name for pattern in ("*.pynori", "journal.*") for each in folder.glob(pattern))
-    with (new / _OBSOLETE).open("w") as file:
-        file.writelines(f"{name}\n" for name in old if not (new / name).exists())
-        file.flush()
-        os.fsync(file.fileno())
+    old = _digest_files(folder)
+    _write_synced(new / _MADE_FOR, msgspec.json.encode([old, _digest_files(new)]))
+    _write_synced(new / _OBSOLETE, "".join(f"{name}\n" for name in old if not (new / name).exists()).encode())
     sync_directory(new)
     new.rename(folder / REPLACING)
     sync_directory(new.parent)
     finish_replacement(folder)
+
+
+def _write_synced(path: Path, content: bytes) -> None:
+    with path.open("wb") as file:
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def _digest_files(folder: Path) -> dict[str, str]:
+    """Return a digest of each file of an environment, by name. The headers of the data file stand for its pages."""
+    digests = {}
+    for path in (*folder.glob("*.pynori"), *folder.glob("journal.*")):
+        with path.open("rb") as file:
+            if path.name == DATA_FILE:
+                digests[path.name] = hashlib.sha256(b"".join(read_headers(file.fileno()))).hexdigest()
+            else:
+                digests[path.name] = hashlib.file_digest(file, "sha256").hexdigest()
+    return digests
+
+
+def is_being_replaced(folder: Path) -> bool:
+    """Return whether a folder has an unfinished replacement, and its files are as that has left them."""
+    staged = folder / REPLACING
+    if not (staged / _OBSOLETE).exists():
+        return False
+    if not (staged / _MADE_FOR).exists():  # Versions up to 0.3.0 did not write it.
+        return True
+    try:
+        old, new = msgspec.json.decode((staged / _MADE_FOR).read_bytes(), type=tuple[dict[str, str], dict[str, str]])
+    except msgspec.DecodeError as error:
+        raise OSError(errno.EBADMSG, f"{REPLACING}/{_MADE_FOR} is damaged") from error
+    present = _digest_files(folder)
+    for name in old.keys() | new.keys():
+        was_moved = name in new and not (staged / name).exists()
+        expected = [new[name]] if was_moved else [old.get(name), new.get(name)]
+        if present.get(name) not in expected:
+            return False
+    return True
 
 
 def finish_replacement(folder: Path) -> None:
@@ -79,8 +122,11 @@ def finish_replacement(folder: Path) -> None:
         return
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)  # two processes may open the folder at once
-        if (staged / _OBSOLETE).exists():
+        if is_being_replaced(folder):
             _move_files(staged, folder)
+        # Later journals may have obsolete names, so the list must be gone for good before the environment is opened.
+        (staged / _OBSOLETE).unlink(missing_ok=True)
+        os.fsync(lock)
         shutil.rmtree(staged, ignore_errors=True)
     finally:
         os.close(lock)
@@ -91,10 +137,7 @@ def _move_files(staged: Path, folder: Path) -> None:
     sync_directory(folder)
     for name in (staged / _OBSOLETE).read_text().splitlines():
         (folder / Path(name).name).unlink(missing_ok=True)
-    for each in sorted(staged.iterdir(), key=lambda each: each.name == "data.pynori"):
-        if each.name != _OBSOLETE:
+    for each in sorted(staged.iterdir(), key=lambda each: each.name == DATA_FILE):
+        if each.name not in (_OBSOLETE, _MADE_FOR):
             each.rename(folder / each.name)
     sync_directory(folder)
-    # Later journals may have obsolete names, so the list must be gone for good before the environment is opened.
-    (staged / _OBSOLETE).unlink()
-    sync_directory(staged)
