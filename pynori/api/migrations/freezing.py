@@ -39,7 +39,7 @@ def _make_frozen_class(base: type, copied_as: type[_List | _Dict], mutators: str
 
 
 _DICT_MUTATORS = "__ior__ popitem setdefault update"
-_FROZEN_CLASSES = {
+_FROZEN_CLASSES: dict[type, type] = {
     _List: _make_frozen_class(_List, _List, "__iadd__ __imul__ append extend insert remove reverse sort"),
     _Dict: _make_frozen_class(_Dict, _Dict, _DICT_MUTATORS),
     Document: _make_frozen_class(Document, _Dict, _DICT_MUTATORS),
