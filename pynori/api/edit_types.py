@@ -50,6 +50,11 @@ def type_of(model: Model[Any]) -> Tree:
     return encoded
 
 
+def type_of_value(kind: Any) -> Tree:
+    """Return the type for an annotation. Raises NeedsClient."""
+    return _type(kind, ())
+
+
 @lru_cache(shapes.CLASSES_CACHED)
 def _encoded_type(model: Model[Any]) -> msgspec.Raw | None:
     if len(model.shapes) > 1 or model.kind is not model.shapes[0].of or registered(model.kind):

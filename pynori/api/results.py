@@ -291,13 +291,16 @@ class Results(Generic[T]):
         """Return some results with the values that their objects have. Raises DocumentDoesNotFit."""
         if self._kind is Any or self._row_kind is Any:
             return texts
-        from pynori.api.written_form import written_form_test
+        from pynori.api.written_form import WrittenForms, written_form_test
 
         model = model_of(self._kind)
         is_as_written = written_form_test(model)
+        forms = WrittenForms(model)
         read = model.convert if self._are_parts_typed else model.read
 
         def shown(text: msgspec.Raw) -> msgspec.Raw:
+            if (written := forms.of(bytes(text))) is not None:
+                return msgspec.Raw(written)
             if model.shows_as_stored(bytes(text)):
                 return text
             stored = ReceivedDocument.of(text)

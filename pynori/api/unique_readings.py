@@ -5,7 +5,8 @@ convert it, as pydantic does "10", or supply a default. So the writing program m
 another document whose object has the same value. The write guards those queries (`checked_writes.py`).
 
 An older version of the program may store a former name at any time, so a renamed field is checked at each write. No
-version stores "10" for 10, so the check for such values ends once the collection has none.
+version stores "10" for 10, or the name that only `populate_by_name` accepts, so the check for such values ends once
+the collection has none.
 
 The class is run only on documents that are stored or being stored, because its code may have side effects.
 """
@@ -25,20 +26,21 @@ from pynori.api.backend import Command
 from pynori.api.connected import Connected
 from pynori.api.document import Members, members_of
 from pynori.api.documents import Documents
-from pynori.api.mapping import codec, shapes
+from pynori.api.mapping import codec
 from pynori.api.mapping.shapes import Shape
 from pynori.api.names import folded
 from pynori.api.query_guards import QueryGuards
 from pynori.api.querying import bounds
 from pynori.api.querying.conditions import AllOf, Among, AnyOf, Condition, EqualsIgnoringCase
 from pynori.api.querying.matching import Matching
+from pynori.api.querying.needed_fields import path_named
 from pynori.api.querying.paths import FieldPath, Form, stored_form
 from pynori.api.querying.rql import NEVER, Clause, any_of
 from pynori.api.records import ReceivedDocument, Stored
 from pynori.api.unique_values import quick_value_of, texts_of
 from pynori.api.values import adapted_value, to_json
 from pynori.documents.unique_rules import Path, UniqueRule
-from pynori.errors import DocumentDoesNotFit, DuplicateValue, UnknownField
+from pynori.errors import DocumentDoesNotFit, DuplicateValue
 
 _CONVERTED_FORMS = (Form.NUMBER, Form.BOOLEAN)
 _VALUES_PER_QUERY = 64  # The commit may have to run each query again, while other writes wait.
@@ -61,9 +63,12 @@ class ReadingCheck:
         self.defaults = {name: value for name, value in defaults.items() if value not in (None, msgspec.UNSET)}
         if len(self._shapes) < len(fields):  # a nested field or that of a subclass, which other documents do not have
             self.defaults = {}
-        self._renamed = any_of(*(bounds.under_other_names(path) for path in paths if path.is_renamed))
+        self._renamed = any_of(*(bounds.under_other_names(path) for path in paths if path.has_history))
         # It only ever becomes NEVER, so a thread that sees an earlier value merely checks once more.
-        self._converted = any_of(*(bounds.other_forms(path) for path in paths if path.form in _CONVERTED_FORMS))
+        self._converted = any_of(
+            *(bounds.other_forms(path) for path in paths if path.form in _CONVERTED_FORMS),
+            *(bounds.under_other_names(path) for path in paths if not path.has_history),
+        )
 
     @property
     def is_needed(self) -> bool:
@@ -220,24 +225,11 @@ class ReadingCheck:
 
 def check_for(documents: Documents[Any], rule: UniqueRule) -> ReadingCheck | None:
     """Return the check that a rule needs with the class of some documents, or None if the writer's is enough."""
-    paths = [path for names in rule.paths if (path := _path_named(documents.root, names)) is not None]
+    paths = [path for names in rule.paths if (path := path_named(documents.root, names)) is not None]
     if len(paths) < len(rule.paths) or any(path.is_list for path in paths):
         return None
     check = ReadingCheck(rule, documents, paths)
     return check if check.is_needed else None
-
-
-def _path_named(root: FieldPath, names: Path) -> FieldPath | None:
-    """Return the field that has these current names in documents, or None if the class lacks it."""
-    path = root
-    for name in names:
-        declared = filter(None, map(shapes.shape_of, shapes.options_of(path.kind)))
-        fields = (shape.by_name[name] for base in declared for shape in base.family() if name in shape.by_name)
-        try:
-            path = path.child(next((field.attribute for field in fields), name))
-        except UnknownField:
-            return None
-    return path if _names_of(path) == names else None
 
 
 def _names_of(path: FieldPath) -> Path:

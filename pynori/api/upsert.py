@@ -163,7 +163,9 @@ class Upsert:
             if version != self._unconfirmed:
                 self._unconfirmed = version
                 raise ConcurrencyError(f"document '{id}' keeps changing")
-            if tuple(duplicate.fields) != self._fields:
+            # The error may name another rule, such as that of a former name, and still be about the owner.
+            is_owner = owner is not None and value_of(self._rule, self._members) is not None and self._has_value(owner)
+            if tuple(duplicate.fields) != self._fields and not is_owner:
                 raise duplicate
         return self._replace(id, version, owner_members)
 

@@ -9,6 +9,7 @@ import itertools
 import operator
 import random
 from collections import Counter, defaultdict
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from decimal import Decimal
 from functools import cached_property, reduce
@@ -292,7 +293,10 @@ class History:
         title = ".".join(names)
         values = {id: value_at(data, names) for id, data in matches.items()}
         rows = self.attempt(selection, lambda chosen: chosen.select(field))
-        assert {row.id: row[title] for row in rows} == values
+        invalid = self.stored.keys() - self.valid().keys()
+        assert {row.id: row[title] for row in rows if row.id not in invalid} == values
+        if invalid.intersection(rows.ids):  # They have the field, and count with its stored value.
+            selection = selection.skip_invalid()
         groups = self.attempt(selection, lambda chosen: chosen.group_by(field, number=pynori.Count()))
         assert {group[title]: group["number"] for group in groups} == Counter(values.values())
 
@@ -320,7 +324,13 @@ class History:
         selection, matches = self.draw_selection()
         names, slot = self.draw_field()
         value = slot.draw(self.rand)
+        invalid = self.stored.keys() - self.valid().keys()
         self.attempt(selection, lambda chosen: chosen.update({".".join(names): value}))
+        for id in invalid:
+            with suppress(DocumentDoesNotFit):
+                repaired = as_data(self.rows[id])
+                slot.write(self.stored[id], value)
+                assert repaired == self.valid()[id]
         for id, data in matches.items():
             value_at(data, names[:-1])[slot.name] = value
             self.stored[id] = data

@@ -15,6 +15,7 @@ from typing import Annotated, Generic, NamedTuple, NotRequired, TypedDict, TypeV
 import msgspec
 import pydantic
 import pytest
+from pydantic.alias_generators import to_camel
 
 import pynori
 from pynori import Formerly
@@ -277,6 +278,8 @@ def test_an_unknown_mark_is_not_silently_read_as_the_base_class(memory):
     with pytest.warns(RuntimeWarning, match="Vanished"):
         memory.collection(base).get(key)
     renamed = make_dataclass("Renamed", [("name", str)], bases=(base,))
+    assert memory.collection(base).get(key) == base()
+    pynori.marked("renamed")(renamed)
     with pytest.raises(DocumentDoesNotFit, match="Vanished"):
         memory.collection(base).get(key)
     assert memory.collection(base).query().of(renamed) == [renamed("ada")]
@@ -291,7 +294,7 @@ def test_a_document_that_does_not_fit_is_named_and_kept(db):
         lambda unpaid: unpaid.all().to_arrow(),
         lambda unpaid: unpaid.select(tier),
         lambda unpaid: unpaid.distinct(tier),
-        lambda unpaid: unpaid.update(tier="free"),
+        lambda unpaid: unpaid.update(seen=1),
         lambda unpaid: unpaid.order_by(tier).offset(1).delete(),
         lambda unpaid: unpaid.order_by(-tier).limit(1).delete(),
         lambda unpaid: unpaid.delete(),
@@ -316,3 +319,36 @@ def test_the_asyncio_form(url):
                 await pages.put(Page(1))
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("former_name", ["visit_count", "visitCount"])
+@pytest.mark.parametrize(
+    ("base", "options"),
+    [
+        (pydantic.BaseModel, {"alias_generator": to_camel}),
+        (pydantic.BaseModel, {"alias_generator": pydantic.AliasGenerator(to_camel)}),
+        (msgspec.Struct, {"rename": "camel"}),
+        (msgspec.Struct, {"rename": to_camel, "tag": str.lower}),
+        (msgspec.Struct, {"rename": {"visit_count": "visitCount"}}),
+    ],
+)
+def test_a_former_attribute_is_found_under_its_stored_name(memory, base, options, former_name):
+    class Base(base, **options):
+        pass
+
+    class Row(Base):
+        hits: Annotated[int, Formerly(former_name)] = 0
+
+    key = memory.collection("Rows").put({"visitCount": 5})
+    rows = memory.collection(Row)
+    assert rows.where(rows.fields.hits == 0).delete() == 0
+    assert rows[key].hits == 5
+
+
+def test_two_versions_upsert_one_document(db):
+    old, new = (
+        db.collection(make_dataclass("Seat", [(name, Annotated[int, Formerly(former_name)])]), unique=[name])
+        for name, former_name in ("ab", "ba")
+    )
+    key = old.put({"a": 1})
+    assert new.upsert({"b": 1}, on="b") == old.upsert({"a": 1}, on="a") == key

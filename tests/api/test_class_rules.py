@@ -153,9 +153,7 @@ def test_a_claim_passes_over_invalid_documents(db: pynori.Database) -> None:
         with db.session() as session:
             assert session.where(Task, T.tries == 0).order_by(T.rank).claim(tries=1) == Task(21, 1, 1)
         assert [tasks.where(T.tries == 0).claim(tries=1) for _ in range(2)] == [Task(22, 1, 1), None]
-    with pytest.raises(errors.DocumentDoesNotFit):
-        tasks.where(T.tries == 0).update(size=2)
-    assert db.collection("Tasks").where("tries != 1").update(size=2) == 20
+    assert tasks.where(T.tries == 0).update(size=2) == 20
 
 
 @dataclass

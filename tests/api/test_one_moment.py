@@ -163,7 +163,7 @@ def test_a_count_of_certain_and_doubtful_matches_misses_none(db, writing):
     @dataclass
     class Task:
         id: str
-        priority: float = 5
+        priority: int = 5
 
     tasks = db.collection(Task)
     stored = db.collection("Tasks")

@@ -135,11 +135,7 @@ def test_a_document_that_may_not_fit_its_class_is_left_to_the_client(memory, sca
     line = {"sku": "a"} if odd is None else {"sku": "a", "price": 1} | odd
     memory.collection("Orders").put(random_order(random.Random(0), False) | {"lines": [line]})
     orders = memory.collection(Order)
-    if odd == {"@class": "Other"}:
-        assert len(orders.where().group_by(orders.fields.token)) == 1
-    else:
-        with pytest.raises(pynori.errors.DocumentDoesNotFit):
-            orders.where().group_by(orders.fields.token)
+    assert len(orders.where().group_by(orders.fields.token)) == 1
     assert scans == [False]
 
 

@@ -45,7 +45,7 @@ class CurrentForm:
         if not self._may_differ(text):
             return text
         stored = msgspec.Raw(text)
-        current = self._value(self._kind, stored)
+        current = self._convert_value(self._kind, stored)
         return text if current is stored else bytes(current)
 
     def of_members(self, members: Members) -> Members:
@@ -80,26 +80,26 @@ class CurrentForm:
     def _may_differ(self, text: bytes) -> bool:
         return max(map(text.find, self._signs)) >= 0
 
-    def _value(self, kind: Any, text: msgspec.Raw) -> msgspec.Raw:
+    def _convert_value(self, kind: Any, text: msgspec.Raw) -> msgspec.Raw:
         if not (is_object(text) or is_list(text)) or not self._may_differ(bytes(text)):
             return text
         kind = self._option_for(kind, text)
         if registered(shapes.origin_of(kind)):
             return text
         if (content := _content_of(kind)) is not None:
-            return self._value(content, text)
+            return self._convert_value(content, text)
         stored: Any = texts_of_items(text) if is_list(text) else members_of(text)
         current = stored
         if is_list(text):
             if shapes.is_sequence(kind):
-                current = [self._value(shapes.item_of(kind, index), item) for index, item in enumerate(stored)]
+                current = [self._convert_value(shapes.item_of(kind, index), item) for index, item in enumerate(stored)]
         elif (shape := shape_of(kind)) is not None:
-            current = self._record(shape, get_args(shapes.bare(kind)), stored)
+            current = self._convert_record(shape, get_args(shapes.bare(kind)), stored)
         elif shapes.is_mapping(kind):
-            current = {key: self._value(shapes.item_of(kind), item) for key, item in stored.items()}
+            current = {key: self._convert_value(shapes.item_of(kind), item) for key, item in stored.items()}
         return text if current == stored else msgspec.Raw(to_json(current))
 
-    def _record(self, shape: Shape, type_arguments: Sequence[Any], stored: Members) -> Members:
+    def _convert_record(self, shape: Shape, type_arguments: Sequence[Any], stored: Members) -> Members:
         members = dict(stored)
         for field in shape.renamed:
             source = next((name for name in field.read_names if name in stored), field.name)
@@ -111,7 +111,7 @@ class CurrentForm:
         bindings = dict(zip(getattr(shape.of, "__parameters__", ()), type_arguments, strict=False))
         for field in shape.fields:
             if field.name in members:
-                members[field.name] = self._value(_bind(field.kind, bindings), members[field.name])
+                members[field.name] = self._convert_value(_bind(field.kind, bindings), members[field.name])
         return members
 
     def _option_for(self, kind: Any, text: msgspec.Raw) -> Any:

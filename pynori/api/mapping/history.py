@@ -20,7 +20,7 @@ class Formerly:
     If a document lacks the field's current name, the field is read from the first of these that the document has.
 
     Args:
-        names: The names as they are stored, the most recent first.
+        names: The stored names or the names of the attribute, the most recent first.
     """
 
     def __init__(self, *names: str) -> None:

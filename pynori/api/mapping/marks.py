@@ -35,6 +35,12 @@ def shape_marked(declared: Sequence[Shape], mark: Any, names: Collection[str]) -
     return readers[0]
 
 
+def sole_shape_marked(declared: Sequence[Shape], mark: str) -> Shape | None:
+    """Return the class that has a mark, or None unless there is exactly one."""
+    rivals = _rivals(declared, mark)
+    return rivals[0] if len(rivals) == 1 else None
+
+
 def mark_to_store(declared: Sequence[Shape], shape: Shape) -> str:
     """Return the mark for an object of a class. Raises ValueError if it could be taken for that of another class."""
     mark = marks_of(shape.of)[0]
@@ -122,7 +128,7 @@ def _view_for(declared: Sequence[Shape], mark: str) -> Shape:
     if not others and mark in relatives_of(declared):
         if is_view_of(shape, mark):
             return shape
-    elif not (others or shape.of.__subclasses__() or has_declared_mark(shape.of)):
+    elif not others and not any(has_declared_mark(kind) for member in shape.family() for kind in member.of.__mro__):
         _warn_if_unknown(shape, mark)
         return shape
     marks = dict.fromkeys(marks_of(member.of)[0] for base in declared for member in base.family())

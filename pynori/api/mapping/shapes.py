@@ -21,6 +21,7 @@ from typing import Any, Literal, NamedTuple, get_args, get_origin
 import msgspec
 
 from pynori.api.mapping.history import split_annotation, split_notes
+from pynori.api.mapping.naming_rules import with_derived_names
 from pynori.api.mapping.vector import Vector
 from pynori.api.values import is_pydantic
 from pynori.runtime.system.imports import loaded
@@ -47,6 +48,11 @@ class FieldShape(NamedTuple):
     former_names: tuple[str, ...] = ()  # Those of `other_names` that `Formerly` declares.
     # `name` and `other_names`, of which the first that a document has counts. It is empty if only pydantic can tell.
     read_names: tuple[str, ...] = ()
+
+    @property
+    def has_history(self) -> bool:
+        """Whether an earlier class may have stored it under another name. `populate_by_name` does not imply that."""
+        return bool(self.former_names) or any(name != self.attribute for name in self.other_names)
 
 
 class Shape:
@@ -110,7 +116,11 @@ def _shape_of(model: Any) -> Shape | None:
     if issubclass(model, msgspec.Struct):
         fields = [
             _field(
-                declared.name, declared.encode_name, declared.type, _default(declared.default, declared.default_factory)
+                model,
+                declared.name,
+                declared.encode_name,
+                declared.type,
+                _default(declared.default, declared.default_factory),
             )
             for declared in msgspec.structs.fields(model)
         ]
@@ -120,11 +130,15 @@ def _shape_of(model: Any) -> Shape | None:
         return None
     hints = typing.get_type_hints(model, localns={model.__name__: model}, include_extras=True)
     if is_typed_dict:
-        return Shape(model, "typed dict", [_field(name, name, kind, None) for name, kind in hints.items()], True)
+        return Shape(model, "typed dict", [_field(model, name, name, kind, None) for name, kind in hints.items()], True)
     if dataclasses.is_dataclass(model):
         fields = [
             _field(
-                declared.name, declared.name, hints[declared.name], _default(declared.default, declared.default_factory)
+                model,
+                declared.name,
+                declared.name,
+                hints[declared.name],
+                _default(declared.default, declared.default_factory),
             )
             for declared in dataclasses.fields(model)
         ]
@@ -133,7 +147,7 @@ def _shape_of(model: Any) -> Shape | None:
     for declared in model.__attrs_attrs__:
         factory = getattr(declared.default, "factory", None)
         default = _default(declared.default, factory) if not getattr(declared.default, "takes_self", False) else None
-        field = _field(declared.name, declared.name, hints.get(declared.name, declared.type or Any), default)
+        field = _field(model, declared.name, declared.name, hints.get(declared.name, declared.type or Any), default)
         if declared.converter is not None:
             field = field._replace(is_constrained=True, converter=_converter_of(declared))
         fields.append(field)
@@ -159,10 +173,10 @@ def set_field(record: Any, attribute: str, value: Any) -> None:
         object.__setattr__(record, attribute, value)
 
 
-def _field(attribute: str, name: str, kind: Any, default: Callable[[], Any] | None) -> FieldShape:
+def _field(model: Any, attribute: str, name: str, kind: Any, default: Callable[[], Any] | None) -> FieldShape:
     kind, former_names = split_annotation(kind)
     field = FieldShape(attribute, name, kind, default, is_constrained="Annotated" in repr(kind))
-    return _with_names(field, [name], former_names)
+    return _with_names(field, [name], with_derived_names(model, former_names))
 
 
 def _with_names(field: FieldShape, choices: list[Any], former_names: tuple[str, ...]) -> FieldShape:
@@ -223,7 +237,8 @@ def _of_pydantic(model: Any) -> Shape:
             is_custom=is_custom or bool(decorators.model_serializers or fields_with_serializer & {attribute, "*"}),
             is_constrained=bool(notes) or "Annotated" in repr(kind),
         )
-        fields.append(_with_names(field, _choices_of(model, attribute), former_names + inner_names))
+        former_names = with_derived_names(model, former_names + inner_names)
+        fields.append(_with_names(field, _choices_of(model, attribute), former_names))
     has_code = (
         decorators.validators
         or decorators.field_validators

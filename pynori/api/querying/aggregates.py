@@ -253,6 +253,11 @@ class Grouping:
             if "sum" in aggregate._functions:
                 check_numeric(self.columns[name])
 
+    def field_paths(self) -> list[FieldPath]:
+        """Return the fields that the keys and the aggregates read."""
+        columns = (*self.keys, *self.columns.values())
+        return [path for column in columns for path in (column.paths if isinstance(column, ComputedPath) else [column])]
+
     def groups_of(self, records: Iterable[Any]) -> Groups:
         """Group some objects. Without keys, there is always one group."""
         keys = self.keys

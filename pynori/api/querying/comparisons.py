@@ -68,7 +68,7 @@ class Comparison(Condition):
     __slots__ = ("_steps", "operands", "sign")
 
     def __init__(self, sign: Sign, *operands: object) -> None:
-        self._steps = {path: path.steps[path.start :] for operand in operands for path in _paths_in(operand)}
+        self._steps = {path: path.steps[path.start :] for operand in operands for path in paths_in(operand)}
         is_untyped = all(path.is_untyped for path in self._steps)
         self.sign = sign
         self.operands = [_validate_constants(operand, is_untyped) for operand in operands]
@@ -128,14 +128,14 @@ def _values_in(holder: Any, steps_left: Mapping[FieldPath, Sequence[Step]]) -> l
     return combinations
 
 
-def _paths_in(term: object) -> Iterator[FieldPath]:
+def paths_in(term: object) -> Iterator[FieldPath]:
     if isinstance(term, FieldPath):
         yield term
     elif isinstance(term, Call):
         yield term.path
     elif isinstance(term, Calculation):
         for operand in term.operands:
-            yield from _paths_in(operand)
+            yield from paths_in(operand)
 
 
 def _term_under(root: FieldPath, term: object) -> object:

@@ -10,8 +10,8 @@ Three kinds of documents have no object to test:
 
 - A document that has expired never matches.
 - Neither does one that is marked as an object of another class, which this class cannot read.
-- A document that does not fit the class is judged by its stored values. If it matches, whatever would use or write it
-  raises DocumentDoesNotFit (`Row.require_object`). With `skips_invalid`, it never matches.
+- A document that does not fit the class is judged by its stored values. If it matches, whatever needs its object, or
+  a field that it lacks (`needed_fields.py`), raises DocumentDoesNotFit. With `skips_invalid`, it never matches.
 """
 
 from __future__ import annotations

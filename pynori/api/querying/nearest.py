@@ -57,7 +57,7 @@ def nearest_rows(matching: Matching[T], path: FieldPath, to: Any, k: int) -> lis
 
 def require_current_name(matching: Matching[Any], path: FieldPath, operation: str) -> None:
     """Raise InvalidQuery if a search that reads only the current name of a field would miss a candidate's value."""
-    if not path.is_renamed:
+    if not path.has_history:
         return
     if rows := matching.rows_in(all_of(matching.upper, read_from_former_name(path)), take=1):
         raise InvalidQuery(

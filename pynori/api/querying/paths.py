@@ -79,6 +79,7 @@ class Step(NamedTuple):
     key_kind: Any = None  # the type of the keys, if it is a key of a mapping whose keys need not be strings
     is_key: bool = False  # It is the key of a dict, and not a field that a class declares.
     read_names: tuple[str, ...] = ()  # All its names in documents, the one that counts first, if it has several.
+    has_history: bool = False  # as in `FieldShape`
 
 
 @dataclass(frozen=True, eq=False)
@@ -127,6 +128,11 @@ class FieldPath:
     def is_renamed(self) -> bool:
         """Whether the field, or one on the way to it, has aliases or former names."""
         return any(step.read_names for step in self.steps)
+
+    @cached_property
+    def has_history(self) -> bool:
+        """Whether an earlier class may have stored the field under another path."""
+        return any(step.has_history for step in self.steps)
 
     @cached_property
     def is_list(self) -> bool:
@@ -366,7 +372,8 @@ class FieldPath:
             fallbacks.append([None])
         aliases = sorted({alias for declared in fields for alias in declared.other_names})
         read_names = tuple(dict.fromkeys([*field.read_names, field.name, *aliases])) if aliases else ()
-        step = Step(attribute, field.name, name_in_rql(field.name), read_names=read_names)
+        has_history = any(declared.has_history for declared in fields)
+        step = Step(attribute, field.name, name_in_rql(field.name), read_names=read_names, has_history=has_history)
         path = self._longer(step, _common_kind(fields), fallbacks)
         readings = [_reading_of(shape, attribute) for shape in owners]
         is_tag = all(get_origin(other.kind) is Literal for other in fields)
@@ -424,7 +431,7 @@ class FieldPath:
 def _spellings_of(step: Step) -> Iterable[Step]:
     for name in step.read_names or [step.name]:
         rql = name_of_items(name_in_rql(name)) if step.rql.endswith(("[]'", "[]")) else name_in_rql(name)
-        yield step._replace(name=name, rql=step.rql if name == step.name else rql, read_names=())
+        yield step._replace(name=name, rql=step.rql if name == step.name else rql, read_names=(), has_history=False)
 
 
 def _uses_enum_values(shape: Shape) -> bool:

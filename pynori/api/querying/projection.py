@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import msgspec
@@ -13,11 +13,12 @@ from pynori.api.mapping import shapes
 from pynori.api.models import Model
 from pynori.api.querying import bounds
 from pynori.api.querying.matching import Matching
+from pynori.api.querying.needed_fields import require_fields
 from pynori.api.querying.paths import FieldPath, Reading
 from pynori.api.querying.rows import Row
 from pynori.api.querying.rql import any_of
 from pynori.api.values import to_json
-from pynori.api.written_form import written_form_test
+from pynori.api.written_form import columns_test, written_form_test
 
 
 def are_read_as_stored(matching: Matching[Any], paths: Sequence[FieldPath]) -> bool:
@@ -29,6 +30,24 @@ def are_read_as_stored(matching: Matching[Any], paths: Sequence[FieldPath]) -> b
     return not matching.has_candidate_in(any_of(*map(bounds.missing, with_defaults)))
 
 
+def projection_test(model: Model[Any], paths: Sequence[FieldPath]) -> Callable[[bytes], bool] | None:
+    """Return a test of whether a projection by the database has the values of the object, or None if it cannot tell."""
+    if not model.is_passive or not all(map(_is_projected_plainly, paths)):
+        return None
+    return columns_test(tuple((path.title, path.kind, _is_null_none(path)) for path in paths))
+
+
+def _is_projected_plainly(path: FieldPath) -> bool:
+    counts_first = path.spellings[0].rql == path.rql
+    return path.reading is Reading.PLAIN and counts_first and not (path.is_fanned_out or path.is_ambiguous)
+
+
+def _is_null_none(path: FieldPath) -> bool:
+    """Return whether a projected null, which may stand for a missing property, is None in the object."""
+    is_optional = bool(path.fallbacks) and all(values == [None] for values in path.fallbacks)
+    return is_optional and not path.is_renamed
+
+
 def project(model: Model[Any], row: Row[Any], paths: Sequence[FieldPath]) -> msgspec.Raw:
     """Return the JSON of some fields of a match, as a query's `select` would. Raises DocumentDoesNotFit."""
     is_as_written = written_form_test(model)
@@ -37,8 +56,9 @@ def project(model: Model[Any], row: Row[Any], paths: Sequence[FieldPath]) -> msg
         texts = {path.title: row.stored.id if path.is_id else members[path.steps[0].name] for path in paths}
         texts[METADATA] = msgspec.Raw(bytes(members[METADATA])[:-1] + b',"@projection":true}')
         return msgspec.Raw(to_json(texts))
-    record = row.require_object()
-    shown = decode_exactly(model.shown(row.stored, record))
+    record = require_fields(row, paths)
+    text = model.shown(row.stored, record) if row.fits else to_json(model.current(members_of(row.text)))
+    shown = decode_exactly(text)
     values = {path.title: path.stored_value_in(shown, record) for path in paths}
     return msgspec.Raw(to_json(values | {METADATA: shown[METADATA] | {"@projection": True}}))
 

@@ -49,10 +49,11 @@ from pynori.api.querying.list_guard import unambiguous
 from pynori.api.querying.lookups import ALIAS, EVERYTHING, Lookup
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.nearest import nearest_rows, sole_path, vector_paths
+from pynori.api.querying.needed_fields import require_fields, tested_paths
 from pynori.api.querying.order_guard import refuse_doubtful_order
 from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.paths import FieldPath
-from pynori.api.querying.projection import are_read_as_stored, project
+from pynori.api.querying.projection import are_read_as_stored, project, projection_test
 from pynori.api.querying.rows import Row, read_records
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, any_of, escaped
 from pynori.api.querying.summaries import Summary
@@ -108,7 +109,7 @@ class Selection(Generic[T]):
     """The documents that match some conditions, as returned by `Collection.where` and `Session.where`.
 
     A selection is immutable and lazy: `where`, `order_by`, `limit`, `offset`, `include` and `skip_invalid` return a new
-    one, and every other method, as well as iteration, runs a query. Reading or writing a match that is not valid for
+    one, and every other method, as well as iteration, runs a query. Reading or deleting a match that is not valid for
     the class raises `DocumentDoesNotFit`.
     """
 
@@ -377,9 +378,20 @@ class Selection(Generic[T]):
         """Let the database find, sort and project the page, or return None if its result might differ from Python's."""
         query = self._query
         take = EVERYTHING if query.limit is None else query.limit
-        is_short = take <= limits.BY_QUERY_BATCH  # Reading its objects costs less than testing all candidates.
-        if self._documents.model.shapes and (is_short or not are_read_as_stored(matching, paths)):
+        model = self._documents.model
+        if not model.shapes:
+            return self._ask_for_page(matching, select, take)
+        is_as_read = None if matching.skips_invalid else projection_test(model, paths)
+        is_long = take > limits.BY_QUERY_BATCH  # Testing all candidates then costs less than testing the page here.
+        if is_long and are_read_as_stored(matching, paths):
+            return self._ask_for_page(matching, select, take)
+        if is_as_read is None or (answer := self._ask_for_page(matching, select, take)) is None:
             return None
+        return answer if all(map(is_as_read, map(bytes, answer.results))) else None
+
+    def _ask_for_page(self, matching: Matching[T], select: str, take: int) -> Answer | None:
+        """Return the projections of the page, or None if the database might find or sort it differently."""
+        query = self._query
         try:
             order = ordering.settled_order(matching, query.order)
             return None if order is None else matching.ask(Lookup(matching.upper, order, select, take, query.offset))
@@ -538,8 +550,10 @@ class Selection(Generic[T]):
         query = self._query
         if not query.is_paged or matching.skips_invalid or not self._documents.model.shapes:
             return
-        _require_objects(matching.stream(any_of(*(bounds.lacking_required(key.path) for key in query.order))))
-        _require_objects(ordering.page(matching, query.order, 0, query.offset))
+        for row in matching.stream(any_of(*(bounds.lacking_required(key.path) for key in query.order))):
+            row.require_object()
+        for row in ordering.page(matching, query.order, 0, query.offset):
+            require_fields(row, tested_paths(matching.condition, self._documents.root))
 
     @property
     def _needs_valid_matches(self) -> bool:
@@ -569,7 +583,7 @@ class Selection(Generic[T]):
             fields: New values by name. A value may be computed from the document: `stock=P.stock - 1`.
 
         Raises:
-            DocumentDoesNotFit: A value or a match is not valid for the class.
+            DocumentDoesNotFit: A result is not valid for the class, or a match lacks a required field of the condition.
         """
         documents = self._documents
         assignments, plain = self._new_values(values, fields)
@@ -578,8 +592,9 @@ class Selection(Generic[T]):
             return self._count_of(self._update(assignments, plain, self._query.limit))
         if (edited := edit.run()) is not None:
             return edited.match_count
-        new_body = writing.Update(documents, assignments, plain)
-        return self._count_of(edit.run_in_parts(self._matching(writes=True), new_body))
+        matching = self._matching(writes=True)
+        new_body = writing.Update(matching, assignments, plain)
+        return self._count_of(edit.run_in_parts(matching, new_body))
 
     def _count_of(self, changes: Iterable[Any]) -> int:
         """Run the writes by consuming `changes`, and return their number.
@@ -646,7 +661,7 @@ class Selection(Generic[T]):
         if self._scope is None:
             documents.database.refuse_in_transaction()
             update = writing.Claim if is_claim else writing.Update
-            return self._write(matching, update(documents, assignments, plain), limit)
+            return self._write(matching, update(matching, assignments, plain), limit)
         records = self._tracked(matching, limit)
         self._scope.assign(records, assignments or Assignments(documents.root, plain))
         return records
@@ -688,11 +703,6 @@ class Selection(Generic[T]):
                     )
                 return records[query.offset : end]
             count *= 2
-
-
-def _require_objects(rows: Iterable[Row[Any]]) -> None:
-    for row in rows:
-        row.require_object()
 
 
 def _projected(matching: Matching[Any], rows: list[Row[Any]], select: str) -> Answer:

@@ -16,13 +16,14 @@ import msgspec
 from pynori.api.computed import Applied, Computed
 from pynori.api.mapping import shapes
 from pynori.api.querying import bounds, ordering
-from pynori.api.querying.aggregates import Avg, Grouping, Max, Min, Sum
+from pynori.api.querying.aggregates import Avg, Grouping, Groups, Max, Min, Sum
 from pynori.api.querying.conditions import Among, Not
 from pynori.api.querying.criteria import Criteria, Scope
 from pynori.api.querying.fields import as_field
 from pynori.api.querying.functions import Function
 from pynori.api.querying.lookups import Lookup
 from pynori.api.querying.matching import Matching
+from pynori.api.querying.needed_fields import require_fields
 from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.paths import FieldPath, Reading
 from pynori.api.querying.reports import scanned_groups
@@ -92,16 +93,14 @@ class Summary:
         key = SortKey(path, isinstance(aggregate, Max))
         matching.takes_any_order = True
         rows = matching.at_one_moment(partial(ordering.page, matching, [key], 0, 1))
-        return grouping.rows_of(grouping.groups_of(map(Row.require_object, rows)))[0][_RESULT]
+        return grouping.rows_of(_groups_of(grouping, rows))[0][_RESULT]
 
     def _aggregate(self, matching: Matching[Any], grouping: Grouping) -> list[dict[str, Any]]:
         """Return the rows of a grouping of the matches within `limit` and `offset`."""
         groups = None if self._needs_objects() else scanned_groups(matching, grouping)
         if groups is None:
             find_rows = partial(self._rows, matching)
-            groups = self._summarize(
-                matching, find_rows, lambda rows: grouping.groups_of(map(Row.require_object, rows))
-            )
+            groups = self._summarize(matching, find_rows, lambda rows: _groups_of(grouping, rows))
         return grouping.rows_of(groups)
 
     def _rows(self, matching: Matching[Any]) -> Iterable[Row[Any]]:
@@ -143,6 +142,11 @@ class Summary:
             if self._scope is not None:
                 for id, change_vector in versions.items():
                     self._scope.guard(id, change_vector)
+
+
+def _groups_of(grouping: Grouping, rows: Iterable[Row[Any]]) -> Groups:
+    paths = grouping.field_paths()
+    return grouping.groups_of(require_fields(row, paths) for row in rows)
 
 
 def _indexed_totals(matching: Matching[Any], path: FieldPath) -> tuple[Any, int] | None:

@@ -98,7 +98,7 @@ def _translated(model: Model[Any], text: str) -> Translated:
     missed = [
         condition
         for original, path in names.paths
-        if not any(original is tested_one for tested_one in tested)
+        if names.has_history(path) and not any(original is tested_one for tested_one in tested)
         for condition in has_former_name(path, names.renames(path))
     ]
     probe = format_query(ast.Query(query.source, where=reduce(lambda *pair: Or(pair), missed))) if missed else ""
@@ -226,6 +226,9 @@ class _Names:
         stored_path = replace(path, parts=tuple(parts))
         self.paths.append((path, stored_path))
         return stored_path
+
+    def has_history(self, path: Path) -> bool:
+        return any(field and field.has_history for _, _, field in self._fields_along(path))
 
     def renames(self, path: Path) -> list[Rename]:
         """Return the parts of a path that documents may have under several names."""

@@ -17,11 +17,11 @@ from typing import Any, NamedTuple
 from pynori import limits
 from pynori.api.backend import Command, Transaction, pause_ms
 from pynori.api.document import METADATA, Members, body_of, members_of, stored_members
-from pynori.api.documents import Documents
 from pynori.api.mapping.codec import CLASS
 from pynori.api.querying import ordering
 from pynori.api.querying.assignments import Assignments
 from pynori.api.querying.matching import LOAD_DOCUMENTS_MIN, Matching, next_count
+from pynori.api.querying.needed_fields import require_fields, tested_paths
 from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.rows import Row
 from pynori.api.records import ReceivedDocument, Stored, Written
@@ -53,8 +53,9 @@ class Update:
     others.
     """
 
-    def __init__(self, documents: Documents[Any], change: Assignments | None, fields: Mapping[str, Any]) -> None:
-        self._documents = documents
+    def __init__(self, matching: Matching[Any], change: Assignments | None, fields: Mapping[str, Any]) -> None:
+        self._documents = documents = matching.documents
+        self._condition = matching.condition
         self._change = change
         self._fields = fields
         is_uniform = change is None and METADATA not in fields and all(map(documents.model.is_plain, fields))
@@ -62,9 +63,9 @@ class Update:
         self._texts: Members = {}  # The JSON of the new values, once the first document has shown it.
 
     def __call__(self, row: Row[Any]) -> bytes:
-        row.require_object()
+        require_fields(row, tested_paths(self._condition, self._documents.root))
         stored = row.stored
-        if self._texts and stored.json.find(CLASS.encode()) < 0:
+        if self._texts and row.fits and stored.json.find(CLASS.encode()) < 0:
             members, metadata = stored_members(stored.json)
             if self._texts.items() <= members.items():
                 return stored.json
