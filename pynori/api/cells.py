@@ -10,14 +10,16 @@ A *path* leads from a row to a part of a cell. It consists of names, and of None
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Hashable, Iterable
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
+from functools import cached_property
 from typing import Any, Protocol
 
 import msgspec
 
-from pynori.api.document import decode, members_of, unwritable
+from pynori.api.document import METADATA, decode, members_of, unwritable
 from pynori.api.precise_times import PreciseTime
 from pynori.api.spellings import pair_items, with_stored_numbers
 from pynori.api.values import moment_of, to_json
@@ -25,6 +27,7 @@ from pynori.api.values import moment_of, to_json
 Path = tuple[str | None, ...]
 Row = dict[str, Any]
 _items = msgspec.json.Decoder(list[msgspec.Raw]).decode
+_decode_spellings = msgspec.json.Decoder(float_hook=msgspec.Raw).decode
 _BELOW_MICROSECONDS = re.compile(r"\.\d{6}(\d{1,3})")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _EXACT_INTEGERS_END = 2**53  # of floats
@@ -80,9 +83,59 @@ def merge_cell(text: msgspec.Raw | None, cell: Any, path: Path, types: ColumnTyp
     return int(cell) if is_whole and (type(value) is int or types.has_integers(path)) else cell
 
 
-def _merge_json_text(text: msgspec.Raw | None, cell: str) -> msgspec.Raw:
+class StoredLeaves:
+    """The numbers and timestamps of a document, by what a table shows of them."""
+
+    def __init__(self, source: bytes) -> None:
+        self._source = source
+
+    def restore(self, value: Any, path: Path) -> Any:
+        """Return a result of `merge_cell` with the stored text of each value that has come from another place.
+
+        If several texts are shown alike, those in the same column count, and then those at the same path in a cell.
+        """
+        if isinstance(value, dict):
+            return {name: self.restore(member, (*path, name)) for name, member in value.items()}
+        if isinstance(value, list):
+            return [self.restore(item, (*path, None)) for item in value]
+        leaves = self._find(value, path)
+        leaves = {(place, text) for place, text in leaves if place[0] == path[0]} or leaves
+        leaves = {(place, text) for place, text in leaves if place[1:] == path[1:]} or leaves
+        texts = {text for _, text in leaves}
+        return msgspec.Raw(texts.pop()) if len(texts) == 1 else value
+
+    def _find(self, cell: Any, path: Path) -> set[tuple[Path, bytes]]:
+        if type(cell) is float:
+            return self._leaves[cell.hex()]
+        if type(cell) is int and len(path) > 1 and abs(cell) >= _EXACT_INTEGERS_END:
+            return {leaf for leaf in self._leaves[cell, True] | self._leaves[cell, False] if leaf[0] == path}
+        coarse = cell.coarse if isinstance(cell, PreciseTime) else cell
+        if not isinstance(coarse, datetime) or coarse.utcoffset():  # A table shows UTC, so an offset was chosen.
+            return set()
+        leaves = self._leaves[_instant(cell), _has_zone(cell)]
+        return self._leaves[_instant(cell), True] if not leaves and None in path else leaves
+
+    @cached_property
+    def _leaves(self) -> defaultdict[Hashable, set[tuple[Path, bytes]]]:
+        leaves: defaultdict[Hashable, set[tuple[Path, bytes]]] = defaultdict(set)
+        pending: list[tuple[Path, Any]] = [((), _decode_spellings(self._source))]
+        while pending:
+            path, value = pending.pop()
+            if isinstance(value, dict):
+                pending += [((*path, name), member) for name, member in value.items() if name != METADATA]
+            elif isinstance(value, list):
+                pending += [((*path, None), item) for item in value]
+            elif isinstance(value, msgspec.Raw) or (type(value) is int and abs(value) >= _EXACT_INTEGERS_END):
+                text = to_json(value)
+                leaves[float(text).hex()].add((path, text))
+            elif moment_of(value) and ":" in value:
+                leaves[_instant(value), _has_zone(value)].add((path, to_json(value)))
+        return leaves
+
+
+def _merge_json_text(text: msgspec.Raw | None, cell: str) -> Any:
     if text is None:
-        return msgspec.Raw(cell.encode())
+        return _decode_edited(cell)
     if cell.encode() == bytes(text):
         return text
     [value] = with_stored_numbers([_decode_edited(cell)], b"[%b]" % text)

@@ -22,9 +22,9 @@ from pynori.api import edits, frameworks, queries
 from pynori.api.backend import Amounts, Command, Transaction, incremented
 from pynori.api.batch import Batch
 from pynori.api.connected import Connected, running_transactions
-from pynori.api.document import METADATA, Document, Members, decode
+from pynori.api.document import METADATA, Document, Members, decode, members_of
 from pynori.api.documents import Documents
-from pynori.api.increments import add_amounts, check_amounts, decode_exactly
+from pynori.api.increments import add_amounts, check_amounts, decode_exactly, has_long_number
 from pynori.api.mapping import shapes
 from pynori.api.models import DICTS, Key, Model, model_of
 from pynori.api.names import folded
@@ -441,7 +441,8 @@ class Collection(Generic[T]):
             overwrite: Let a table undo other writes and create missing documents, without a warning or an error.
 
         Raises:
-            ConcurrencyError: Since `original` was read, an edited field was changed or a row's document was deleted.
+            ConcurrencyError: Since `original` was read, an edited field got a value other than the table's, or a
+                row's document was deleted.
             DocumentDoesNotExist: With `id` and `columns` alone, a row has no document.
         """
         from pynori.api.bulk import CONTAINERS, BulkPut, capture, is_table
@@ -516,6 +517,10 @@ class Collection(Generic[T]):
             if edited.written is None:
                 raise self.documents.missing(id)
             return self.documents.object_of(edited.written, edited.json)
+        if not self.model.shapes:
+            [stored] = self.documents.find_many([id], is_for_write=True)
+            if stored is not None and has_long_number(members_of(stored.json), amounts):
+                return self._increment_here(id, amounts)
         return self._increment_without_class(id, numbers)
 
     def _increment_numbers(self, id: Key, amounts: Mapping[str, Any]) -> T:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from pynori.api.names import collection_of_id, plural
-from pynori.api.spellings import with_stored_numbers
+from pynori.api.spellings import has_spellings, source_of, with_stored_numbers
 from pynori.api.values import moment_of, to_json
 from pynori.errors import InvalidArgument, InvalidJson
 from pynori.runtime.time.clock import SystemClock
@@ -34,7 +34,41 @@ ID_COLUMNS = ("id", "@id")  # The table of a query has its ids in one of them.
 Members = dict[str, Any]  # the properties of a document, most of them as JSON text
 
 
-class Document(dict[str, Any]):
+class _DecodedDict(dict[str, Any]):
+    """A dict that knows the stored digits of its floats. Its copies are plain dicts unless they would lose digits."""
+
+    __slots__ = ("_source",)
+    _source: bytes  # the JSON that it was decoded from; not set if there is none
+
+    def copy(self) -> dict[str, Any]:
+        """Return the fields with their stored digits, and without the id or the metadata."""
+        return self._with_digits(dict(self))
+
+    def __or__(self, other: Any) -> Any:
+        return self._with_digits({**self, **other}) if isinstance(other, dict) else NotImplemented
+
+    def __ror__(self, other: Any) -> Any:
+        return self._with_digits({**other, **self}) if isinstance(other, dict) else NotImplemented
+
+    def _with_digits(self, fields: dict[str, Any]) -> dict[str, Any]:
+        if not hasattr(self, "_source") or not has_spellings(self._source):
+            return fields
+        copy = _DecodedDict(fields)
+        copy._source = self._source
+        return copy
+
+    def __getstate__(self) -> object:
+        """Leave the stored JSON out of a pickle, since it has the fields that the program has removed."""
+        state: Any = super().__getstate__()
+        if hasattr(self, "_source"):
+            _, slots = state
+            del slots["_source"]
+            if (exact := as_stored(self)) is not self:
+                slots["_source"] = source_of(exact)
+        return state
+
+
+class Document(_DecodedDict):
     """A document read without a class: a `dict` of its fields, with its metadata as attributes.
 
     Attributes:
@@ -46,7 +80,7 @@ class Document(dict[str, Any]):
         metadata: The `@metadata` object. It is stored again when the document is put.
     """
 
-    __slots__ = ("_source", "change_vector", "collection", "etag", "id", "last_modified", "metadata")
+    __slots__ = ("change_vector", "collection", "etag", "id", "last_modified", "metadata")
 
     id: str
     change_vector: str
@@ -54,7 +88,6 @@ class Document(dict[str, Any]):
     etag: int
     last_modified: str
     metadata: dict[str, Any]
-    _source: bytes  # the JSON that it was decoded from; not set if there is none
 
     def __init__(self, *fields: Any, **more: Any) -> None:
         super().__init__(*fields, **more)
@@ -106,7 +139,7 @@ class Document(dict[str, Any]):
 
 def as_stored(value: Any) -> Any:
     """Prepare a value for `to_json`. In a `Document`, the numbers that have not changed get their stored digits."""
-    if not isinstance(value, Document) or not hasattr(value, "_source"):
+    if not isinstance(value, _DecodedDict) or not hasattr(value, "_source"):
         return value
     return with_stored_numbers(value, value._source)
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from typing import Any, Final
 
 import msgspec
 
+from pynori.api.document import Members
 from pynori.api.mapping import shapes
 from pynori.api.models import Model
 from pynori.errors import InvalidArgument
@@ -19,6 +20,7 @@ _AMOUNT_TYPES: Final[dict[Any, tuple[type[Any], ...]]] = {
     Decimal: (int, Decimal),
     Any: (int, float, Decimal),
 }
+_FLOAT_DIGITS_MAX = 17
 decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
@@ -41,3 +43,9 @@ def add_amounts(value: Any, amounts: Mapping[str, Any]) -> dict[str, Any]:
         is_decimal = isinstance(held, Decimal) or isinstance(amount, Decimal)
         sums[name] = Decimal(str(held)) + Decimal(str(amount)) if is_decimal else held + amount
     return sums
+
+
+def has_long_number(members: Members, names: Iterable[str]) -> bool:
+    """Return whether one of some properties is a fraction with more digits than any float is written with."""
+    values = (decode_exactly(members[name]) for name in names if name in members)
+    return any(isinstance(value, Decimal) and len(value.as_tuple().digits) > _FLOAT_DIGITS_MAX for value in values)

@@ -485,7 +485,7 @@ class ClassModel(Model[T]):
 
     def _converted(self, value: Any) -> Any:
         """Convert a value that is not an instance of the class. A `Document` keeps its metadata."""
-        result = converted(self.kind, without_nanoseconds(self.kind, value))
+        result = converted(self.kind, without_nanoseconds(self.kind, as_stored(value)))
         if result is value or not isinstance(value, Document):
             return result
         document = Document(result)

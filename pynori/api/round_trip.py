@@ -6,14 +6,15 @@ tell an edit from another writer's change, and warns. `write_back.py` has the me
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import cache, cached_property
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from pynori.api.cells import ColumnTypes, Path, Row, json_of, merge_cell, values_at
+from pynori.api.cells import ColumnTypes, Path, Row, StoredLeaves, is_same_cell, json_of, merge_cell, values_at
+from pynori.api.column_paths import Names, current_names, refuse_overlaps, text_at, with_value_at
 from pynori.api.document import ID_COLUMNS, METADATA, Members, body_of, decode, members_of, stored_members
 from pynori.api.documents import Documents
 from pynori.api.mapping import codec, shapes
@@ -33,9 +34,11 @@ if TYPE_CHECKING:
 
 
 class RowTarget:
-    """A stored document, seen as the row of a table."""
+    """A stored document, seen as the row of a table. `resolve` gives the place that a column stands for."""
 
-    def __init__(self, model: Model[Any], stored: Stored, types: ColumnTypes) -> None:
+    def __init__(self, model: Model[Any], stored: Stored, types: ColumnTypes, resolve: Callable[[str], Names]) -> None:
+        self._resolve = resolve
+        self._leaves = StoredLeaves(stored.json)
         self.stored = stored
         self.members, self._metadata = stored_members(stored.json)
         self._model = model
@@ -53,23 +56,38 @@ class RowTarget:
     def _show(self, stored: Stored) -> Members:
         """Return the properties as the class reads them. One that differs at each read counts as it is stored."""
         model = self._model
+        current = model.current(members_of(stored.json))
         try:
             first, second = (members_of(model.shown(stored, model.read(stored))) for _ in range(2))
         except DocumentDoesNotFit:
-            return members_of(stored.json)
-        return members_of(stored.json) | {name: text for name, text in first.items() if second.get(name) == text}
+            return current
+        return current | {name: text for name, text in first.items() if second.get(name) == text}
 
     def _show_members(self, members: Members) -> Members:
         return self._show(ReceivedDocument.written(self.stored, body_of(members, self.stored.collection)))
 
     def text_of(self, name: str) -> msgspec.Raw | None:
         """Return the JSON behind a column, or None if there is none."""
-        return self._shown.get(name)
+        root, *inner = self._path_of(name)
+        return text_at(self._shown.get(root), inner)
+
+    def _path_of(self, column: str) -> Names:
+        """Resolve a column. A property that a table shows under that very name comes first."""
+        path = self._resolve(column)
+        return (column,) if path != (column,) and column in self._shown else path
+
+    def for_version(self, stored: Stored) -> RowTarget:
+        """Return another version of the document as a row of the same table."""
+        return RowTarget(self._model, stored, self._types, self._resolve)
 
     def changes_for(self, row: Row) -> Row:
         """Return the values to store for those cells that do not show this document. Raises InvalidArgument."""
         changes = {}
+        # A table that was read without the class has a column for each name of a field, and nulls in all but one.
+        filled = {self._path_of(name) for name, cell in row.items() if not is_same_cell(cell, None)}
         for name, cell in row.items():
+            if is_same_cell(cell, None) and self._path_of(name) in filled:
+                continue
             is_id = name in ID_COLUMNS and name not in self.members and folded(str(cell)) == folded(self.stored.id)
             if name == METADATA or is_id:
                 continue
@@ -80,12 +98,15 @@ class RowTarget:
             if (text := self.text_of(name)) is not stored_text:
                 value = self._merge(name, text, cell)
             if value is not text:
-                changes[name] = value
+                changes[name] = value if self._is_vector(name) else self._leaves.restore(value, self._path_of(name))
         return changes
 
+    def _is_vector(self, column: str) -> bool:
+        field = self._fields.get(self._path_of(column)[0])
+        return field is not None and shapes.is_vector(shapes.sole(field.kind))
+
     def _merge(self, name: str, text: msgspec.Raw | None, cell: Any) -> Any:
-        is_vector = name in self._fields and shapes.is_vector(shapes.sole(self._fields[name].kind))
-        if is_vector and cell is not None:
+        if self._is_vector(name) and cell is not None:
             with suppress(ValueError):
                 if text is not None and as_vector(decode(text), None).tolist() == as_vector(cell, None).tolist():
                     return text
@@ -95,8 +116,9 @@ class RowTarget:
         except InvalidArgument as error:
             raise InvalidArgument(f"{error.message} - in `{name}`") from error
 
-    def members_for(self, columns: Container[str]) -> Members:
+    def members_for(self, row: Row) -> Members:
         """Return the properties without those that have no column. A value under a former name gets its field's."""
+        columns = {*row, *(self._path_of(column)[0] for column in row)}
         kept = {name: text for name, text in self.members.items() if name in columns or name.endswith(codec.CLASS)}
         if not self._fields or len(kept) == len(self.members):
             return kept
@@ -107,11 +129,21 @@ class RowTarget:
     def body_with(self, members: Members, changes: Row) -> bytes:
         """Return the document's JSON for some properties and a result of `changes_for`. Raises InvalidArgument."""
         model = self._model
+        changes = self._by_property(changes)
         members = members | DICTS.dump({name: value for name, value in changes.items() if name not in self._fields})
         if model.shapes:
             changes = without_nanoseconds(model.kind, changes)
             members = self._with_fields(members, {name: changes[name] for name in changes if name in self._fields})
         return body_of(members | {METADATA: self._metadata}, self.stored.collection)
+
+    def _by_property(self, changes: Row) -> Row:
+        """Turn the new values of columns into those of top-level properties. Raises InvalidArgument."""
+        paths = {column: self._path_of(column) for column in changes}
+        refuse_overlaps(paths)
+        values: Row = {}
+        for column, (root, *inner) in paths.items():
+            values[root] = with_value_at(values.get(root, self._shown.get(root)), inner, changes[column], column)
+        return values
 
     def _with_fields(self, members: Members, changes: Row) -> Members:
         """Set fields through the class. A merged cell keeps its JSON if the class reads that as it reads its own."""
@@ -169,9 +201,13 @@ class CollectionTypes:
     def _query_is_mixed(self, path: Path) -> bool:
         from pynori.api.arrow import shows_as_json
 
-        query = f"from {quoted(self._documents.name)} as d select d.{quoted(str(path[0]))} as v"
+        return shows_as_json(values_at(self.query_values(str(path[0])), path[1:]))
+
+    def query_values(self, name: str) -> list[Any]:
+        """Return the values that the documents have in a property."""
+        query = f"from {quoted(self._documents.name)} as d select d.{quoted(name)} as v"
         rows = Documents(self._documents.database, "", DICTS).query(query, {}).texts()
-        return shows_as_json(values_at(map(decode, rows), ("v", *path[1:])))
+        return values_at(map(decode, rows), ("v",))
 
 
 class RoundTrip:
@@ -181,6 +217,7 @@ class RoundTrip:
         self._documents = documents
         self._column = column
         self._types = CollectionTypes(documents)
+        self._resolve = cache(lambda name: current_names(documents.model.shapes, [name]))
         self._warns = not overwrite
         self._has_existing = False  # whether any row so far has had a document
         self._missing_id = ""  # the id of a row that looks as if it was read, and has no document
@@ -190,7 +227,7 @@ class RoundTrip:
 
         A property that has no column is dropped, as by any put.
         """
-        target = RowTarget(self._documents.model, stored, self._types)
+        target = RowTarget(self._documents.model, stored, self._types, self._resolve)
         changes = target.changes_for(row)
         members = target.members_for(row)
         if names := changes.keys() or target.members.keys() - members.keys():

@@ -19,7 +19,7 @@ from pynori.api.backend import Command
 from pynori.api.document import METADATA, Document, Members, body_of, decode, members_of, own_metadata, stored_members
 from pynori.api.documents import Documents
 from pynori.api.hooks import DocumentEvent
-from pynori.api.increments import add_amounts, decode_exactly
+from pynori.api.increments import add_amounts, decode_exactly, has_long_number
 from pynori.api.mapping.merging import Baseline, merged_members
 from pynori.api.mapping.shapes import set_field
 from pynori.api.records import Stored, Written
@@ -181,8 +181,8 @@ class Tracked:
         from pynori.api.querying.assignments import Assignments
 
         collection = self.collection
-        # As in `Collection.increment`, the stored numbers of a dict count as decimals only if an amount is one.
-        if collection.model.shapes or not any(isinstance(amount, Decimal) for amount in amounts.values()):
+        # As in `Collection.increment`, the stored numbers of a dict count as decimals only if floats would not do.
+        if collection.model.shapes or not self._needs_decimals(amounts):
             self.update(Assignments(collection.root, add_amounts(self.value, amounts)))
             return
         exact_names = {name for name in amounts if Decimal in (type(amounts[name]), type(self.value.get(name)))}
@@ -194,6 +194,12 @@ class Tracked:
                 self.value[name] = float(sums[name])
         if self._baseline is not None:
             self._note_baseline(self._baseline.stored, collection.model.dump(self.value))
+
+    def _needs_decimals(self, amounts: Mapping[str, Any]) -> bool:
+        if any(isinstance(amount, Decimal) for amount in amounts.values()):
+            return True
+        names = [name for name in amounts if type(self.value.get(name)) is float]
+        return bool(names) and has_long_number(self._unchecked_members(), names)
 
     def note_saved(self, written: Written, put: Put) -> None:
         assert put.command.body is not None

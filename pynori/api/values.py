@@ -27,7 +27,7 @@ class CustomType(NamedTuple):
 
 
 class StoredFloat(float):
-    """A float that is encoded as the `text` from which a migration has read it. Arithmetic gives plain floats."""
+    """A float that is encoded as the `text` from which it was read. Arithmetic gives plain floats."""
 
     __slots__ = ("text",)
     text: str

@@ -21,6 +21,7 @@ from pynori.api.arrow import rows_of
 from pynori.api.backend import Command, Transaction
 from pynori.api.bulk import BulkPut, Chunk, is_table, key_in
 from pynori.api.cells import ColumnTypes, Path, Row, is_json, is_same_cell, merge_cell, values_at
+from pynori.api.column_paths import Names, current_names, with_value_at
 from pynori.api.columns import json_text
 from pynori.api.document import ID_COLUMNS, decode
 from pynori.api.documents import Documents
@@ -92,11 +93,29 @@ class Original:
         self._rows = dict(zip(names, rows, strict=True))
         self._texts = dict(zip(names, table.texts(), strict=True)) if isinstance(table, Results) else {}
         self.shared_columns = _shared_columns(table, edited_table)
+        self._columns = list(rows[0]) if rows else []
+        self._copied: dict[str | None, str] = {}  # for a new column, the one that it is a copy of
         self._is_mixed = cache(self._find_is_mixed)
         self._types_at = cache(lambda path: set(map(type, values_at(rows, path))))
 
     def row_of(self, key: Key) -> Row | None:
         return self._rows.get(_name_of(key))
+
+    def is_projection(self, column: str) -> bool | None:
+        """Return whether a query has selected a column, or None if that is not known."""
+        if not self._texts or column not in self._columns:
+            return None
+        return bool(metadata_of(next(iter(self._texts.values()))).is_projection)
+
+    def note_copies(self, keys: list[Key], rows: list[Row]) -> None:
+        """Find the new columns that equal an original one in all these rows, and so have JSON text where it has."""
+        pairs = [(row, read) for key, row in zip(keys, rows, strict=True) if (read := self.row_of(key))]
+        self._copied = {
+            name: source
+            for name in rows[0].keys() - self._columns
+            for source in self._columns
+            if pairs and all(is_same_cell(row.get(name), read.get(source)) for row, read in pairs)
+        }
 
     def is_unchanged(self, key: Key, name: str, target: RowTarget) -> bool:
         """Return whether a document still has the value that was read in a column."""
@@ -104,7 +123,7 @@ class Original:
         if text is not None and not (metadata := metadata_of(text)).is_projection:
             if metadata.change_vector == target.stored.change_vector:
                 return True
-            read = RowTarget(self._documents.model, ReceivedDocument.of(text, metadata), self)
+            read = target.for_version(ReceivedDocument.of(text, metadata))
             return _exact_value(read.text_of(name)) == _exact_value(target.text_of(name))
         return not target.changes_for({name: (self.row_of(key) or {}).get(name)})
 
@@ -112,7 +131,7 @@ class Original:
         return self._types_at(path) == {int}
 
     def has_json_text(self, path: Path) -> bool:
-        return self._is_mixed(path)
+        return self._is_mixed((self._copied.get(path[0], path[0]), *path[1:]))
 
     def _find_is_mixed(self, path: Path) -> bool:
         """Return whether all cells at a path are JSON, and stand for other values than those very strings."""
@@ -168,6 +187,25 @@ class WriteBack(BulkPut):
         self._overwrite = overwrite
         self._types: ColumnTypes = original or CollectionTypes(documents)
         self._rows_max = limits.PUT_MANY_DOCUMENTS  # of the next transaction
+        self._resolve = cache(self._find_path)
+
+    def _find_path(self, column: str) -> Names:
+        """Return the place that a column stands for in all rows."""
+        names = column.split(".") if "." in column and self._is_path(column) else [column]
+        return current_names(self._documents.model.shapes, names)
+
+    def _is_path(self, column: str) -> bool:
+        """Return whether the dots in a column's name lead into a field, rather than being part of a name."""
+        classes = self._documents.model.shapes
+        [root] = current_names(classes, [column.partition(".")[0].removesuffix("[]")])
+        fields = {name for base in classes for shape in base.family() for name in shape.by_name}
+        if column in fields:
+            return False
+        if self._original is not None and (is_selected := self._original.is_projection(column)) is not None:
+            return is_selected
+        if root in fields:
+            return True
+        return any(isinstance(value, dict | list) for value in CollectionTypes(self._documents).query_values(root))
 
     def _store(self, chunk: Chunk) -> None:
         start = len(self.ids)
@@ -196,9 +234,12 @@ class WriteBack(BulkPut):
         self._is_about_all = False
         first_row = len(self.ids) + 1
         keys = []
-        for self._row, row in enumerate(rows, first_row):
+        for number, row in enumerate(rows, first_row):
+            self._row = number
             keys.append(key_in(self._id_column, row, None))
             self._check_spelling(keys[-1])
+        if self._original is not None:
+            self._original.note_copies(keys, rows)
         with self._about_next(len(rows)):
             versions = documents.find_many(keys, is_for_write=True)
             new_keys = [key for key, stored in zip(keys, versions, strict=True) if stored is None]
@@ -206,7 +247,8 @@ class WriteBack(BulkPut):
         commands: dict[str, Command] = {}
         ids: list[str] = []
         size_bytes = 0
-        for self._row, (key, row, stored) in enumerate(zip(keys, rows, versions, strict=True), first_row):
+        for number, (key, row, stored) in enumerate(zip(keys, rows, versions, strict=True), first_row):
+            self._row = number
             id = self._ids_for(key)[0] if stored is None else stored.id
             expected = "" if stored is None else stored.change_vector
             if earlier := commands.get(id):  # A second row for a document is merged with the result of the first.
@@ -229,7 +271,12 @@ class WriteBack(BulkPut):
                 raise self._documents.missing(key)
             if self._original.row_of(key) is not None:
                 raise ConcurrencyError(f"document '{id}' was deleted after it was read", document_id=id)
-        values = {name: merge_cell(None, cell, (name,), self._types) for name, cell in row.items()}
+        values: Row = {}
+        for name, cell in row.items():
+            root, *inner = self._resolve(name)
+            value = merge_cell(None, cell, (name,), self._types)
+            if value is not None or inner or root not in values:
+                values[root] = with_value_at(values.get(root), inner, value, name)
         members = dict(self._documents.model.members(values))
         if self._id_column in ID_COLUMNS and "/" in str(key):
             members.pop(self._id_column, None)
@@ -238,7 +285,7 @@ class WriteBack(BulkPut):
     def _merged_body(self, key: Key, row: Row, stored: Stored) -> bytes | None:
         """Return the new JSON of a document, or None if the row does not change it."""
         original = self._original
-        target = RowTarget(self._documents.model, stored, self._types)
+        target = RowTarget(self._documents.model, stored, self._types, self._resolve)
         cells = {name: cell for name, cell in row.items() if name != self._id_column}
         if original is not None:
             read = original.row_of(key) or {}

@@ -33,7 +33,7 @@ __all__ = ["MEMORY", "NODE_TAG", "EmbeddedBatch", "EmbeddedDatabase", "make_stor
 def open_database(path: str | os.PathLike[str], **keywords: Unpack[Keywords]) -> EmbeddedDatabase:
     """Open a database in a folder or in memory. `pynori.open` describes the arguments."""
     text, options = os.fspath(path), Options(**keywords)
-    if green.is_patched() or green.is_patched("queue"):
+    if green.is_patched():
         from pynori.embed.under_gevent import prepare_process
 
         prepare_process()

@@ -28,6 +28,7 @@ from pynori.dumps.writes import Writes
 from pynori.embed.definitions import FolderDefinitions, read_configuration, save_configuration
 from pynori.embed.store import bind_folder, data_directory_of, open_store
 from pynori.embed.subscriptions import FolderStore
+from pynori.embed.under_gevent import refuse_partial_patch
 from pynori.errors import DatabaseInUse, from_engine
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.tables import with_stated_rule
@@ -159,6 +160,7 @@ def opened_folder(directory: Path, create: bool, key: Key | None = None) -> Iter
     PynoriError.
     """
     opened = AsyncExitStack()
+    refuse_partial_patch()
     with closing(LoopThread("dumps")) as thread:
         try:
             folder = opened.enter_context(closing(bind_folder(directory, create)))

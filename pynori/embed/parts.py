@@ -35,6 +35,7 @@ from pynori.documents.time_rules import EXPIRATION, Sweeper
 from pynori.embed.definitions import read_configuration, save_configuration
 from pynori.embed.loop_call import LoopCall
 from pynori.embed.store import data_directory_of
+from pynori.embed.under_gevent import refuse_partial_patch
 from pynori.errors import DatabaseClosed, InvalidArgument, OperationFailed
 from pynori.parts.assembly import CONFIGURATIONS, Parts
 from pynori.parts.expiration import TimeRules
@@ -88,6 +89,7 @@ class EmbeddedParts:
         self._entering = threading.RLock()
         self._workers: FolderWorkers | None = None
         self._calls: set[asyncio.Task[Any]] = set()
+        refuse_partial_patch()
         self.thread = LoopThread("parts")
         try:
             self.open_on_loop(lambda: self._open(store, writer, directory, name, options), self._close)

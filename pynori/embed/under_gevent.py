@@ -15,7 +15,13 @@ _WAITING_MODULES = ("threading", "socket", "select", "queue")
 
 
 def prepare_process() -> None:
-    """Make ready to open a database. Raises InvalidArgument if the patches do not fit together."""
+    """Make ready to open a database."""
+    if all(map(green.is_patched, _WAITING_MODULES)):
+        _register_fork_hook()
+
+
+def refuse_partial_patch() -> None:
+    """Raise InvalidArgument if the patches would keep the thread of an event loop from working."""
     if not green.is_patched() and not queue.SimpleQueue.__module__.startswith("gevent"):
         return  # The queues of older versions work between real threads.
     if unpatched := [module for module in _WAITING_MODULES if not green.is_patched(module)]:
@@ -23,7 +29,6 @@ def prepare_process() -> None:
             f"gevent has patched some modules but not {', '.join(unpatched)}, so the threads of an embedded database "
             "would wait forever. Call monkey.patch_all() with its defaults, or use a server."
         )
-    _register_fork_hook()
 
 
 @cache

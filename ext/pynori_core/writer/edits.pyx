@@ -28,9 +28,9 @@ from pynori_core.documents cimport (
     command_make, item_write,
 )
 from pynori_core.encoding cimport (
-    BLITTABLE_ARRAY, BLITTABLE_OBJECT, BLITTABLE_STRING, BLITTABLE_TRUE, JSON_DOCUMENT, JSON_FINITE, BlittableValue,
-    Builder, blittable_count, blittable_get, blittable_property, blittable_string, json_parse, json_write,
-    json_write_double, json_write_string,
+    BLITTABLE_ARRAY, BLITTABLE_NUMBER_TEXT, BLITTABLE_OBJECT, BLITTABLE_STRING, BLITTABLE_TRUE, JSON_DOCUMENT,
+    JSON_FINITE, BlittableValue, Builder, blittable_count, blittable_get, blittable_property, blittable_string,
+    json_parse, json_write, json_write_double, json_write_string,
 )
 from pynori_core.storage cimport PAGE_SIZE, Env
 
@@ -43,6 +43,7 @@ cdef enum:
     REFUSAL_NO_MATCH = 16
     EDIT_STEPS_MAX = 2000000           # of all evaluations, which is some tens of milliseconds
     RENAME_DEPTH_MAX = 32              # of a path, which bounds a recursion
+    FLOAT_DIGITS_MAX = 17
     PLAIN_SCALE_MAX = 6                # With more digits after the point, a Decimal may be written with an exponent.
     EDITED_BYTES_MAX = 1048576         # of a document that is updated
     EDIT_TXN_BYTES_MAX = 33554432      # of the pages that the transaction has changed before an update
@@ -366,7 +367,7 @@ cdef void assignment_write(Edit* edit, const BlittableValue* assignment, Blittab
     if is_word(name, b"value") and argument.type != 0:
         json_write(json, &argument)
     elif is_word(name, b"number"):
-        computed_write(&edit.evaluation, number_compute(&edit.evaluation, argument), json)
+        computed_write(&edit.evaluation, number_compute(&edit.evaluation, argument), &stored, json)
     elif is_word(name, b"items"):
         items_write(&edit.evaluation, assignment, &stored, json)
     else:
@@ -379,13 +380,32 @@ cdef void assignment_write(Edit* edit, const BlittableValue* assignment, Blittab
     json.size = start + size
 
 
-cdef void computed_write(Evaluation* evaluation, Scalar result, Output* json) noexcept nogil:
-    """Write a number as Python would. One that it might give an exponent is left to it."""
+cdef bint is_long_number(const BlittableValue* value) noexcept nogil:
+    """Return whether a number has more significant digits than any float is written with."""
+    cdef Scalar number
+    cdef size_t index
+    cdef size_t count = 0
+    if value.type != BLITTABLE_NUMBER_TEXT:
+        return False
+    number.size = 0
+    blittable_string(value, &number.text, &number.size)
+    for index in range(number.size):
+        if number.text[index] == c'e' or number.text[index] == c'E':
+            break
+        if c'1' <= number.text[index] <= c'9' or (count and number.text[index] == c'0'):
+            count += 1
+    return count > FLOAT_DIGITS_MAX
+
+
+cdef void computed_write(
+    Evaluation* evaluation, Scalar result, const BlittableValue* stored, Output* json
+) noexcept nogil:
+    """Write a number as Python would. One that it might give an exponent or more digits is left to it."""
     cdef size_t start = json.size
     cdef bint is_zero = result.number == 0 and not signbit(result.number)
     if result.kind in (SCALAR_INTEGER, SCALAR_DECIMAL) and result.size <= PLAIN_SCALE_MAX:
         digits_write(result.integer, result.size, json)
-    elif result.kind == SCALAR_FLOAT and (is_zero or 1e-4 <= fabs(result.number) < 1e15):
+    elif result.kind == SCALAR_FLOAT and (is_zero or 1e-4 <= fabs(result.number) < 1e15) and not is_long_number(stored):
         json_write_double(json, result.number)
         if json.failure == OK and memchr(json.data + start, c'.', json.size - start) == NULL:
             output_append(json, <const char*>b".0", 2)

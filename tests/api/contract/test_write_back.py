@@ -5,6 +5,7 @@ import pickle
 from dataclasses import dataclass, field
 from datetime import datetime
 from decimal import Decimal
+from typing import Annotated
 
 import duckdb
 import pandas as pd
@@ -251,3 +252,92 @@ def test_asyncio_takes_an_original():
             return await rows.get(1)
 
     assert asyncio.run(main()) == {"price": 3, "stock": 7}
+
+
+LONG = "1.123456789012345678"
+
+
+@pytest.mark.parametrize("library", FRAMES)
+def test_moved_and_copied_values_keep_their_text(memory, library):
+    time = '"2020-01-01T00:30:00+02:00"'
+    kept = f'"p":{LONG},"t":{time},"v":1'
+    items = f'{{"k":1,"q":1,"p":{LONG}1}},{{"k":2,"q":2,"p":{LONG}2,"t":{time}}}'
+    rows = store(memory, f'{kept},"l":[{items}]', '"v":"a"')
+    results = read(rows)
+    frame = FRAMES[library](results)
+    frame["l"] = [[frame.l[0][1] | {"q": 9}], None]
+    rows.put_many(frame.assign(p2=frame.p, t2=frame.t, v2=frame.v), id="id", original=results)
+    assert stored(memory) == f'{kept},"l":[{{"k":2,"q":9,"p":{LONG}2,"t":{time}}}],"p2":{LONG},"t2":{time},"v2":1'
+    assert rows[2] == {"v": "a", "v2": "a"}
+
+
+def test_a_selected_path_is_written_where_it_was_read(db, original_of):
+    rows = store(db, '"o":{"x":1,"p":1.10}', '"n":1')
+    results = db.query("from Rows order by id() select o.x")
+    rows.put_many(results.to_pandas().assign(**{"o.x": 5}), id="id", original=original_of(results))
+    assert [stored(db), stored(db, 2)] == ['"o":{"x":5,"p":1.10}', '"n":1,"o":{"x":5}']
+    frame = pl.DataFrame({"id": [2], "o.x": 6, "No.": 7, "o.x.y": 8, "o": 9})
+    rows.put_many(frame, id="id", columns=["o.x", "No."])
+    for columns in (["o.x.y"], ["o", "o.x.y"]):
+        with pytest.raises(errors.InvalidArgument):
+            rows.put_many(frame, id="id", columns=columns)
+    assert rows[2] == {"n": 1, "o": {"x": 6}, "No.": 7}
+
+
+def test_a_column_may_have_a_former_name(memory):
+    @dataclass
+    class Inner:
+        b: Annotated[int, pynori.Formerly("a")]
+
+    @dataclass
+    class Outer:
+        b: Annotated[int, pynori.Formerly("a")]
+        o: Inner
+
+    rows = store(memory, '"a":1,"o":{"a":1}', '"b":1,"o":{"b":1}')
+    frame = pl.DataFrame({"id": [1, 2], "a": 9, "o.a": 8})
+    memory.collection(Outer, "Rows").put_many(frame, id="id", columns=["a", "o.a"])
+    assert read(rows) == [{"b": 9, "o": {"b": 8}}] * 2
+
+
+def test_a_former_name_may_be_the_field_of_a_sibling(memory):
+    @dataclass
+    class Base:
+        u: int
+
+    @dataclass
+    class Renamed(Base):
+        p: Annotated[int, pynori.Formerly("q")] = 0
+
+    @dataclass
+    class Sibling(Base):
+        q: int = 0
+
+    store(memory, '"@class":"Renamed","u":1,"q":5', '"@class":"Sibling","u":1,"q":7')
+    rows = memory.collection(Base, "Rows")
+    rows.put_many(read(rows).to_pandas(), id="id")
+    assert read(rows) == [Renamed(1, 5), Sibling(1, 7)]
+
+
+def test_copies_have_the_digits_but_not_the_id(memory):
+    rows = store(memory, f'"price":{LONG},"password":"hunter2"', '"price":1.5')
+    lines = memory.collection(Line, "Rows")
+    row = rows[1]
+    del row["password"]
+    assert b"hunter2" not in pickle.dumps([row, row.copy()])
+    for copy in (row.copy().copy(), row | {"count": 2}, {"count": 2} | row, pickle.loads(pickle.dumps(row.copy()))):
+        for id in (rows.put(copy), lines.put(copy), *rows.put_many([copy])):
+            assert id != row.id
+            assert lines[id].price == Decimal(LONG)
+    assert lines[lines.put(row)].price == Decimal(LONG)
+    assert type(rows[2].copy()) is dict
+
+
+def test_an_increment_does_not_round_a_long_number(db):
+    rows = store(db, f'"p":{LONG},"f":0.1')
+    rows.increment(1, p=1)
+    rows.increment(1, f=0.2)
+    with db.session() as session:
+        session.get("Rows", 1)
+        session.increment("Rows", 1, p=1)
+    assert stored(db) == f'"p":3{LONG[1:]},"f":{0.1 + 0.2}'

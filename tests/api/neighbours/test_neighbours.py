@@ -58,8 +58,8 @@ def test_greenlets_share_a_server(url):
 @pytest.mark.parametrize(
     ("steps", "reason"),
     [
-        ("patch_all(thread=False); open('mem://')", "but not threading"),
-        ("patch_all(select=False); open('mem://')", "but not select"),
+        ("patch_all(thread=False); open('mem://').query('from A')", "but not threading"),
+        ("patch_all(select=False); open('mem://').query('from A')", "but not select"),
         (
             "db = open('mem://'); db.query('from A'); patch_all(); db.collection('A', unique=['a']).put({})",
             "before pynori.open",
@@ -116,3 +116,8 @@ def test_mypy_accepts_a_program():
 def test_pyright_accepts_a_program(monkeypatch):
     monkeypatch.setenv("PYRIGHT_PYTHON_IGNORE_WARNINGS", "1")  # It would look for a newer version.
     run("-m", "pyright", "--pythonpath", sys.executable, PROGRAMS / "typed.py", cwd=ROOT)
+
+
+def test_puts_and_gets_work_after_a_partial_patch():
+    patch = "from gevent.monkey import patch_all; patch_all(thread=False)"
+    run("-c", patch + "; import pynori; db = pynori.open('mem://'); db.put('a/1', {'x': 1}); assert db.get('a/1')")
