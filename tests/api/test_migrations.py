@@ -294,13 +294,13 @@ def test_a_cancelled_call_stops_and_is_resumed(memory, monkeypatch):
 
     def pause(report):
         has_begun.set()
-        is_cancelled.wait()
+        assert is_cancelled.wait(60)
 
     async def main():
         db = pynori.AsyncDatabase(memory)
         migrations = [Migration("double", "Rows", double)]
         task = asyncio.create_task(db.migrate(migrations, progress=pause))
-        await asyncio.to_thread(has_begun.wait)
+        assert await asyncio.to_thread(has_begun.wait, 60)
         task.cancel()
         await asyncio.wait([task])
         is_cancelled.set()

@@ -552,8 +552,11 @@ class Selection(Generic[T]):
             return
         for row in matching.stream(any_of(*(bounds.lacking_required(key.path) for key in query.order))):
             row.require_object()
-        for row in ordering.page(matching, query.order, 0, query.offset):
-            require_fields(row, tested_paths(matching.condition, self._documents.root))
+        if not query.offset:
+            return
+        tested = list(tested_paths(matching.condition, self._documents.root))
+        for row in matching.stream(any_of(*map(bounds.lacking_required, tested))):
+            require_fields(row, tested)
 
     @property
     def _needs_valid_matches(self) -> bool:

@@ -8,6 +8,7 @@ import pytest
 
 import pynori
 from pynori import Migration, Rename, errors, limits
+from tests.waiting import wait_until
 
 
 def test_a_chain_is_rehearsed_and_then_splits_moves_and_deletes(db, monkeypatch):
@@ -99,6 +100,7 @@ def test_runners_on_different_nodes_apply_no_step_twice(connect, monkeypatch):
     with ThreadPoolExecutor(3) as pool:
         results = list(pool.map(lambda db: db.migrate([Migration("split", "Rows", split)]), handles))
     assert sum(report.created_count for reports in results for report in reports) == 12
+    wait_until(lambda: all(len(handle.collection("Parts")) >= 12 for handle in handles))
     assert [len(handle.collection("Parts")) for handle in handles] == [12] * 3
 
 
