@@ -3,6 +3,7 @@
 import enum
 from collections import Counter, OrderedDict, defaultdict, deque
 from dataclasses import dataclass, field, make_dataclass
+from datetime import datetime
 from typing import Literal
 
 import pytest
@@ -100,3 +101,13 @@ def test_a_derived_schema_accepts_what_its_model_stores(memory, kind, value):
     assert rows[id] == model(value=value)
     with pytest.raises(SchemaViolation):
         memory.collection("Rows").update(id, number="one")
+
+
+def test_the_last_nanosecond_of_a_year_is_read_in_that_year(memory):
+    text = "2024-12-31T23:59:59.999999999"
+    id = memory.collection("Rows").put({"at": text, "ends": [text], "text": text})
+    model = make_dataclass("Row", [("at", datetime | None), ("ends", list[datetime]), ("text", str)])
+    rows = memory.collection(model)
+    end = datetime(2024, 12, 31, 23, 59, 59, 999_999)
+    assert rows[id] == model(end, [end], text)
+    assert rows.where(rows.fields.at < datetime(2025, 1, 1)).count() == 1

@@ -38,6 +38,7 @@ from pynori.api.mapping.equality import let_vectors_compare
 from pynori.api.mapping.former_names import CurrentForm
 from pynori.api.mapping.marks import CLASS as CLASS
 from pynori.api.mapping.marks import mark_to_store, shape_marked
+from pynori.api.mapping.microseconds import keep_seconds
 from pynori.api.mapping.shapes import FieldShape, Shape, is_a, item_of, options_of, origin_of, shape_of, types_within
 from pynori.api.mapping.vector import as_vector, vector_text
 from pynori.api.values import is_pydantic, plain, pydantic_members, registered, to_json
@@ -184,6 +185,8 @@ def loader_of(kind: Any) -> Loader:
     kind = unfrozen(kind)
     native = _native_loader(kind)
     by_parts = cache(lambda: _loader_by_parts(kind))  # Built at its first use, since a class may contain itself.
+    if native is not None:
+        native = keep_seconds(kind, native, lambda text: by_parts()(text))
 
     def load(text: bytes) -> Any:
         return native(text) if native is not None and text.find(_CLASS_SUFFIX) < 0 else by_parts()(text)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import re
+from collections.abc import Callable, Mapping
 from datetime import date, time, timedelta
 from functools import lru_cache
 from typing import Any
@@ -11,6 +12,30 @@ from pynori.api.mapping import shapes
 from pynori.api.precise_times import PreciseTime
 from pynori.api.values import plain
 from pynori.runtime.reporting.callers import warn_caller
+
+_END_OF_SECOND = re.compile(rb"\.999999(?<=:\d\d\.999999)[5-9]\d*")
+
+
+def keep_seconds(kind: Any, native: Callable[[bytes], Any], by_parts: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
+    """Wrap a parser of msgspec, which would round 23:59:59.999999999 into the next day, so that it cuts such a time.
+
+    JSON that has one is read by parts, because a field of strings must keep all the digits.
+    """
+    if shapes.is_a(kind, (date, time)):
+        return lambda text: native(_END_OF_SECOND.sub(b".999999", text))
+    if not _has_times(kind) or not all(map(_is_readable_by_parts, shapes.types_within(kind))):
+        return native
+    return lambda text: native(text) if text.find(b".999999") < 0 or not _END_OF_SECOND.search(text) else by_parts(text)
+
+
+def _is_readable_by_parts(kind: Any) -> bool:
+    """Return False for the types whose plain form only their library reads."""
+    shape = shapes.shape_of(kind)
+    if shape is None:
+        return True
+    config = getattr(shape.of, "__struct_config__", None)
+    has_own_form = config is not None and (config.array_like or config.tag is not None)
+    return not (has_own_form or shape.library == "pydantic" or hasattr(shape.of, "__parameters__"))
 
 
 def without_nanoseconds(kind: Any, row: Any) -> Any:
