@@ -84,3 +84,24 @@ def test_columns_in_memory_say_what_trees_say(tmp_path: Path) -> None:
             compare(longer, rng, values)
     with IndexStore.open(tmp_path / "index") as store, store.read() as again:
         compare(again, rng, values)
+
+
+def test_the_index_of_a_queue_does_not_grow() -> None:
+    used_pages = []
+    with IndexStore.create(None) as store:
+        for round_number in range(30):
+            ids = [f"jobs/{round_number}/{number}" for number in range(1_000)]
+            with store.write() as writer:
+                field = writer.field("Number")
+                for number, id in enumerate(ids):
+                    writer.put(id, [{field: number}])
+            with store.write() as writer:
+                for id in ids[1:]:
+                    writer.delete(id)
+            statistics = store.statistics()
+            used_pages.append(statistics["file_pages"] - statistics["free_pages"])
+            with store.read() as snapshot:
+                assert len(snapshot.range(field, 0, 5, within=snapshot.all())) == 1
+            with store.write() as writer:
+                writer.delete(ids[0])
+    assert used_pages[-1] <= max(used_pages[:5])

@@ -424,4 +424,7 @@ cdef int column_write(IndexTrees* trees, uint32_t field, ColumnBlock* block) noe
             store64(values + 8 * index, block.values[index])
             changed &= changed - 1
     memset(block.changed, 0, sizeof(block.changed))
+    # A missing block reads as zeros. Entry ids only grow, so the emptied blocks of a queue would pile up.
+    if values[0] == 0 and memcmp(values, values + 1, COLUMN_SIZE - 1) == 0:
+        return tree_delete(&trees.columns, key, sizeof(key))
     return OK
