@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -20,7 +21,7 @@ from pynori.api.querying.conditions import Condition
 from pynori.api.subscriptions import AsyncSubscription, Strategy
 from pynori.api.transactions import attempts
 from pynori.api.write_order import has_precedence
-from pynori.errors import Overloaded
+from pynori.errors import InvalidArgument, Overloaded
 from pynori.limits import SESSION_REQUESTS_MAX
 
 if TYPE_CHECKING:
@@ -183,6 +184,8 @@ class AsyncDatabase:
         dry_run: bool = False,
         progress: bool | Callable[[MigrationReport], object] = False,
     ) -> list[MigrationReport]:
+        if isinstance(migrations, Iterable):
+            migrations = map(_refuse_async_handles, migrations)
         call = partial(self.sync.migrate, migrations, dry_run=dry_run, progress=progress)
         return await self._calls.run(call, "long write", in_thread=True)
 
@@ -253,3 +256,21 @@ class Opening(Coroutine[Any, Any, AsyncDatabase]):
 
     async def __aexit__(self, *exception: object) -> None:
         await self._database.close()
+
+
+def _refuse_async_handles(migration: Migration) -> Migration:
+    """Return a migration, unless its function refers to an asyncio handle, whose calls it could not await."""
+    function = getattr(migration, "change", None)
+    if not inspect.isfunction(function) or "sync" in function.__code__.co_names:
+        return migration
+    try:
+        variables = inspect.getclosurevars(function)
+    except ValueError:  # One of its variables has no value yet.
+        return migration
+    for name, value in {**variables.globals, **variables.nonlocals}.items():
+        if isinstance(value, AsyncDatabase | AsyncCollection):
+            raise InvalidArgument(
+                f"the function of migration '{migration.name}' uses '{name}', whose calls it cannot await. "
+                f"Write through the step, and read through the step or {name}.sync."
+            )
+    return migration

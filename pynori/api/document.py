@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from pynori.api.names import collection_of_id, plural
-from pynori.api.spellings import has_spellings, source_of, with_stored_numbers
+from pynori.api.spellings import has_inexact_floats, source_of, with_stored_numbers
 from pynori.api.values import moment_of, to_json
 from pynori.errors import InvalidArgument, InvalidJson
 from pynori.runtime.time.clock import SystemClock
@@ -35,7 +35,7 @@ Members = dict[str, Any]  # the properties of a document, most of them as JSON t
 
 
 class _DecodedDict(dict[str, Any]):
-    """A dict that knows the stored digits of its floats. Its copies are plain dicts unless they would lose digits."""
+    """A dict that knows the stored digits of its floats. Its copies are plain dicts unless a value would change."""
 
     __slots__ = ("_source",)
     _source: bytes  # the JSON that it was decoded from; not set if there is none
@@ -51,7 +51,7 @@ class _DecodedDict(dict[str, Any]):
         return self._with_digits({**other, **self}) if isinstance(other, dict) else NotImplemented
 
     def _with_digits(self, fields: dict[str, Any]) -> dict[str, Any]:
-        if not hasattr(self, "_source") or not has_spellings(self._source):
+        if not hasattr(self, "_source") or not has_inexact_floats(self._source):
             return fields
         copy = _DecodedDict(fields)
         copy._source = self._source

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Hashable
+from decimal import Decimal
 from typing import Any
 
 import msgspec
@@ -38,6 +39,15 @@ def has_spellings(source: bytes) -> bool:
     except msgspec.ValidationError:  # It has a number that is too large for a float.
         return True
     return written != source and written != _encode(_decode_spellings(source))
+
+
+def has_inexact_floats(source: bytes) -> bool:
+    """Return whether some JSON has a number that would get another value as a float, and not just fewer zeros."""
+    if not has_spellings(source):
+        return False
+    texts: list[str] = []
+    msgspec.json.Decoder(float_hook=texts.append).decode(source)
+    return any(Decimal(text) != Decimal(repr(float(text))) for text in texts)
 
 
 def source_of(value: Any) -> bytes:

@@ -422,7 +422,14 @@ class Joined(Backend):
         self, prefix: str | None, collection: str | None, start_after: str, skip: int, limit: int | None,
         newest_first: bool,
     ) -> Scan[Document]:  # fmt: skip
-        begin = partial(super().scan, prefix, collection, start_after, skip, limit, newest_first)
+        try_to_begin = partial(super().scan, prefix, collection, start_after, skip, limit, newest_first)
+
+        def begin() -> Scan[Document]:
+            for _ in range(limits.JOIN_TRIES_MAX - 1):
+                with contextlib.suppress(DatabaseClosed):  # The holder may end between the snapshot and its scan.
+                    return try_to_begin()
+            return try_to_begin()
+
         return Scan(self._scan_across_holders(begin(), begin, limit), Document.of)
 
     def _scan_across_holders(

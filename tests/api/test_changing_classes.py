@@ -352,3 +352,15 @@ def test_two_versions_upsert_one_document(db):
     )
     key = old.put({"a": 1})
     assert new.upsert({"b": 1}, on="b") == old.upsert({"a": 1}, on="a") == key
+
+
+def test_an_invalid_document_does_not_use_up_the_offset_of_a_delete(memory):
+    @dataclass
+    class Version:
+        number: int
+
+    memory.collection("Versions").put_many({"number": number} for number in (0, 1, "bad"))
+    versions = memory.collection(Version)
+    with pytest.raises(pynori.errors.DocumentDoesNotFit):
+        versions.where().order_by(-versions.fields.number).offset(1).delete()
+    assert len(versions) == 3

@@ -1,5 +1,6 @@
 """What the function of a migration may do with the values that it receives."""
 
+import asyncio
 import copy
 import json
 from dataclasses import dataclass
@@ -59,6 +60,7 @@ def test_a_returned_document_keeps_the_digits_that_it_has_not_changed(memory, fu
         (lambda row, step: row, lambda kept: kept.update(more=1)),
         (lambda row, step: step.get("totals/1"), lambda kept: kept["rows"].append(1)),
         (lambda row, step: step.get("totals/1")["rows"], lambda kept: kept.append(1)),
+        (lambda row, step: step.get("totals/1").setdefault("new", {"rows": []})["rows"], lambda kept: kept.append(1)),
     ],
 )
 def test_a_change_to_a_document_of_an_earlier_call_is_refused(memory, keep, change):
@@ -72,14 +74,15 @@ def test_a_change_to_a_document_of_an_earlier_call_is_refused(memory, keep, chan
         if not kept:
             kept.append(keep(row, step))
             return
-        copies.append(copy.deepcopy(kept[0]))
-        change(copies[0])
+        own_copy = copy.deepcopy(kept[0])
+        change(own_copy)
+        copies.append(own_copy)
         step.delete(row.id)
         change(kept[0])
 
     with pytest.raises(InvalidArgument, match="read-only"):
         memory.migrate([Migration("fold", "Rows", fold)])
-    assert copies != kept
+    assert len(copies) == 1
     assert len(rows) == 2
 
 
@@ -92,3 +95,38 @@ def test_a_field_moves_into_a_counter_once(db):
 
     assert pages.migrate(to_counter) == 3
     assert [(pages[id], pages.counters(id).all()) for id in ids] == [({}, {"views": 10})] * 3
+
+
+def test_a_replaced_document_can_still_be_read(memory):
+    memory.put("rows/1", {"old": 1})
+
+    def archive(row, step):
+        step.put(row.id, {"new": 2}, replace=True)
+        step.put("archives/1", row)
+
+    memory.migrate([Migration("archive", "Rows", archive)])
+    assert (memory.get("rows/1"), memory.get("archives/1")) == ({"new": 2}, {"old": 1})
+
+
+def test_a_returned_document_does_not_discard_a_change_through_the_step(memory):
+    memory.put("rows/1", {"count": 0})
+
+    def count(row, step):
+        result = {**row, "version": 2}
+        step.get("rows/1")["count"] += 1
+        return result
+
+    with pytest.raises(InvalidArgument, match="in place"):
+        memory.migrate([Migration("count", "Rows", count)])
+
+
+def test_a_function_cannot_use_an_asyncio_handle(memory):
+    memory.put("rows/1", {"city": "Ulm"})
+    db = pynori.AsyncDatabase(memory)
+
+    def split(row):
+        db.put("addresses/1", {"city": row.pop("city")})
+
+    with pytest.raises(InvalidArgument, match="cannot await"):
+        asyncio.run(db.migrate([Migration("split", "Rows", split)]))
+    assert memory.get("rows/1") == {"city": "Ulm"}

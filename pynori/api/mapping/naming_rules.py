@@ -21,7 +21,10 @@ def _derive_names(model: Any, attribute: str) -> list[str]:
     generator = getattr(model, "model_config", {}).get("alias_generator")
     if generator is None:
         return []
-    aliases = [generator(attribute)] if callable(generator) else reversed(generator.generate_aliases(attribute))
+    try:
+        aliases = [generator(attribute)] if callable(generator) else reversed(generator.generate_aliases(attribute))
+    except LookupError:  # The generator has a table of the current attributes.
+        return []
     return [alias for alias in aliases if isinstance(alias, str)]
 
 

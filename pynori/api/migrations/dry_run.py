@@ -14,6 +14,7 @@ from pynori.api.connected import Connected
 from pynori.api.document import METADATA, stored_members
 from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.definitions import Migration, MigrationExample, MigrationReport, takes_step
+from pynori.api.migrations.freezing import Freezer
 from pynori.api.migrations.history import MIGRATIONS, Record
 from pynori.api.migrations.numbers import decode_with_texts
 from pynori.api.migrations.progress import Progress
@@ -100,7 +101,7 @@ class DryRun:
                     self._overlay.prefetch(keys)
                 for key in keys:
                     workspace = Workspace(self._overlay, migration.collection, marks, has_marks)
-                    function = bind(migration.change, workspace, has_step)
+                    function = bind(migration.change, workspace, has_step, Freezer())
                     try:
                         Supervision(self._database).run(partial(workspace.visit, key, function))
                         self._validate(workspace)

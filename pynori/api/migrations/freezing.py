@@ -2,10 +2,12 @@
 
 A function may keep a document, or a part of one, for its later calls. Nothing stores a change to it any more, so such a
 change must raise. Only an instance of a subclass can be given another class, so the parts are of subclasses too.
+A plain list or dict that the function has added cannot be frozen. It is compared with a copy before each commit.
 """
 
 from __future__ import annotations
 
+import sys
 from typing import Any, NoReturn
 
 from pynori.api.document import Document
@@ -14,7 +16,8 @@ from pynori.errors import InvalidArgument
 
 def _refuse(*arguments: Any, **keywords: Any) -> NoReturn:
     raise InvalidArgument(
-        "a document from an earlier call of the migration's function is read-only. Keep its id, and call step.get()."
+        "a document is read-only once it is replaced, or once that call of the migration's function has returned. "
+        "Keep its id, and call step.get()."
     )
 
 
@@ -46,21 +49,44 @@ _FROZEN_CLASSES: dict[type, type] = {
 }
 
 
-def make_freezable(container: Any) -> list[Any]:
-    """Replace the plain lists and dicts inside a container by copies that can be frozen, and return all such parts."""
+def make_freezable(container: Any) -> tuple[list[Any], list[Any]]:
+    """Replace the plain lists and dicts inside a container by copies that can be frozen.
+
+    Return all parts that can be frozen, and those that were replaced. In both, a part comes before its own parts.
+    """
     parts = [container]
+    replaced = []
     for part in parts:
         for key, value in part.items() if isinstance(part, dict) else enumerate(part):
-            if type(value) is list:
-                part[key] = _List(value)
-            elif type(value) is dict:
-                part[key] = _Dict(value)
+            if type(value) in (list, dict):
+                replaced.append(value)
+                part[key] = _List(value) if type(value) is list else _Dict(value)
             if type(part[key]) in (_List, _Dict):
                 parts.append(part[key])
-    return parts
+    return parts, replaced
 
 
-def freeze(document: Document) -> None:
-    """Make a document and its parts read-only. It must have no cycle."""
-    for part in make_freezable(document):
-        part.__class__ = _FROZEN_CLASSES.get(type(part), type(part))
+class Freezer:
+    """Keeps the documents of one migration from being changed after their visits."""
+
+    def __init__(self) -> None:
+        self._added: dict[int, tuple[Any, Any]] = {}  # by `id()`, each part that cannot be frozen, and a shallow copy
+
+    def freeze(self, document: Document) -> None:
+        """Make a document and its parts read-only. It must have no cycle."""
+        parts, replaced = make_freezable(document)
+        for part in parts:
+            part.__class__ = _FROZEN_CLASSES.get(type(part), type(part))
+        for part in replaced:
+            self._added[id(part)] = (part, part.copy())
+
+    def check_unchanged(self) -> None:
+        """Raise InvalidArgument if a part has changed since it was stored. Forget those that nothing else refers to."""
+        unshared = [object()]
+        for key in list(self._added):
+            part_and_copy = self._added[key]
+            if part_and_copy[0] != part_and_copy[1]:
+                del self._added[key]
+                _refuse()
+            if sys.getrefcount(part_and_copy[0]) == sys.getrefcount(unshared[0]):
+                del self._added[key]

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from decimal import Decimal
 from typing import Any
@@ -57,24 +58,25 @@ def plain_floats(document: dict[str, Any]) -> Iterator[None]:
         stand_ins[id(plain)] = (plain, number)
         return plain
 
-    _replace_floats(document, make_plain, set())
+    document.update(_replace_floats(document, make_plain))
     token = _stand_ins.set(stand_ins)
     try:
         yield
         if stand_ins:
-            _replace_floats(document, _find_original, set())
+            with suppress(RecursionError):  # The encoder reports a cycle.
+                document.update(_replace_floats(document, _find_original))
     finally:
         _stand_ins.reset(token)
 
 
-def _replace_floats(value: Any, replace: Callable[[float], float], seen: set[int]) -> Any:
-    """Replace the floats in a value, in place where it is mutable. `seen` ends a cycle, which the encoder reports."""
+def _replace_floats(value: Any, replace: Callable[[float], float]) -> Any:
+    """Return a value with other floats. A container is copied if one changes, since it may be the program's own."""
     if isinstance(value, float):
         return replace(value)
-    if isinstance(value, tuple):
-        return [_replace_floats(item, replace, seen) for item in value]
-    if isinstance(value, dict | list) and id(value) not in seen:
-        seen.add(id(value))
-        for key in list(value) if isinstance(value, dict) else range(len(value)):
-            value[key] = _replace_floats(value[key], replace, seen)
-    return value
+    if not isinstance(value, dict | list | tuple):
+        return value
+    parts = list(value.values() if isinstance(value, dict) else value)
+    new_parts = [_replace_floats(part, replace) for part in parts]
+    if all(map(operator.is_, parts, new_parts)):
+        return value
+    return dict(zip(value, new_parts, strict=True)) if isinstance(value, dict) else new_parts

@@ -23,6 +23,7 @@ from pynori.api.documents import Documents
 from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.class_check import check_results
 from pynori.api.migrations.definitions import Migration, MigrationReport, identify, takes_step
+from pynori.api.migrations.freezing import Freezer
 from pynori.api.migrations.lease import Lease, Overtaken
 from pynori.api.migrations.progress import Progress
 from pynori.api.migrations.rename import Rename
@@ -42,9 +43,11 @@ from pynori.runtime.time.clock import SystemClock, wire_time
 _now_ms = SystemClock().monotonic_ms
 
 
-def bind(change: Callable[..., object], workspace: Workspace, has_step: bool) -> Callable[[Document], object]:
+def bind(
+    change: Callable[..., object], workspace: Workspace, has_step: bool, freezer: Freezer
+) -> Callable[[Document], object]:
     """Return a change as a function of the document alone."""
-    workspace.freezes_copies = has_step
+    workspace.freezer = freezer if has_step else None
     return (lambda document: change(document, MigrationStep(workspace))) if has_step else change
 
 
@@ -111,6 +114,7 @@ class Runner:
         self._has_step = takes_step(migration.change)
         # A function of `Collection.migrate` without a step may write to the database, even to its own document.
         self._is_supervised = documents is None or self._has_step
+        self._freezer = Freezer()
         self._fingerprint = identify(migration.change)
         self._lease = Lease(self._coordinated, migration, order)
         self._source = Source(self._coordinated, skips_conflicts=documents is not None)
@@ -236,12 +240,13 @@ class Runner:
     def _visit(self, keys: list[str], attempt: _Attempt) -> None:
         workspace = attempt.workspace
         workspace.prefetch(keys)
-        function = bind(self._migration.change, workspace, self._has_step)
+        function = bind(self._migration.change, workspace, self._has_step, self._freezer)
         visit = partial(attempt.visit, keys, function, self._lease.renewal_due_ms, not self._is_supervised)
         if self._is_supervised:
             attempt.supervision.run(visit)
         else:
             visit()
+        self._freezer.check_unchanged()
         if self._documents is not None and self._checks_class:
             _check_class(self._documents, attempt)
 

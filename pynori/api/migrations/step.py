@@ -30,7 +30,7 @@ class MigrationStep:
         """Return a document of any collection, or `None`. Changes to it are stored when the function returns."""
         if isinstance(id, str) and not is_possible_id(id):
             return None
-        return self._copy_of(id).document
+        return self._workspace.hand_out(self._copy_of(id))
 
     def put(self, id: str, value: Any, *, collection: str | None = None, replace: bool = False) -> str:
         """Create a document from a copy of a value, and return its id.
@@ -39,7 +39,7 @@ class MigrationStep:
             id: The document id. A number is appended to one that ends with `/`.
             value: A mapping, or an instance of a supported class.
             collection: By default that of the replaced document, of the class or of the id prefix, in that order.
-            replace: Allow replacing the fields of an existing document.
+            replace: Allow replacing the fields of an existing document. Its earlier object becomes read-only.
 
         Raises:
             AlreadyExists: The document exists, and `replace` is not set.
@@ -58,9 +58,8 @@ class MigrationStep:
         members = model.members(value)
         model.note_id(None, members, copy.id)
         fields = decode_with_texts(body_of(members, collection))
-        document = Document() if copy.document is None else copy.document
+        document = self._workspace.renew(copy)
         document.metadata |= {name: item for name, item in fields.pop(METADATA).items() if name not in _NOT_COPIED}
-        document.clear()
         document.update(fields)
         _place(document, copy, collection)
         return copy.id

@@ -19,7 +19,7 @@ import msgspec
 from pynori.api.backend import Command, Transaction
 from pynori.api.document import METADATA, OF_ONE_READ, OWN_METADATA, Document, body_of, encode, unwritable
 from pynori.api.mapping.shapes import shape_of
-from pynori.api.migrations.freezing import freeze, make_freezable
+from pynori.api.migrations.freezing import Freezer, make_freezable
 from pynori.api.migrations.history import MIGRATIONS
 from pynori.api.migrations.numbers import decode_with_texts, plain_floats
 from pynori.api.migrations.sources import Source
@@ -42,6 +42,7 @@ class Copy(msgspec.Struct, gc=False):
     collection: str = ""
     document: Document | None = None
     baseline: bytes | None = None  # its encoding at the start of the visit
+    handed_out: bytes | None = None  # its encoding when `step.get` first returned it
     is_created: bool = False  # by `put` or `move`
     was_deleted: bool = False  # This ends its extensions, even if the id gets a document again.
 
@@ -65,7 +66,7 @@ class Workspace:
         self.changes: dict[str, Change] = {}
         self._copies: dict[str, Copy] = {}
         self.is_visiting = False
-        self.freezes_copies = False  # A function with a step may expect to change documents of its earlier calls.
+        self.freezer: Freezer | None = None  # A function with a step may try to change documents of its earlier calls.
         self.size_bytes = 0  # of the changes, and of the documents that were loaded singly
         self.changed_count = 0
         self.created_count = 0
@@ -102,9 +103,23 @@ class Workspace:
             self._copies[key] = Copy(id) if stored is None else self._open(stored)
         return self._copies[key]
 
+    def hand_out(self, copy: Copy) -> Document | None:
+        """Return the document of a working copy for `step.get`."""
+        if copy.document is not None and copy.handed_out is None:
+            copy.handed_out = _encode(copy.document, copy.collection)
+        return copy.document
+
+    def renew(self, copy: Copy) -> Document:
+        """Return an empty document with the metadata of a working copy, whose present document stays as it is."""
+        document = Document()
+        if copy.document is not None and self.freezer is not None:
+            document.metadata = decode_with_texts(_encode(copy.document, copy.collection))[METADATA]
+            self.freezer.freeze(copy.document)
+        return document
+
     def _open(self, stored: Stored) -> Copy:
         copy = _open_copy(stored)
-        if self.freezes_copies:
+        if self.freezer is not None:
             make_freezable(copy.document)
         return copy
 
@@ -141,6 +156,11 @@ class Workspace:
             self.is_visiting = False
         if returned is None or returned is document:
             return False
+        if copy.handed_out is not None and copy.handed_out != _encode(document, copy.collection):
+            raise InvalidArgument(
+                f"document '{copy.id}' was changed after step.get(), and the returned document would replace that. "
+                "Change it in place, and return None."
+            )
         others = [other.document for other in self._copies.values()]
         _adopt_result(document, returned, [*parts, *_list_parts(document), *others])
         return True
@@ -148,8 +168,8 @@ class Workspace:
     def _keep_copies(self, visited_key: str) -> None:
         for key, copy in self._copies.items():
             body = None if copy.document is None else _encode(copy.document, copy.collection)
-            if self.freezes_copies and copy.document is not None:
-                freeze(copy.document)
+            if self.freezer is not None and copy.document is not None:
+                self.freezer.freeze(copy.document)
             if copy.is_created and key > visited_key and folded(copy.collection) == self._collection:
                 mark = self._mark_of(key)
                 self.changes[mark] = Change(mark, MIGRATIONS, _MARK)

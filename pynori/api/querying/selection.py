@@ -49,7 +49,6 @@ from pynori.api.querying.list_guard import unambiguous
 from pynori.api.querying.lookups import ALIAS, EVERYTHING, Lookup
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.nearest import nearest_rows, sole_path, vector_paths
-from pynori.api.querying.needed_fields import require_fields, tested_paths
 from pynori.api.querying.order_guard import refuse_doubtful_order
 from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.paths import FieldPath
@@ -552,11 +551,9 @@ class Selection(Generic[T]):
             return
         for row in matching.stream(any_of(*(bounds.lacking_required(key.path) for key in query.order))):
             row.require_object()
-        if not query.offset:
-            return
-        tested = list(tested_paths(matching.condition, self._documents.root))
-        for row in matching.stream(any_of(*map(bounds.lacking_required, tested))):
-            require_fields(row, tested)
+        if query.offset and not matching.is_decided_by_engine():
+            for row in ordering.page(matching, query.order, 0, query.offset):
+                row.require_object()
 
     @property
     def _needs_valid_matches(self) -> bool:
