@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Generator, Iterator, Sequence
 from decimal import Decimal
 from itertools import accumulate, chain, repeat
 from types import NoneType
@@ -22,6 +22,8 @@ from typing import Any, BinaryIO
 import msgspec
 
 from pynori import limits
+from pynori.api.column_kinds import item_kind, kinds_within, member_kind
+from pynori.api.column_notes import ColumnNotes, copy_labels
 from pynori.api.columns import columns_of, fields_of, json_text, with_ids
 from pynori.api.document import METADATA, decode
 from pynori.api.mapping import shapes
@@ -54,27 +56,31 @@ EMPTY_TYPES = {
     Builtin.DATETIME: pa.timestamp("us"),
 }
 TIME_WITH_OFFSET = "TIME WITH TIME ZONE"  # as DuckDB names the type
+LOSSY_TYPE = re.compile(rf"""("[^"]*"|'[^']*')|\b(?:{TIME_WITH_OFFSET}|BIT)\b""")  # The group skips quoted names.
 DATE = re.compile(r"\d{4}-\d\d-\d\d(T\d\d:\d\d:\d\d[.\d]*(Z|[+-]\d\d:\d\d)?)?")
 
 
 def table_of(documents: Sequence[msgspec.Raw], kind: Any) -> Any:
     """Return an Arrow table with a row for each document. `kind` is the class of the documents, or Any."""
-    fields = fields_of(kind)
     if len(documents) > SAMPLE_ROWS and not _has_decimal_or_vector(kind):
         with contextlib.suppress(pa.ArrowException, TypeError):
             return _table_by_sampled_schema(documents, kind)
-    kinds = {"id": str} | {name: field.kind for name, field in fields.items()}
-    columns = columns_of(documents, kind)
-    return pa.table({name: _array(values, 0, kinds.get(name, Any)) for name, values in columns.items()})
+    notes = ColumnNotes()
+    arrays = {}
+    for name, values in columns_of(documents, kind).items():
+        is_id = name == "id" and name not in fields_of(kind)
+        arrays[name] = _array(values, notes.at(name), str if is_id else member_kind(kind, name))
+    return notes.announce(pa.table(arrays))
 
 
 def _has_decimal_or_vector(kind: Any) -> bool:
-    return any(inner is Decimal or shapes.is_vector(inner) for inner in shapes.types_within(kind))
+    return any(inner is Decimal or shapes.is_vector(inner) for inner in kinds_within(kind))
 
 
 def frame_of(table: Any) -> Any:
     """Convert a table to a pandas data frame. Integer columns with nulls stay integers, instead of becoming floats."""
     frame = table.to_pandas(integer_object_nulls=True)
+    copy_labels(table, frame)
     nullable_integers = [
         field.name for field in table.schema if pa.types.is_integer(field.type) and table[field.name].null_count
     ]
@@ -84,26 +90,25 @@ def frame_of(table: Any) -> Any:
 def shows_as_json(values: list[Any]) -> bool:
     """Return whether a column with these values would hold them as JSON strings."""
     has_other_types = any(not isinstance(value, str | NoneType) for value in values)
-    return has_other_types and array_from(values).type == pa.large_string()
+    return has_other_types and array_from(values, ColumnNotes().at("")).type == pa.large_string()
 
 
-def array_from(values: list[Any]) -> Any:
+def array_from(values: list[Any], notes: ColumnNotes) -> Any:
     """Return the column for decoded JSON values that have no annotation."""
-    return _array(values, 0)
+    return _array(values, notes)
 
 
 def _table_by_sampled_schema(documents: Sequence[msgspec.Raw], kind: Any) -> Any:
     """The fast path of `table_of`: infer the schema from a sample, and have Arrow's JSON parser read all documents.
 
     Raises TypeError or an ArrowException wherever the result could differ from that of the general path, such as for a
-    document that does not fit the sample's types. The depth -1 is that of the whole row, whose columns then have the
-    depth 0.
+    document that does not fit the sample's types.
     """
     from pyarrow import json
 
     step = len(documents) // SAMPLE_ROWS | 1
     sample = [decode(bytes(document)) for document in chain(documents[:SAMPLE_ROWS], documents[::step])]
-    row_type = _array(sample, -1, kind).type
+    row_type = _array(sample, ColumnNotes(), kind).type
     parse_options = json.ParseOptions(pa.schema(_as_in_json(row_type)), unexpected_field_behavior="error")
     parsed = json.read_json(pa.BufferReader(b"\n".join(documents)), parse_options=parse_options)
     columns = {field.name: parsed[field.name].cast(field.type) for field in row_type if field.name != METADATA}
@@ -150,13 +155,17 @@ def write_parquet(table: Any, file: BinaryIO) -> None:
     parquet.write_table(table, file)
 
 
-def _array(values: list[Any], depth: int, kind: Any = Any) -> Any:
-    """Return an Arrow array for decoded JSON values. `depth` is their nesting, and `kind` their annotation, if any."""
+def _array(values: list[Any], notes: ColumnNotes, kind: Any = Any) -> Any:
+    """Return an Arrow array for decoded JSON values. `notes` has their path, and `kind` their annotation, if any."""
     value_types = set(map(type, values))
     has_nulls = NoneType in value_types
     value_types.discard(NoneType)
     fields = fields_of(kind)
-    kind = shapes.sole(kind)
+    depth = len(notes.path) - 1
+    annotation = kind
+    allows_decimals = Decimal in map(shapes.bare, shapes.options_of(kind))
+    are_numbers = Decimal in value_types and value_types <= {Decimal, int, float}
+    kind = Decimal if allows_decimals and are_numbers else shapes.sole(kind)
     if (declared := _as_declared(values, value_types, kind)) is not None:
         return declared
     if not value_types and depth < NESTING_MAX and (fields or shapes.is_sequence(kind)):
@@ -165,8 +174,10 @@ def _array(values: list[Any], depth: int, kind: Any = Any) -> Any:
         return pa.nulls(len(values))
     if value_types == {str}:
         return with_times(pa.array(values, pa.large_string()))
-    if Decimal in value_types:  # These were decoded exactly only because a field beside them is a Decimal.
-        return _array([float(value) if type(value) is Decimal else value for value in values], depth)
+    if are_numbers:  # They are too long for Arrow, or were decoded exactly only for a Decimal beside them.
+        if allows_decimals:
+            notes.rounded_paths.append(notes.path)
+        return _array([float(value) if type(value) is Decimal else value for value in values], notes)
     if frozenset(value_types) in PLAIN_TYPES:
         try:
             return pa.array(
@@ -174,25 +185,23 @@ def _array(values: list[Any], depth: int, kind: Any = Any) -> Any:
                 pa.float64() if kind is float and bool not in value_types else PLAIN_TYPES[frozenset(value_types)],
             )
         except (OverflowError, pa.ArrowException):
-            return _json_texts(values)
+            return _json_texts(values, notes)
     if depth == NESTING_MAX or value_types not in ({list}, {dict}):
-        return _json_texts(values)
+        return _json_texts(values, notes)
     mask = pa.array([value is None for value in values], pa.bool_()) if has_nulls else None
     without_nulls = [value or {} for value in values] if has_nulls else values
     if value_types == {list}:
         offsets = pa.array(list(accumulate(map(len, without_nulls), initial=0)), pa.int32())
-        item = shapes.item_of(kind) if shapes.is_sequence(kind) else Any
+        item = item_kind(annotation)
         items = list(chain.from_iterable(without_nulls))
-        return pa.ListArray.from_arrays(offsets, _array(items, depth + 1, _unless_endless(item, items)), mask=mask)
+        return pa.ListArray.from_arrays(offsets, _array(items, notes.at(None), _unless_endless(item, items)), mask=mask)
     names = list(dict.fromkeys(chain(fields, *without_nulls)))
     if not 0 < len(names) <= limits.TABLE_COLUMNS_MAX:
-        return _json_texts(values)
+        return _json_texts(values, notes)
     children = []
     for name in names:
         column = [value.get(name) for value in without_nulls]
-        children.append(
-            _array(column, depth + 1, _unless_endless(fields[name].kind, column) if name in fields else Any)
-        )
+        children.append(_array(column, notes.at(name), _unless_endless(member_kind(annotation, name), column)))
     return pa.StructArray.from_arrays(children, names, mask=mask)
 
 
@@ -253,11 +262,12 @@ def with_times(texts: Any) -> Any:
     return texts
 
 
-def _json_texts(values: list[Any]) -> Any:
+def _json_texts(values: list[Any], notes: ColumnNotes) -> Any:
+    notes.json_paths.append(notes.path)
     return pa.array([None if value is None else json_text(value) for value in values], pa.large_string())
 
 
-def rows_of(table: Any, vectors: Container[str] = ()) -> Iterator[dict[str, Any]]:
+def rows_of(table: Any, vectors: Container[str] = ()) -> Generator[dict[str, Any], None, None]:
     """Yield the rows of a data frame, or of anything with `__arrow_c_stream__`, as dicts. Raises InvalidArgument.
 
     `vectors` names the columns whose cells may be yielded as NumPy arrays instead of lists.
@@ -272,8 +282,15 @@ def rows_of(table: Any, vectors: Container[str] = ()) -> Iterator[dict[str, Any]
             yield from _rows_with_objects(table)
             return
         if type(table).__name__ == "DuckDBPyRelation":
-            table = _with_offsets(table)
-        reader = pa.RecordBatchReader.from_stream(table)
+            yield from _rows_of_relation(table, vectors)
+            return
+        yield from _rows_of_stream(table, vectors)
+    except (pa.ArrowException, ValueError, OverflowError) as error:
+        raise InvalidArgument(f"the table cannot be read: {error}") from error
+
+
+def _rows_of_stream(table: Any, vectors: Container[str]) -> Generator[dict[str, Any], None, None]:
+    with pa.RecordBatchReader.from_stream(table) as reader:
         # pandas gives this name to an index without one. A single index of integers only holds the row numbers of a
         # filtered frame, and is dropped.
         unnamed = [field for field in reader.schema if re.fullmatch(r"__index_level_\d+__", field.name)]
@@ -295,8 +312,6 @@ def rows_of(table: Any, vectors: Container[str] = ()) -> Iterator[dict[str, Any]
                     names,
                     [_vectors_of(column) if name in vectors else cells_of(name, column) for name, column in columns],
                 )
-    except (pa.ArrowException, ValueError, OverflowError) as error:
-        raise InvalidArgument(f"the table cannot be read: {error}") from error
 
 
 def _rows_with_objects(frame: Any) -> Iterator[dict[str, Any]]:
@@ -311,18 +326,47 @@ def _rows_with_objects(frame: Any) -> Iterator[dict[str, Any]]:
         yield from _rows(frame.columns, columns)
 
 
-def _with_offsets(relation: Any) -> Any:
-    """Return a DuckDB relation with strings in the place of TIMETZ values, whose offsets its Arrow export drops."""
+def _rows_of_relation(relation: Any, vectors: Container[str]) -> Iterator[dict[str, Any]]:
+    """Yield the rows of a DuckDB relation, with the values that its Arrow export would change."""
+    columns = zip(relation.columns, relation.types, strict=True)
+    unsigned = [(name, kind) for name, kind in columns if "UHUGEINT" in str(kind)]
+    with contextlib.closing(_rows_of_stream(_with_strings(relation), vectors)) as rows:
+        for row in rows:
+            for name, kind in unsigned:
+                row[name] = _as_unsigned(row[name], kind)
+            yield row
+
+
+def _as_unsigned(cell: Any, kind: Any) -> Any:
+    """Restore the UHUGEINT values in a cell of a DuckDB type, which are exported as signed numbers."""
+    if cell is None or "UHUGEINT" not in str(kind):
+        return cell
+    if kind.id == "uhugeint":
+        return Decimal(int(cell) % 2**128)
+    parts = [part for _, part in kind.children]
+    if kind.id == "struct":
+        return dict(zip(cell, map(_as_unsigned, cell.values(), parts), strict=True))
+    if kind.id == "map":
+        return [tuple(map(_as_unsigned, entry, parts)) for entry in cell]
+    return [_as_unsigned(item, parts[0]) for item in cell] if kind.id in ("list", "array") else cell
+
+
+def _exportable_type(kind: str) -> str:
+    return LOSSY_TYPE.sub(lambda match: match[1] or "VARCHAR", kind)
+
+
+def _with_strings(relation: Any) -> Any:
+    """Return a DuckDB relation with strings in the place of TIMETZ and BIT values, which Arrow has no types for."""
     types = list(map(str, relation.types))
-    if not any(TIME_WITH_OFFSET in kind for kind in types):
+    if list(map(_exportable_type, types)) == types:
         return relation
     columns = []
     for name, kind in zip(_unique(relation.columns), types, strict=True):
         column = value = '"' + name.replace('"', '""') + '"'
         if kind == TIME_WITH_OFFSET:  # A field of the type `time` needs the minutes of the offset too.
             value = rf"regexp_replace({column}::VARCHAR, '([+-]\d\d)$', '\1:00')"
-        elif TIME_WITH_OFFSET in kind:
-            value = f"CAST({column} AS {kind.replace(TIME_WITH_OFFSET, 'VARCHAR')})"
+        elif _exportable_type(kind) != kind:
+            value = f"CAST({column} AS {_exportable_type(kind)})"
         columns.append(f"{value} AS {column}")
     return relation.project(", ".join(columns))
 

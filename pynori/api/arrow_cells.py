@@ -13,6 +13,7 @@ from pynori.errors import InvalidArgument
 
 # The extension types whose storage is meaningless without the library that has exported them.
 _OPAQUE_EXTENSIONS = ("arrow.opaque", "pandas.period")
+_UNITS_PER_DAY = {"s": 86_400, "ms": 86_400 * 10**3, "us": 86_400 * 10**6, "ns": 86_400 * 10**9}
 
 
 def cells_of(name: str, column: Any) -> list[Any]:
@@ -25,6 +26,8 @@ def cells_of(name: str, column: Any) -> list[Any]:
                 "strings, or pass that library's own table."
             )
     try:
+        if any(map(pa.types.is_time, types)) and not _is_valid(column):
+            return list(map(_value_of, column))
         if not any(_has_nanoseconds(kind) or pa.types.is_interval(kind) for kind in types):
             return list(column.to_pylist())
         if _has_nanoseconds(column.type):
@@ -33,6 +36,15 @@ def cells_of(name: str, column: Any) -> list[Any]:
         return list(map(_value_of, column))
     except (pa.ArrowException, ValueError, OverflowError) as error:
         raise InvalidArgument(f"the table cannot be read: {error} - in the column '{name}'") from error
+
+
+def _is_valid(column: Any) -> bool:
+    """Return whether Arrow allows all values. It does not allow SQL's time 24:00:00, and converts it to 00:00:00."""
+    try:
+        column.validate(full=True)
+    except pa.ArrowInvalid:
+        return False
+    return True
 
 
 def _types_within(kind: Any) -> Iterator[Any]:
@@ -56,6 +68,8 @@ def _in_microseconds(kind: Any) -> Any:
 def _value_of(scalar: Any) -> Any:
     if scalar is None or not scalar.is_valid:
         return None
+    if pa.types.is_time(scalar.type) and scalar.value == _UNITS_PER_DAY[scalar.type.unit]:
+        return "24:00:00"
     if _has_nanoseconds(scalar.type):
         microseconds, nanoseconds = divmod(scalar.value, 1_000)
         return with_nanoseconds(pa.scalar(microseconds, _in_microseconds(scalar.type)).as_py(), nanoseconds)

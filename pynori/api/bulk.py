@@ -543,7 +543,8 @@ class BulkPut:
                 written.add(folded(id))
             else:
                 if not isinstance(members, bytes):
-                    members = dict(documents.model.members(value) if members is None else members)
+                    row = value if self._table is None else self._table.new_rows.restore(value)
+                    members = dict(documents.model.members(row) if members is None else members)
                     if self._column in ID_COLUMNS and isinstance(key, str) and "/" in key:
                         members.pop(self._column, None)
                 is_new = key is None

@@ -23,6 +23,7 @@ from pynori.api.document import METADATA, decode, members_of, unwritable
 from pynori.api.precise_times import PreciseTime
 from pynori.api.spellings import pair_items, with_stored_numbers
 from pynori.api.values import moment_of, to_json
+from pynori.runtime.reporting.callers import warn_caller
 
 Path = tuple[str | None, ...]
 Row = dict[str, Any]
@@ -36,9 +37,12 @@ _EXACT_INTEGERS_END = 2**53  # of floats
 class ColumnTypes(Protocol):
     """What a single cell does not tell about the table that was read."""
 
-    are_guessed: bool  # The table may come from elsewhere, so a string that equals the stored one is that string.
+    def has_json_text(self, path: Path) -> bool:
+        """Return whether the table or its original says that it has JSON text at a path."""
 
-    def has_json_text(self, path: Path) -> bool: ...
+    def may_have_json_text(self, path: Path) -> bool:
+        """Return whether a table could show stored values as JSON text at a path. This never decodes a new value."""
+
     def has_integers(self, path: Path) -> bool: ...
 
 
@@ -69,10 +73,8 @@ def merge_cell(text: msgspec.Raw | None, cell: Any, path: Path, types: ColumnTyp
     value: Any = None if text is None else decode(bytes(text))
     if _is_null(cell):
         return text if value is None else None
-    if types.are_guessed and type(cell) is str and cell == value:
-        return text
-    if is_json(cell) and types.has_json_text(path):
-        return _merge_json_text(text, cell)
+    if is_json(cell):
+        return _merge_string(text, value, cell, path, types)
     if isinstance(cell, dict):
         return _merge_object(text if isinstance(value, dict) else None, cell, path, types)
     if isinstance(cell, list):
@@ -133,12 +135,31 @@ class StoredLeaves:
         return leaves
 
 
+def _merge_string(text: msgspec.Raw | None, value: Any, cell: str, path: Path, types: ColumnTypes) -> Any:
+    """Merge a string that is valid JSON. `value` is the decoded `text`."""
+    if types.has_json_text(path):
+        if cell != value:
+            return _merge_json_text(text, cell)
+        warn_caller(
+            f"the column '{path[0]}' has JSON text, but a cell has its stored string without quotes. That string is "
+            "kept. Put quotes around all cells that are meant as strings."
+        )
+    elif cell != value and types.may_have_json_text(path):
+        if text is not None and _merge_json_text(text, cell) is text:
+            return text
+        warn_caller(
+            f"the new values in the column '{path[0]}' are stored as strings. If they are JSON text, pass original=.",
+            UserWarning,
+        )
+    return text if cell == value else cell
+
+
 def _merge_json_text(text: msgspec.Raw | None, cell: str) -> Any:
     if text is None:
-        return _decode_edited(cell)
+        return decode_edited(cell)
     if cell.encode() == bytes(text):
         return text
-    [value] = with_stored_numbers([_decode_edited(cell)], b"[%b]" % text)
+    [value] = with_stored_numbers([decode_edited(cell)], b"[%b]" % text)
     [stored_value] = with_stored_numbers([decode(text)], b"[%b]" % text)
     merged = json_of(value)
     return text if merged == json_of(stored_value) else merged
@@ -149,7 +170,7 @@ def _edited_number(text: str) -> float | msgspec.Raw:
     return float(text) if to_json(float(text)) == text.encode() else msgspec.Raw(text.encode())
 
 
-_decode_edited = msgspec.json.Decoder(float_hook=_edited_number).decode
+decode_edited = msgspec.json.Decoder(float_hook=_edited_number).decode
 
 
 def _merge_object(text: msgspec.Raw | None, cell: Row, path: Path, types: ColumnTypes) -> Any:
@@ -165,7 +186,7 @@ def _merge_object(text: msgspec.Raw | None, cell: Row, path: Path, types: Column
 def _merge_list(text: msgspec.Raw | None, cell: list[Any], path: Path, types: ColumnTypes) -> Any:
     items = [] if text is None else _items(text)
     item_path = (*path, None)
-    are_json = any(map(is_json, cell)) and types.has_json_text(item_path)
+    are_json = any(map(is_json, cell)) and types.may_have_json_text(item_path)
     outlines = [_outline(decode(item.encode()) if are_json and is_json(item) else item) for item in cell]
     positions = pair_items([_outline(decode(item)) for item in items], outlines)
     merged = [

@@ -13,6 +13,7 @@ import pyarrow as pa
 from pyarrow import compute
 
 from pynori.api.arrow import array_from, with_times
+from pynori.api.column_notes import ColumnNotes
 from pynori.api.column_rows import ColumnRows, json_cells
 from pynori.api.columns import with_ids
 from pynori.api.document import decode
@@ -26,6 +27,7 @@ def table_of_columns(rows: ColumnRows) -> Any:
     batches = [batch for part in rows.parts for batch in part.batches]
     ids = _chunked([batch.ids for batch in batches], pa.large_string())
     order = _merged_order(ids, rows.part_sizes) if len(rows.parts) > 1 else None
+    notes = ColumnNotes()
     arrays = {}
     first_rows = {}
     for position, name in enumerate(rows.head.names):
@@ -33,9 +35,9 @@ def table_of_columns(rows: ColumnRows) -> Any:
         is_present = numpy.concatenate(list(map(_tags_of, chunks))) != Tag.OMITTED.value
         if is_present.any():
             first_rows[name] = _in_order(is_present, order).argmax()
-            arrays[name] = _array_of(chunks, order)
+            arrays[name] = _array_of(chunks, order, notes.at(name))
     columns = {name: arrays[name] for name in sorted(arrays, key=first_rows.__getitem__)}
-    return pa.table(with_ids(_in_order(ids, order), columns))
+    return notes.announce(pa.table(with_ids(_in_order(ids, order), columns)))
 
 
 def _merged_order(ids: Any, part_sizes: list[int]) -> Any:
@@ -56,11 +58,11 @@ def _in_order(array: Any, order: Any) -> Any:
     return array if order is None else array.take(order)
 
 
-def _array_of(chunks: list[Column], order: Any) -> Any:
+def _array_of(chunks: list[Column], order: Any, notes: ColumnNotes) -> Any:
     kind = _plain_type_of(chunks)
     if kind is None:
         values = [decode(cell or b"null") for chunk in chunks for cell in json_cells(chunk)]
-        return pa.chunked_array([array_from(values if order is None else [values[row] for row in order])])
+        return pa.chunked_array([array_from(values if order is None else [values[row] for row in order], notes)])
     array = _in_order(_chunked(chunks, kind), order)
     return with_times(array) if kind == pa.large_string() else array
 

@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from pynori import limits
+from pynori.api.column_kinds import may_have_decimals, member_kind
 from pynori.api.document import METADATA, decode, members_of
 from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.shapes import FieldShape
@@ -55,7 +56,7 @@ def columns_of(documents: Sequence[msgspec.Raw], kind: Any = Any) -> dict[str, l
         declared_columns[ID] = ids
     # A property `NAME@class` only records the dtype of an array, and is no column.
     columns = declared_columns | {
-        name: values
+        name: _with_decimals(documents, kind, name, values)
         for name, values in stored_columns.items()
         if name not in declared_columns and not name[1:].endswith(codec.CLASS)
     }
@@ -66,14 +67,19 @@ def _complete_column(
     documents: Sequence[msgspec.Raw], kind: Any, field: FieldShape, values: list[Any] | None
 ) -> list[Any]:
     """Return the values of a field with exact decimals, and with its default where a document lacks the field."""
-    values = values or [None] * len(documents)
-    if any(inner is Decimal for inner in shapes.types_within(field.kind)):
-        values = [_decode_exactly(members_of(document).get(field.name, b"null")) for document in documents]
+    values = _with_decimals(documents, kind, field.name, values or [None] * len(documents))
     shape = shapes.shape_of(kind)
     if shape is None or None not in values or (default := codec.default_of(shape, field)) in (None, msgspec.UNSET):
         return values
     pairs = zip(values, documents, strict=True)
     return [default if value is None and field.name not in members_of(text) else value for value, text in pairs]
+
+
+def _with_decimals(documents: Sequence[msgspec.Raw], kind: Any, name: str, values: list[Any]) -> list[Any]:
+    """Return the values of a property, decoded again and exactly if some class declares decimals in it."""
+    if not may_have_decimals(member_kind(kind, name)):
+        return values
+    return [_decode_exactly(members_of(document).get(name, b"null")) for document in documents]
 
 
 _decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode

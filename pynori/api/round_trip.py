@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from pynori.api.cells import ColumnTypes, Path, Row, StoredLeaves, is_same_cell, json_of, merge_cell, values_at
+from pynori.api.column_notes import labelled_paths
 from pynori.api.column_paths import Names, current_names, refuse_overlaps, text_at, with_value_at
 from pynori.api.document import ID_COLUMNS, METADATA, Members, body_of, decode, members_of, stored_members
 from pynori.api.documents import Documents
@@ -25,6 +26,7 @@ from pynori.api.mapping.reading_back import shown_text
 from pynori.api.mapping.vector import as_vector
 from pynori.api.models import DICTS, Key, Model, field_loader
 from pynori.api.names import folded, quoted
+from pynori.api.new_rows import NewRows, without_padding
 from pynori.api.records import ReceivedDocument
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
@@ -148,6 +150,7 @@ class RowTarget:
     def _with_fields(self, members: Members, changes: Row) -> Members:
         """Set fields through the class. A merged cell keeps its JSON if the class reads that as it reads its own."""
         model, id = self._model, self.stored.id
+        changes = {name: without_padding(value, self._fields[name].kind, name) for name, value in changes.items()}
         merged = {name: json_of(value) for name, value in changes.items() if _has_stored_parts(value)}
         values = {self._fields[name].attribute: value for name, value in changes.items()}
         for name, text in merged.items():
@@ -184,16 +187,18 @@ def _has_stored_parts(value: Any) -> bool:
 
 
 class CollectionTypes:
-    """The `ColumnTypes` of a table of the whole collection. Each column is queried at its first use."""
+    """The `ColumnTypes` of a table without an original. Each column is queried at its first use."""
 
-    are_guessed = True
-
-    def __init__(self, documents: Documents[Any]) -> None:
+    def __init__(self, documents: Documents[Any], table: Any = None) -> None:
+        self._json_paths = labelled_paths(table, allows_edits=True)
         self._documents = documents
         self._is_mixed = cache(self._query_is_mixed)
 
     def has_json_text(self, path: Path) -> bool:
-        return self._is_mixed(path)
+        return path in self._json_paths
+
+    def may_have_json_text(self, path: Path) -> bool:
+        return path in self._json_paths or self._is_mixed(path)
 
     def has_integers(self, path: Path) -> bool:
         return False
@@ -213,10 +218,11 @@ class CollectionTypes:
 class RoundTrip:
     """Replaces documents with the rows of one table. `column` is the column that has the ids."""
 
-    def __init__(self, documents: Documents[Any], column: str, overwrite: bool) -> None:
+    def __init__(self, documents: Documents[Any], column: str, table: Any, overwrite: bool) -> None:
+        self.new_rows = NewRows(documents.model.kind, table)
         self._documents = documents
         self._column = column
-        self._types = CollectionTypes(documents)
+        self._types = CollectionTypes(documents, table)
         self._resolve = cache(lambda name: current_names(documents.model.shapes, [name]))
         self._warns = not overwrite
         self._has_existing = False  # whether any row so far has had a document

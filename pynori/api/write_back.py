@@ -10,6 +10,7 @@ which that was checked, and is computed again if there is a newer one.
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
+from contextlib import closing
 from decimal import Decimal
 from functools import cache, cached_property
 from typing import TYPE_CHECKING, Any
@@ -19,7 +20,7 @@ import msgspec
 from pynori import limits
 from pynori.api.arrow import rows_of
 from pynori.api.backend import Command, Transaction
-from pynori.api.bulk import BulkPut, Chunk, is_table, key_in
+from pynori.api.bulk import BulkPut, Chunk, key_in
 from pynori.api.cells import ColumnTypes, Path, Row, is_json, is_same_cell, merge_cell, values_at
 from pynori.api.column_paths import Names, current_names, with_value_at
 from pynori.api.columns import json_text
@@ -28,6 +29,7 @@ from pynori.api.documents import Documents
 from pynori.api.mapping import shapes
 from pynori.api.models import Key
 from pynori.api.names import folded
+from pynori.api.new_rows import NewRows
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import Results
 from pynori.api.round_trip import CollectionTypes, RoundTrip, RowTarget
@@ -51,16 +53,24 @@ def put_table(
         raise InvalidArgument(
             "original must be the table as it was read, got the edited one. Pass the query's results."
         )
-    if id is None:
-        fields = (field for shape in documents.model.shapes for field in shape.fields)
-        rows = rows_of(table, {field.name for field in fields if shapes.is_vector(field.kind)})
-        rows = rows if columns is None else _select(rows, list(columns))
-        return BulkPut(documents, None, None, rows, hasattr(table, "__len__")).run()
-    if columns is None and original is None:
-        return BulkPut(documents, id, RoundTrip(documents, id, overwrite), rows_of(table), False).run()
-    rows = rows_of(table) if columns is None else _select(rows_of(table), [id, *columns])
-    read = None if original is None else Original(documents, id, original, table)
-    return WriteBack(documents, id, rows, read, overwrite).run()
+    fields = (field for shape in documents.model.shapes for field in shape.fields)
+    vectors = {field.name for field in fields if id is None and shapes.is_vector(field.kind)}
+    with closing(rows_of(table, vectors)) as stream:  # An open stream blocks DuckDB's connection.
+        rows = stream if columns is None else _select(stream, list(columns) if id is None else [id, *columns])
+        if id is None:
+            new_rows = NewRows(documents.model.kind, table)
+            values = map(new_rows.restore, rows) if new_rows.is_needed else rows
+            return BulkPut(documents, None, None, values, hasattr(table, "__len__")).run()
+        if columns is None and original is None:
+            return BulkPut(documents, id, RoundTrip(documents, id, table, overwrite), rows, False).run()
+        types = CollectionTypes(documents, table) if original is None else Original(documents, id, original, table)
+        return WriteBack(documents, id, rows, types, overwrite).run()
+
+
+def _is_materialized(table: Any) -> bool:
+    """Return whether a table holds its rows. Any other source may read the documents anew."""
+    names = (("pandas", "DataFrame"), ("polars", "DataFrame"), ("pyarrow", "Table"), ("pyarrow", "RecordBatch"))
+    return isinstance(table, Results) or any(isinstance(table, loaded(*name) or ()) for name in names)
 
 
 def _select(rows: Iterable[Row], columns: list[str]) -> Iterator[Row]:
@@ -78,12 +88,11 @@ def _name_of(key: Key) -> str:
 class Original:
     """The table as it was read, and its `ColumnTypes`."""
 
-    are_guessed = False
-
     def __init__(self, documents: Documents[Any], column: str, table: Any, edited_table: Any) -> None:
-        if not isinstance(table, Results) and not is_table(table):
+        if not _is_materialized(table):
             raise InvalidArgument(
-                f"original must be the results or the table that you have read, got a {type(table).__name__}"
+                f"original must be the results or a table in memory, got a {type(table).__name__}. "
+                "Read it into a pandas, Polars or Arrow table before you edit it."
             )
         self._documents = documents
         self._table = table
@@ -133,6 +142,9 @@ class Original:
     def has_json_text(self, path: Path) -> bool:
         return self._is_mixed((self._copied.get(path[0], path[0]), *path[1:]))
 
+    def may_have_json_text(self, path: Path) -> bool:
+        return self.has_json_text(path)
+
     def _find_is_mixed(self, path: Path) -> bool:
         """Return whether all cells at a path are JSON, and stand for other values than those very strings."""
         cells = values_at(self._rows.values(), path)
@@ -179,13 +191,14 @@ class WriteBack(BulkPut):
     """One call of `put_many` with ids, and with `columns` or `original`."""
 
     def __init__(
-        self, documents: Documents[Any], column: str, rows: Iterable[Row], original: Original | None, overwrite: bool
+        self, documents: Documents[Any], column: str, rows: Iterable[Row], types: ColumnTypes, overwrite: bool
     ) -> None:
         super().__init__(documents, column, None, rows, reads_ahead=False)
         self._id_column = column
-        self._original = original
+        self._original = types if isinstance(types, Original) else None
         self._overwrite = overwrite
-        self._types: ColumnTypes = original or CollectionTypes(documents)
+        self._types = types
+        self._new_rows = NewRows(documents.model.kind)
         self._rows_max = limits.PUT_MANY_DOCUMENTS  # of the next transaction
         self._resolve = cache(self._find_path)
 
@@ -277,7 +290,7 @@ class WriteBack(BulkPut):
             value = merge_cell(None, cell, (name,), self._types)
             if value is not None or inner or root not in values:
                 values[root] = with_value_at(values.get(root), inner, value, name)
-        members = dict(self._documents.model.members(values))
+        members = dict(self._documents.model.members(self._new_rows.restore(values)))
         if self._id_column in ID_COLUMNS and "/" in str(key):
             members.pop(self._id_column, None)
         return self._documents.body_for(None, members, id)

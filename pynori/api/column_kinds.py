@@ -1,0 +1,47 @@
+"""Finds the annotation of each part of a column, over all members of a union and all subclasses of a class."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from decimal import Decimal
+from typing import Any, Union, cast, get_args
+
+from pynori.api.mapping import shapes
+
+
+def classes_of(kind: Any) -> list[shapes.Shape]:
+    return list(filter(None, map(shapes.shape_of, shapes.options_of(kind))))
+
+
+def family_of(kind: Any) -> list[shapes.Shape]:
+    return [shape for base in classes_of(kind) for shape in base.family()]
+
+
+def member_kind(kind: Any, name: str) -> Any:
+    """Return the annotation of a property of the objects or mappings that `kind` describes."""
+    fields = [shape.by_name[name].kind for shape in family_of(kind) if name in shape.by_name]
+    return _union(fields + [shapes.item_of(option) for option in shapes.options_of(kind) if shapes.is_mapping(option)])
+
+
+def item_kind(kind: Any) -> Any:
+    """Return the annotation that covers all items of the sequences that `kind` describes."""
+    sequences = filter(shapes.is_sequence, shapes.options_of(kind))
+    return _union([item for option in sequences for item in get_args(shapes.bare(option)) if item is not ...])
+
+
+def _union(kinds: list[Any]) -> Any:
+    return cast("Any", Union)[tuple(kinds)] if kinds else Any
+
+
+def kinds_within(kind: Any) -> Iterator[Any]:
+    """As `shapes.types_within`, but with the fields of subclasses."""
+    seen: set[type] = set()
+    pending = [kind]
+    while pending:
+        for inner in shapes.types_within(pending.pop(), seen):
+            yield inner
+            pending += [shape.of for shape in family_of(inner) if shape.of not in seen]
+
+
+def may_have_decimals(kind: Any) -> bool:
+    return any(inner is Decimal for inner in kinds_within(kind))
