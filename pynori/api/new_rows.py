@@ -89,7 +89,7 @@ class NewRows:
         if shape is None:
             return {name: value for name, value in cell.items() if name in filled or name != CLASS}
         padding = {CLASS, *(name for relative in family_of(kind) for name in relative.by_name)}
-        kinds = {}
+        kinds: dict[str, Any] = {}
         for field in shape.fields:
             names = {field.name, *field.other_names}
             kinds |= dict.fromkeys(names, field.kind)
