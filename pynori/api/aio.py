@@ -260,17 +260,15 @@ class Opening(Coroutine[Any, Any, AsyncDatabase]):
 
 def _refuse_async_handles(migration: Migration) -> Migration:
     """Return a migration, unless its function refers to an asyncio handle, whose calls it could not await."""
+    from pynori.api.migrations.fingerprints import captured_by, globals_of
+
     function = getattr(migration, "change", None)
     if not inspect.isfunction(function) or "sync" in function.__code__.co_names:
         return migration
-    try:
-        variables = inspect.getclosurevars(function)
-    except ValueError:  # One of its variables has no value yet.
-        return migration
-    for name, value in {**variables.globals, **variables.nonlocals}.items():
-        if isinstance(value, AsyncDatabase | AsyncCollection):
-            raise InvalidArgument(
-                f"the function of migration '{migration.name}' uses '{name}', whose calls it cannot await. "
-                f"Write through the step, and read through the step or {name}.sync."
-            )
+    values = [*globals_of(function).values(), *captured_by(function)]
+    if any(isinstance(value, AsyncDatabase | AsyncCollection) for value in values):
+        raise InvalidArgument(
+            f"the function of migration '{migration.name}' uses an asyncio handle, whose calls it cannot await. "
+            "Write through the step, and read through the step or db.sync."
+        )
     return migration

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
+from contextvars import ContextVar
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
@@ -100,7 +101,7 @@ class Document(_DecodedDict):
         made = _new_dict(cls)
         made._source = text = stored.json
         try:
-            fields = _decode(text)
+            fields = decoder.get()(text)
         except msgspec.ValidationError:
             fields = _decode_great(text)
         made.update(fields)
@@ -119,7 +120,10 @@ class Document(_DecodedDict):
         """Decode a document of a response, whose metadata has its id and version."""
         document = _new_dict(cls)
         document._source = bytes(text)  # A Raw would keep the whole response in memory.
-        document.update(decode(text))
+        try:
+            document.update(decoder.get()(text))
+        except msgspec.ValidationError:
+            document.update(_decode_great(text))
         document.metadata = metadata = document.pop(METADATA, None) or {}
         metadata.pop(WRITE_ID, None)
         document.id = metadata.pop("@id", None) or ""
@@ -154,7 +158,7 @@ class GreatNumber(float):
 def decode(text: bytes | msgspec.Raw) -> dict[str, Any]:
     """Decode the JSON of a document. A number that is too large for a float becomes a GreatNumber."""
     try:
-        found: dict[str, Any] = _decode(text)
+        found: dict[str, Any] = _decode_plainly(text)
     except msgspec.ValidationError:
         found = _decode_great(text)
     return found
@@ -166,7 +170,9 @@ def number(text: str) -> float:
 
 
 _new_dict = dict.__new__
-_decode = msgspec.json.Decoder().decode
+_decode_plainly = msgspec.json.Decoder().decode
+# The function of a migration reads with another one, whose floats carry their digits into other documents.
+decoder = ContextVar("decoder", default=_decode_plainly)
 _decode_great = msgspec.json.Decoder(float_hook=number).decode
 _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 

@@ -130,3 +130,35 @@ def test_a_function_cannot_use_an_asyncio_handle(memory):
     with pytest.raises(InvalidArgument, match="cannot await"):
         asyncio.run(db.migrate([Migration("split", "Rows", split)]))
     assert memory.get("rows/1") == {"city": "Ulm"}
+
+
+def test_a_number_that_is_read_through_the_database_keeps_its_digits(db):
+    db.put("prices/1", {"price": EXACT})
+    db.put("rows/1", {})
+    db.migrate([Migration("copy", "Rows", lambda row: row.update(price=db.get("prices/1")["price"]))])
+    assert db.collection(Row)[1] == Row(EXACT)
+    assert type(db.get("prices/1")["price"]) is float
+
+
+@pytest.mark.parametrize("cause", ["dry run", "query"])
+def test_a_function_that_remembers_discarded_calls_deletes_nothing(memory, cause):
+    rows = memory.collection("Rows")
+    rows.put_many({"key": key} for key in "aab")
+    seen = set()
+
+    def remove_duplicate(row, step):
+        if row["key"] in seen:
+            step.delete(row.id)
+        elif cause == "query":
+            row["others"] = len(memory.query("from Others"))
+        seen.add(row["key"])
+
+    migrations = [Migration("remove duplicates", "Rows", remove_duplicate)]
+    if cause == "dry run":
+        assert memory.migrate(migrations, dry_run=True)[0].deleted_count == 1
+    with pytest.raises(InvalidArgument, match="may not delete"):
+        memory.migrate(migrations)
+    assert len(rows) == 3
+    if cause == "dry run":
+        seen.clear()
+        assert memory.migrate(migrations)[0].deleted_count == 1

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from functools import partial
 from itertools import count
 from typing import Any, Final
@@ -15,6 +15,7 @@ from pynori.api.document import METADATA, stored_members
 from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.definitions import Migration, MigrationExample, MigrationReport, takes_step
 from pynori.api.migrations.freezing import Freezer
+from pynori.api.migrations.function_state import FunctionState
 from pynori.api.migrations.history import MIGRATIONS, Record
 from pynori.api.migrations.numbers import decode_with_texts
 from pynori.api.migrations.progress import Progress
@@ -93,7 +94,10 @@ class DryRun:
         has_step = takes_step(migration.change)
         marks = record.marks or SystemRand().random_bytes(8).hex()
         has_marks = bool(record.marks)
-        with closing(Backlog(self._overlay)) as backlog:
+        freezer = Freezer()
+        function_state = FunctionState(migration.change)
+        with closing(Backlog(self._overlay)) as backlog, ExitStack() as at_end:
+            at_end.callback(function_state.note_discarded_calls)
             backlog.fill(migration.collection, record.last, lambda: None)
             report = MigrationReport(migration.name, migration.collection, backlog.count)
             while keys := backlog.peek(limits.MIGRATION_STEP_DOCUMENTS, self._database.backend.batch_size_bytes):
@@ -101,7 +105,7 @@ class DryRun:
                     self._overlay.prefetch(keys)
                 for key in keys:
                     workspace = Workspace(self._overlay, migration.collection, marks, has_marks)
-                    function = bind(migration.change, workspace, has_step, Freezer())
+                    function = bind(migration.change, workspace, has_step, freezer, function_state)
                     try:
                         Supervision(self._database).run(partial(workspace.visit, key, function))
                         self._validate(workspace)
@@ -110,6 +114,7 @@ class DryRun:
                     else:
                         self._keep(workspace, report)
                         has_marks = workspace.has_marks
+                freezer.check_unchanged()
                 backlog.advance(len(keys))
                 report.done_count += len(keys)
                 progress.show(report)

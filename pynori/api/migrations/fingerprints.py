@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import dis
 import hashlib
 import inspect
 import textwrap
@@ -37,6 +38,17 @@ _ITEMS_MAX = 1_000  # Only this many items of one container count.
 def fingerprint_of(function: Callable[..., Any]) -> str:
     """Return a hash of a function that is the same in every process. Its layout and comments do not count."""
     return hashlib.sha256(repr(_described(function, 0)).encode(errors="replace")).hexdigest()[:16]
+
+
+def globals_of(function: object) -> dict[str, Any]:
+    """Return the global variables that the code of a function or a method reads, by name."""
+    if isinstance(function, MethodType):
+        function = function.__func__
+    if not isinstance(function, FunctionType):
+        return {}
+    variables = function.__globals__
+    loads = (instruction for instruction in dis.get_instructions(function) if instruction.opname == "LOAD_GLOBAL")
+    return {load.argval: variables[load.argval] for load in loads if load.argval in variables}
 
 
 def _described(value: Any, depth: int) -> Any:
@@ -70,7 +82,7 @@ def _parts_of(value: Any, is_called: bool) -> list[Any] | None:
     if isinstance(value, MethodType):
         return [value.__func__, getattr(value.__self__, "__dict__", None)]
     if isinstance(value, FunctionType):
-        return [_code_of(value), value.__defaults__, value.__kwdefaults__, *_captured_by(value)]
+        return [_code_of(value), value.__defaults__, value.__kwdefaults__, *captured_by(value)]
     if is_called:
         return [type(value).__call__, getattr(value, "__dict__", None), *(_fields_of(value) or ())]
     return _fields_of(value)
@@ -85,7 +97,7 @@ def _fields_of(value: Any) -> list[Any] | None:
     return None if shape is None else [type(value), *(shape.value_of(value, field) for field in shape.fields)]
 
 
-def _captured_by(function: FunctionType) -> list[Any]:
+def captured_by(function: FunctionType) -> list[Any]:
     values = []
     for cell in function.__closure__ or ():
         with contextlib.suppress(ValueError):  # a variable that is not assigned yet

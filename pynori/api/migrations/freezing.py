@@ -17,7 +17,7 @@ from pynori.errors import InvalidArgument
 def _refuse(*arguments: Any, **keywords: Any) -> NoReturn:
     raise InvalidArgument(
         "a document is read-only once it is replaced, or once that call of the migration's function has returned. "
-        "Keep its id, and call step.get()."
+        "Keep its id, and call step.get(). Store a copy of a list or dict that changes later."
     )
 
 
@@ -78,7 +78,7 @@ class Freezer:
         for part in parts:
             part.__class__ = _FROZEN_CLASSES.get(type(part), type(part))
         for part in replaced:
-            self._added[id(part)] = (part, part.copy())
+            self._added.setdefault(id(part), (part, part.copy()))
 
     def check_unchanged(self) -> None:
         """Raise InvalidArgument if a part has changed since it was stored. Forget those that nothing else refers to."""

@@ -9,7 +9,9 @@ from collections.abc import Callable, Container, Sequence
 from typing import NoReturn
 
 from pynori.api.connected import Connected, Running, running_transactions
+from pynori.api.document import decoder
 from pynori.api.expiries import Expiries
+from pynori.api.migrations.numbers import decode_with_texts
 from pynori.api.precedence import Precedence
 from pynori.api.query_guards import QueryGuards
 from pynori.errors import InvalidArgument
@@ -43,11 +45,14 @@ class Supervision(Running):
 
     def run(self, work: Callable[[], None]) -> None:
         surrounding = running_transactions.get()
+        surrounding_decoder = decoder.get()
         try:
+            decoder.set(decode_with_texts)
             running_transactions.set((*surrounding, self))
             work()
         finally:
             self.database = None
+            decoder.set(surrounding_decoder)
             running_transactions.set(surrounding)
 
     def may_have_missed(self, changed_keys: Container[str]) -> bool:

@@ -20,6 +20,7 @@ from pynori.api.backend import Command, Transaction
 from pynori.api.document import METADATA, OF_ONE_READ, OWN_METADATA, Document, body_of, encode, unwritable
 from pynori.api.mapping.shapes import shape_of
 from pynori.api.migrations.freezing import Freezer, make_freezable
+from pynori.api.migrations.function_state import FunctionState
 from pynori.api.migrations.history import MIGRATIONS
 from pynori.api.migrations.numbers import decode_with_texts, plain_floats
 from pynori.api.migrations.sources import Source
@@ -67,6 +68,7 @@ class Workspace:
         self._copies: dict[str, Copy] = {}
         self.is_visiting = False
         self.freezer: Freezer | None = None  # A function with a step may try to change documents of its earlier calls.
+        self.function_state: FunctionState | None = None  # also only for a function with a step
         self.size_bytes = 0  # of the changes, and of the documents that were loaded singly
         self.changed_count = 0
         self.created_count = 0
@@ -141,7 +143,10 @@ class Workspace:
             is_replaced = self._call(function, copy)
         if is_replaced:  # Its numbers may have passed through another library.
             _restore_numbers(document, stored)
+        deleted_before = self.deleted_count
         self._keep_copies(key)
+        if self.function_state is not None:
+            self.function_state.note_call(key, has_deleted=self.deleted_count > deleted_before)
 
     def _call(self, function: Callable[[Document], object], copy: Copy) -> bool:
         """Call the function for a working copy, and return whether its result has replaced the fields."""
