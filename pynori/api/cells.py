@@ -37,11 +37,13 @@ _EXACT_INTEGERS_END = 2**53  # of floats
 class ColumnTypes(Protocol):
     """What a single cell does not tell about the table that was read."""
 
+    has_original: bool
+
     def has_json_text(self, path: Path) -> bool:
         """Return whether the table or its original says that it has JSON text at a path."""
 
     def may_have_json_text(self, path: Path) -> bool:
-        """Return whether a table could show stored values as JSON text at a path. This never decodes a new value."""
+        """Return whether a table could show stored values as JSON text at a path."""
 
     def has_integers(self, path: Path) -> bool: ...
 
@@ -65,20 +67,21 @@ def is_same_cell(cell: Any, read: Any, is_in_list: bool = False) -> bool:
     return isinstance(cell, bool) == isinstance(read, bool) and bool(cell == read)
 
 
-def merge_cell(text: msgspec.Raw | None, cell: Any, path: Path, types: ColumnTypes) -> Any:
+def merge_cell(text: msgspec.Raw | None, cell: Any, path: Path, types: ColumnTypes, is_in_place: bool = True) -> Any:
     """Return the very object `text` if a table shows it as this cell, and otherwise the value to store.
 
     `text` is None for a missing property. In a changed object or list, the unchanged parts keep their JSON.
+    `is_in_place` is false within a new object, and within a list whose length has changed.
     """
     value: Any = None if text is None else decode(bytes(text))
     if _is_null(cell):
         return text if value is None else None
     if is_json(cell):
-        return _merge_string(text, value, cell, path, types)
+        return _merge_string(text, value, cell, path, types, is_in_place)
     if isinstance(cell, dict):
-        return _merge_object(text if isinstance(value, dict) else None, cell, path, types)
+        return _merge_object(text if isinstance(value, dict) else None, cell, path, types, is_in_place)
     if isinstance(cell, list):
-        return _merge_list(text if isinstance(value, list) else None, cell, path, types)
+        return _merge_list(text if isinstance(value, list) else None, cell, path, types, is_in_place)
     if text is not None and _shows(cell, value, text):
         return text
     is_whole = type(cell) is float and cell.is_integer() and abs(cell) < _EXACT_INTEGERS_END
@@ -88,7 +91,8 @@ def merge_cell(text: msgspec.Raw | None, cell: Any, path: Path, types: ColumnTyp
 class StoredLeaves:
     """The numbers and timestamps of a document, by what a table shows of them."""
 
-    def __init__(self, source: bytes) -> None:
+    def __init__(self, source: bytes, *, crosses_columns: bool) -> None:
+        self._crosses_columns = crosses_columns
         self._source = source
 
     def restore(self, value: Any, path: Path) -> Any:
@@ -101,7 +105,16 @@ class StoredLeaves:
         if isinstance(value, list):
             return [self.restore(item, (*path, None)) for item in value]
         leaves = self._find(value, path)
-        leaves = {(place, text) for place, text in leaves if place[0] == path[0]} or leaves
+        in_column = {(place, text) for place, text in leaves if place[0] == path[0]}
+        if not in_column and not self._crosses_columns:
+            if any(_is_shown_inexactly(text) for _, text in leaves):
+                warn_caller(
+                    f"the column '{path[0]}' is stored as the table shows it. If it is a copy of another column, "
+                    "pass original= to keep the digits and offsets of that one.",
+                    UserWarning,
+                )
+            return value
+        leaves = in_column or leaves
         leaves = {(place, text) for place, text in leaves if place[1:] == path[1:]} or leaves
         texts = {text for _, text in leaves}
         return msgspec.Raw(texts.pop()) if len(texts) == 1 else value
@@ -135,7 +148,16 @@ class StoredLeaves:
         return leaves
 
 
-def _merge_string(text: msgspec.Raw | None, value: Any, cell: str, path: Path, types: ColumnTypes) -> Any:
+def _is_shown_inexactly(text: bytes) -> bool:
+    """Return whether a table loses the offset of a stored timestamp, or a float the digits of a number."""
+    if text.startswith(b'"'):
+        return bool(datetime.fromisoformat(msgspec.json.decode(text)).utcoffset())
+    return Decimal(text.decode()) != Decimal(repr(float(text)))
+
+
+def _merge_string(
+    text: msgspec.Raw | None, value: Any, cell: str, path: Path, types: ColumnTypes, is_in_place: bool
+) -> Any:
     """Merge a string that is valid JSON. `value` is the decoded `text`."""
     if types.has_json_text(path):
         if cell != value:
@@ -147,6 +169,13 @@ def _merge_string(text: msgspec.Raw | None, value: Any, cell: str, path: Path, t
     elif cell != value and types.may_have_json_text(path):
         if text is not None and _merge_json_text(text, cell) is text:
             return text
+        if is_in_place:
+            warn_caller(
+                f"the new values in the column '{path[0]}' are decoded as JSON text, since its stored values have "
+                "mixed types. Pass original= to confirm that, and put quotes around cells that are meant as strings.",
+                UserWarning,
+            )
+            return _merge_json_text(text, cell)
         warn_caller(
             f"the new values in the column '{path[0]}' are stored as strings. If they are JSON text, pass original=.",
             UserWarning,
@@ -173,24 +202,25 @@ def _edited_number(text: str) -> float | msgspec.Raw:
 decode_edited = msgspec.json.Decoder(float_hook=_edited_number).decode
 
 
-def _merge_object(text: msgspec.Raw | None, cell: Row, path: Path, types: ColumnTypes) -> Any:
+def _merge_object(text: msgspec.Raw | None, cell: Row, path: Path, types: ColumnTypes, is_in_place: bool) -> Any:
     members = {} if text is None else members_of(text)
     merged = {name: member for name, member in members.items() if name in cell}
     for name, inner in cell.items():
         if text is None or name in members or not _is_null(inner):
-            merged[name] = merge_cell(members.get(name), inner, (*path, name), types)
+            merged[name] = merge_cell(members.get(name), inner, (*path, name), types, is_in_place and text is not None)
     is_unchanged = merged.keys() == members.keys() and all(merged[name] is members[name] for name in members)
     return text if text is not None and is_unchanged else merged
 
 
-def _merge_list(text: msgspec.Raw | None, cell: list[Any], path: Path, types: ColumnTypes) -> Any:
+def _merge_list(text: msgspec.Raw | None, cell: list[Any], path: Path, types: ColumnTypes, is_in_place: bool) -> Any:
     items = [] if text is None else _items(text)
     item_path = (*path, None)
+    is_in_place = is_in_place and len(items) == len(cell)
     are_json = any(map(is_json, cell)) and types.may_have_json_text(item_path)
     outlines = [_outline(decode(item.encode()) if are_json and is_json(item) else item) for item in cell]
     positions = pair_items([_outline(decode(item)) for item in items], outlines)
     merged = [
-        merge_cell(None if position is None else items[position], inner, item_path, types)
+        merge_cell(None if position is None else items[position], inner, item_path, types, is_in_place)
         for position, inner in zip(positions, cell, strict=True)
     ]
     is_unchanged = list(map(id, merged)) == list(map(id, items))

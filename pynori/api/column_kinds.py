@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from decimal import Decimal
-from typing import Any, Union, cast, get_args
+from typing import Any, NewType, Union, cast, get_args
 
 from pynori.api.mapping import shapes
 
@@ -30,7 +30,19 @@ def item_kind(kind: Any) -> Any:
 
 
 def _union(kinds: list[Any]) -> Any:
-    return cast("Any", Union)[tuple(kinds)] if kinds else Any
+    distinct = [kind for position, kind in enumerate(kinds) if kind not in kinds[:position]]
+    if len(distinct) <= 1:
+        return distinct[0] if distinct else Any
+    return cast("Any", Union)[tuple(map(_hashable, distinct))]
+
+
+def _hashable(kind: Any) -> Any:
+    """Return an equivalent annotation that `Union` can hash, whatever metadata it has."""
+    try:
+        hash(kind)
+    except TypeError:
+        return cast("Any", NewType)("Option", kind)
+    return kind
 
 
 def kinds_within(kind: Any) -> Iterator[Any]:

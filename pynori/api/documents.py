@@ -273,7 +273,7 @@ class Documents(Generic[T]):
         request = queries.request(self.translated(text, parameters), parameters, options, page_size)
         ask = self.database.backend.ask if guards is None else guards.ask
         answer = fresh_answer(ask([request])[0], options)
-        results = Results(answer, self.model.read, self.model.kind)
+        results = Results(answer, self.model.read, self.model.kind, text)
         if guards is not None:
             self.database.note_read(*map(ReceivedDocument.of, answer.results))
             self.guard_included(answer.includes)

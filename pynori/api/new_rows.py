@@ -6,14 +6,17 @@ for mixed values. Only the class and the table's labels say where that has happe
 
 from __future__ import annotations
 
+from datetime import date, time, timedelta
 from decimal import Decimal
+from enum import Enum
 from functools import cache
-from types import NoneType
-from typing import Any, get_args
+from types import NoneType, UnionType
+from typing import Any, Literal, Union, get_args, get_origin
+from uuid import UUID
 
 import msgspec
 
-from pynori.api.cells import Path, Row, decode_edited, is_json
+from pynori.api.cells import Path, Row, decode_edited, is_json, values_at
 from pynori.api.column_kinds import classes_of, family_of, kinds_within
 from pynori.api.column_notes import labelled_paths
 from pynori.api.mapping import shapes
@@ -21,23 +24,25 @@ from pynori.api.mapping.marks import CLASS, sole_shape_marked
 from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.system.imports import loaded
 
+_SCALARS = (int, float, str, bytes, bytearray, Decimal, date, time, timedelta, UUID)
+
 
 class NewRows:
     """Restores the rows of one table. `kind` is their class, or Any.
 
-    In a mapping that allows None, a null may be a value. It is kept with `are_edits`, and otherwise left out.
+    A null in a mapping is kept, unless its type certainly cannot hold None.
     """
 
-    def __init__(self, kind: Any, table: Any = None, *, are_edits: bool = False) -> None:
-        self._are_edits = are_edits
+    def __init__(self, kind: Any, table: Any = None) -> None:
         self._kind = kind
         self._json_paths = labelled_paths(table, allows_edits=False)
+        self._doubtful_paths = labelled_paths(table, allows_edits=True) - self._json_paths
         self._is_ragged = cache(lambda column: _is_ragged(table, column))
         kinds = list(kinds_within(kind)) if classes_of(kind) else []
         self._has_tuples = any(map(_may_be_widened, kinds))
         self._has_padding = any(map(_may_be_padded, kinds))
-        self._warned_columns: set[str] = set()
-        self.is_needed = bool(self._json_paths) or self._has_tuples or self._has_padding
+        self._warned: set[tuple[str, str]] = set()
+        self.is_needed = bool(self._json_paths or self._doubtful_paths) or self._has_tuples or self._has_padding
 
     def restore(self, row: Row) -> Row:
         """Return the value that a row stands for."""
@@ -45,7 +50,19 @@ class NewRows:
             row = self.as_declared(row, self._kind, "")
         for path in self._json_paths:
             row = _decode_at(row, path)
+        for path in self._doubtful_paths:
+            if any(map(is_json, values_at([row], path))):
+                self._warn(
+                    str(path[0]),
+                    "had JSON text, but was edited, filtered or sorted, so new documents get its cells as strings. "
+                    "To store the values, decode them with json.loads().",
+                )
         return row
+
+    def _warn(self, column: str, problem: str) -> None:
+        if (column, problem) not in self._warned:
+            self._warned.add((column, problem))
+            warn_caller(f"the column '{column}' {problem}", UserWarning)
 
     def as_declared(self, cell: Any, kind: Any, column: str) -> Any:
         """Return a part of a cell in the form that its annotation asks for."""
@@ -63,20 +80,16 @@ class NewRows:
         return self._as_object(cell, kind, column)
 
     def _as_mapping(self, cell: Row, kind: Any, column: str) -> Row:
-        is_value = _allows_none(kind) and self._is_ragged(column)
-        is_ambiguous = _allows_none(kind) and not is_value and any(item is None for item in cell.values())
-        keeps_nulls = is_value or (is_ambiguous and self._are_edits)
-        keys = [key for key, item in cell.items() if keeps_nulls or item is not None]
-        entries = {key: self.as_declared(cell[key], kind, column) for key in keys}
-        if is_ambiguous and column not in self._warned_columns:
-            self._warned_columns.add(column)
-            effect = "stored with None" if keeps_nulls else "left out"
-            warn_caller(
-                f"the keys with nulls in the column '{column}' are {effect}. A table does not tell None from a "
-                "missing key. To control that, write dicts or objects instead.",
-                UserWarning,
-            )
-        return entries
+        if any(item is None for item in cell.values()):
+            if _refuses_none(kind):
+                cell = {key: item for key, item in cell.items() if item is not None}
+            elif not self._is_ragged(column):
+                self._warn(
+                    column,
+                    "has keys with nulls, which are stored with None. A table does not tell None from a missing key. "
+                    "To control that, write dicts or objects instead.",
+                )
+        return {key: self.as_declared(item, kind, column) for key, item in cell.items()}
 
     def _as_object(self, cell: Row, kind: Any, column: str) -> Row:
         classes = classes_of(kind)
@@ -102,8 +115,8 @@ class NewRows:
 
 
 def without_padding(cell: Any, kind: Any, column: str) -> Any:
-    """Return an edited cell of a field with the annotation `kind`, without the nulls that cannot be values."""
-    return NewRows(Any, are_edits=True).as_declared(cell, kind, column) if _has_nulls(cell) else cell
+    """Return an edited cell of a field with the annotation `kind`, without padding nulls or widened integers."""
+    return NewRows(Any).as_declared(cell, kind, column) if isinstance(cell, dict | list) else cell
 
 
 def _may_be_widened(kind: Any) -> bool:
@@ -121,11 +134,32 @@ def _is_ragged(table: Any, column: str) -> bool:
     """Return whether the dicts in a column have different keys, and so are not padded."""
     if not isinstance(table, loaded("pandas", "DataFrame") or ()) or column not in table:
         return False
-    return len({frozenset(cell) for cell in table[column] if isinstance(cell, dict)}) > 1
+    return _have_different_keys(list(table[column]))
 
 
-def _allows_none(kind: Any) -> bool:
-    return shapes.bare(kind) is Any or NoneType in get_args(shapes.bare(kind))
+def _have_different_keys(cells: list[Any]) -> bool:
+    key_sets = {frozenset(cell) for cell in cells if isinstance(cell, dict)}
+    if len(key_sets) > 1:
+        return True
+    parts = (values_at(cells, (step,)) for step in (None, *next(iter(key_sets), ())))
+    return any(map(_have_different_keys, filter(None, parts)))
+
+
+def _refuses_none(kind: Any) -> bool:
+    """Return whether an annotation certainly has no value that is stored as null."""
+    origin = shapes.origin_of(kind)
+    if get_origin(shapes.bare(kind)) in (Union, UnionType):
+        return all(map(_refuses_none, get_args(shapes.bare(kind))))
+    if origin is Literal:
+        return None not in get_args(shapes.bare(kind))
+    if shapes.is_a(kind, Enum):
+        return all(member.value is not None for member in origin)
+    if shapes.shape_of(kind) is not None:
+        return not getattr(origin, "__pydantic_root_model__", False)
+    is_container = any(
+        test(kind) for test in (shapes.is_sequence, shapes.is_mapping, shapes.is_array, shapes.is_vector)
+    )
+    return is_container or shapes.is_a(kind, _SCALARS)
 
 
 def _has_nulls(cell: Any) -> bool:

@@ -117,16 +117,18 @@ class Results(Generic[T]):
         timings: The output of `include timings()`.
     """
 
+    rql = ""  # for the pickles that lack it
     _selected_kinds: dict[str, Any] | None = None  # of each column of a `select` that has decimals
 
-    def __init__(self, answer: Answer, read: Callable[[Stored], T], kind: Any = Any) -> None:
+    def __init__(self, answer: Answer, read: Callable[[Stored], T], kind: Any = Any, rql: str = "") -> None:
         """`read` builds the object of a whole document. `kind` is its class, which decides the types of a table's
-        columns.
+        columns. `rql` is the query, if the program has written it.
         """
         frameworks.teach(Results)
         self._answer = answer
         self._rows = _Rows(answer.results, read)
         self._kind = kind
+        self.rql = rql
         self._count: Callable[[], int] = partial(int, answer.total_results)
         # Computes `total` in advance, for the asyncio API.
         self.count_ahead: Callable[[], object] | None = None
@@ -240,7 +242,7 @@ class Results(Generic[T]):
     def of(self, model: type[Other]) -> Results[Other]:
         """Return the same results as instances of a class."""
         target_model = model_of(model)
-        results = Results(self._answer, target_model.convert, target_model.kind)
+        results = Results(self._answer, target_model.convert, target_model.kind, self.rql)
         results._rows.read_part = target_model.convert
         results.read_related = self.read_related
         results._count = partial(getattr, self, "total")

@@ -40,7 +40,7 @@ class RowTarget:
 
     def __init__(self, model: Model[Any], stored: Stored, types: ColumnTypes, resolve: Callable[[str], Names]) -> None:
         self._resolve = resolve
-        self._leaves = StoredLeaves(stored.json)
+        self._leaves = StoredLeaves(stored.json, crosses_columns=types.has_original)
         self.stored = stored
         self.members, self._metadata = stored_members(stored.json)
         self._model = model
@@ -188,6 +188,8 @@ def _has_stored_parts(value: Any) -> bool:
 
 class CollectionTypes:
     """The `ColumnTypes` of a table without an original. Each column is queried at its first use."""
+
+    has_original = False
 
     def __init__(self, documents: Documents[Any], table: Any = None) -> None:
         self._json_paths = labelled_paths(table, allows_edits=True)

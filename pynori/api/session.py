@@ -365,7 +365,7 @@ class Session:
                 source_answer, answer = self._ask_at_one_moment([(sources, guard), (text, request)])
                 self._guard(source_answer)
             self._guard(answer)
-            query_results = Results(answer, partial(self._found, collection), collection.model.kind)
+            query_results = Results(answer, partial(self._found, collection), collection.model.kind, event.text)
             query_results.read_related = self._related
             if guards is not None:
                 guards.guard_total_at_use(request, answer, query_results)

@@ -33,6 +33,7 @@ from pynori.api.new_rows import NewRows
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import Results
 from pynori.api.round_trip import CollectionTypes, RoundTrip, RowTarget
+from pynori.api.row_identity import WrittenColumns, aliased_columns, check_duplicates, check_own_id, written_from
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.system.imports import loaded
@@ -61,7 +62,10 @@ def put_table(
             new_rows = NewRows(documents.model.kind, table)
             values = map(new_rows.restore, rows) if new_rows.is_needed else rows
             return BulkPut(documents, None, None, values, hasattr(table, "__len__")).run()
-        if columns is None and original is None:
+        replaces = columns is None and original is None
+        if not overwrite:
+            rows = check_duplicates(rows, id, refuses=not replaces)
+        if replaces:
             return BulkPut(documents, id, RoundTrip(documents, id, table, overwrite), rows, False).run()
         types = CollectionTypes(documents, table) if original is None else Original(documents, id, original, table)
         return WriteBack(documents, id, rows, types, overwrite).run()
@@ -88,6 +92,8 @@ def _name_of(key: Key) -> str:
 class Original:
     """The table as it was read, and its `ColumnTypes`."""
 
+    has_original = True
+
     def __init__(self, documents: Documents[Any], column: str, table: Any, edited_table: Any) -> None:
         if not _is_materialized(table):
             raise InvalidArgument(
@@ -98,6 +104,10 @@ class Original:
         self._table = table
         rows = list(rows_of(table))
         self._keys = [key_in(column, row, None) for row in rows]
+        for key, row in zip(self._keys, rows, strict=True):
+            check_own_id(documents, column, key, row)
+        self.aliases = aliased_columns(table.rql) if isinstance(table, Results) and table.rql else set()
+        self.written = written_from(table)
         names = list(map(_name_of, self._keys))
         self._rows = dict(zip(names, rows, strict=True))
         self._texts = dict(zip(names, table.texts(), strict=True)) if isinstance(table, Results) else {}
@@ -196,6 +206,7 @@ class WriteBack(BulkPut):
         super().__init__(documents, column, None, rows, reads_ahead=False)
         self._id_column = column
         self._original = types if isinstance(types, Original) else None
+        self._planned_columns: WrittenColumns = {}  # of the next transaction
         self._overwrite = overwrite
         self._types = types
         self._new_rows = NewRows(documents.model.kind)
@@ -245,6 +256,7 @@ class WriteBack(BulkPut):
         documents = self._documents
         backend = documents.database.backend
         self._is_about_all = False
+        self._planned_columns.clear()
         first_row = len(self.ids) + 1
         keys = []
         for number, row in enumerate(rows, first_row):
@@ -275,6 +287,9 @@ class WriteBack(BulkPut):
             ids.append(id)
         for command in commands.values():
             transaction.add(command)
+            if self._original is not None:  # before the commit, whose outcome may stay unknown
+                name = folded(command.id)
+                self._original.written.setdefault(name, set()).update(self._planned_columns[name])
         return transaction, ids
 
     def _new_body(self, key: Key, row: Row, id: str) -> bytes:
@@ -284,6 +299,7 @@ class WriteBack(BulkPut):
                 raise self._documents.missing(key)
             if self._original.row_of(key) is not None:
                 raise ConcurrencyError(f"document '{id}' was deleted after it was read", document_id=id)
+        self._planned_columns[folded(id)] = row.keys() - {self._id_column}
         values: Row = {}
         for name, cell in row.items():
             root, *inner = self._resolve(name)
@@ -300,18 +316,27 @@ class WriteBack(BulkPut):
         original = self._original
         target = RowTarget(self._documents.model, stored, self._types, self._resolve)
         cells = {name: cell for name, cell in row.items() if name != self._id_column}
+        written = () if original is None else original.written.get(folded(stored.id), ())
         if original is not None:
             read = original.row_of(key) or {}
             cells = {name: cell for name, cell in cells.items() if not is_same_cell(cell, read.get(name))}
+            cells |= {name: cell for name, cell in row.items() if name in written}
             _warn_of_hidden_edits(original, target, row, cells)
         changes = target.changes_for(cells)
+        self._planned_columns.setdefault(folded(stored.id), set()).update(changes)
         if original is not None and not self._overwrite:
             for name in changes:
                 if not original.is_unchanged(key, name, target):
+                    state = "was already written with this original" if name in written else "is edited"
                     raise ConcurrencyError(
-                        f"'{name}' of the document '{stored.id}' is edited, but the stored value is not the one in "
-                        "the original. Read that field again, or pass overwrite=True.",
+                        f"'{name}' of the document '{stored.id}' {state}, and the stored value is not the one in "
+                        "the original. Read that field again, leave it out with columns=, or pass overwrite=True.",
                         document_id=stored.id,
+                    )
+                if name in original.aliases:
+                    raise InvalidArgument(
+                        f"the edited column '{name}' is an alias in the query. Select the field under its own name, "
+                        f"or pass overwrite=True to write the field '{name}'."
                     )
         return target.body_with(target.members, changes) if changes else None
 

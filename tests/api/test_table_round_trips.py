@@ -2,14 +2,15 @@
 
 import random
 import warnings
-from dataclasses import make_dataclass, replace
+from dataclasses import fields, is_dataclass, make_dataclass, replace
 from decimal import Decimal
-from typing import Annotated
+from typing import Annotated, Any, Literal, get_args, get_origin
 
 import duckdb
 import pandas as pd
 import polars as pl
 import pyarrow as pa
+import pydantic
 import pytest
 
 import pynori
@@ -17,11 +18,13 @@ from pynori import errors
 
 pytestmark = pytest.mark.filterwarnings("ignore:the column .* has JSON text, since")
 LONG = Decimal("1.123456789012345678")
+WIDE = Annotated[Decimal, "A column may need over 38 digits."]
 LEAVES = [
     (int, [0, 7, 2**53 + 1]),
     (float, [0.1, 2.0]),
     (str, ["12", '"a"', "2026-01-02T00:00:00+02:00"]),
-    (Decimal, [LONG, Decimal(10**12), Decimal(1) / 3]),
+    (Decimal, [LONG, Decimal(10**12)]),
+    (WIDE, [LONG, Decimal(10**12), Decimal(1) / 3]),
     (int | str, [1, "1", "a"]),
     (int | None, [3, None]),
 ]
@@ -52,6 +55,18 @@ def random_family(rng, depth):
     return base, lambda: rng.choice([base(make_first()), child(make_first(), make_second())])
 
 
+def is_documented_as_exact(kind):
+    """Return whether a type has no mixed values, no overlong decimals, and no dict that allows None."""
+    if is_dataclass(kind):
+        return all(
+            is_documented_as_exact(field.type) for one in (kind, *kind.__subclasses__()) for field in fields(one)
+        )
+    parts = get_args(kind)
+    is_mixed = kind == int | str or (get_origin(kind) is tuple and parts[0] not in (int, int | None, float, Decimal))
+    is_ambiguous = get_origin(kind) is dict and type(None) in get_args(parts[1])
+    return not (kind == WIDE or is_mixed or is_ambiguous) and all(map(is_documented_as_exact, parts))
+
+
 def copy_of(db, kind, table):
     target = db.collection("Copies") if kind is None else db.collection(kind, "Copies")
     names = table.column_names if isinstance(table, pa.Table) else list(table.columns)
@@ -70,7 +85,6 @@ def with_reversed_column(table):
 @pytest.mark.parametrize("library", LIBRARIES)
 def test_generated_classes_come_back_exactly_or_with_notice(memory, library, edits):
     wrong = {}
-    exact_count = 0
     for seed in range(90):
         kind, make = random_family(random.Random(seed), seed % 3)
         objects = [make() for _ in range(3)]
@@ -85,13 +99,18 @@ def test_generated_classes_come_back_exactly_or_with_notice(memory, library, edi
                     objects = [replace(row, v=other.v) for row, other in zip(objects, objects[::-1], strict=True)]
                     rows.put_many(with_reversed_column(table), id="id", original=results)
                 stored = rows.get_many(ids) if edits else copy_of(memory, kind, table)
-            except (errors.InvalidArgument, errors.DocumentDoesNotFit):
-                continue
-        exact_count += stored == objects
-        if stored != objects and not any("the column" in str(warning.message) for warning in caught):
-            wrong[seed] = (objects, stored)
+            except (errors.InvalidArgument, errors.DocumentDoesNotFit) as error:
+                stored = error
+        messages = [str(warning.message) for warning in caught]
+        if is_documented_as_exact(kind):
+            is_right = stored == objects and not messages
+        else:
+            is_right = (
+                stored == objects or isinstance(stored, Exception) or any("the column" in text for text in messages)
+            )
+        if not is_right:
+            wrong[seed] = (objects, stored, messages)
     assert not wrong, str(wrong)
-    assert exact_count > 45, "most cases must be exact, rather than only announced"
 
 
 @pytest.mark.filterwarnings("error")
@@ -112,20 +131,21 @@ def test_padding_does_not_hide_a_former_name(memory):
     assert copy_of(memory, page, pl.DataFrame(rows)) == [page(10), page(3)]
 
 
-def test_a_string_is_json_text_only_if_the_table_says_so(memory):
+def test_a_string_that_may_be_json_text_is_announced(memory):
     rows = memory.collection("Rows")
     ids = rows.put_many([{"v": 1}, {"v": "2"}])
     results = rows.query()
     for table in (results.to_arrow(), results.to_pandas()):
         assert copy_of(memory, None, table) == [{"v": 1}, {"v": "2"}]
     cleaned = results.to_pandas().assign(v=["1", "2"])
-    assert copy_of(memory, None, cleaned) == [{"v": "1"}, {"v": "2"}]
+    with pytest.warns(UserWarning, match="'v' had JSON text"):
+        assert copy_of(memory, None, cleaned) == [{"v": "1"}, {"v": "2"}]
     with pytest.warns(RuntimeWarning, match="without quotes"):
         rows.put_many(cleaned, id="id", original=results)
     assert rows[ids[1]] == {"v": "2"}
-    with pytest.warns(UserWarning, match="stored as strings"):
-        rows.put_many(pl.DataFrame({"id": ids, "v": ["3", "4"]}), id="id", overwrite=True)
-    assert rows.get_many(ids) == [{"v": "3"}, {"v": "4"}]
+    with pytest.warns(UserWarning, match="'v' are decoded as JSON text"):
+        rows.put_many(pl.DataFrame({"id": ids, "v": ["3", '"b"']}), id="id", overwrite=True)
+    assert rows.get_many(ids) == [{"v": 3}, {"v": "b"}]
 
 
 def test_dicts_that_are_not_padded_keep_their_nulls(memory):
@@ -151,3 +171,70 @@ def test_duckdb_keeps_its_values_and_its_connection(memory):
         query = f"select {{'a': ['{big}'::uhugeint]}} h, ['101'::bit] b, '24:00:00'::time t"
         [id] = rows.put_many(connection.sql(query))
     assert rows[id] == {"h": {"a": [big]}, "b": ["101"], "t": "24:00:00"}
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("item", [Any, pydantic.JsonValue, Literal[1, 2, None]])
+def test_none_is_kept_where_the_type_may_hold_it(memory, item):
+    rows = memory.collection(pydantic.create_model("Open", d=(list[dict[str, item]], ...)))
+    ragged = [[{"a": None}], [{"b": 1}]]
+    ids = rows.put_many(pd.DataFrame({"d": ragged}))
+    assert [row.d for row in rows.get_many(ids)] == ragged
+    frame = pd.DataFrame({"id": ids[1:], "d": [[{"b": None, "c": 2}]]})
+    for column in (None, "id"):
+        with pytest.warns(UserWarning, match="'d' has keys with nulls"):
+            [id] = rows.put_many(frame, id=column, columns=["d"])
+        assert rows[id].d == frame.d[0]
+
+
+def test_annotations_need_not_be_hashable(memory):
+    length = Annotated[int, {"unit": "m"}]
+    kind = make_dataclass("Measured", [("a", length), ("b", list[length]), ("c", tuple[length, Decimal])])
+    rows = memory.collection(kind)
+    rows.put(kind(1, [2], (3, LONG)))
+    assert copy_of(memory, kind, rows.query().to_arrow()) == list(rows)
+
+
+def test_without_an_original_a_new_column_is_stored_as_shown(memory):
+    rows = memory.collection("Rows")
+    id = rows.put({"t": "2020-01-01T00:30:00+02:00"})
+    frame = rows.query().to_pandas()
+    with pytest.warns(UserWarning, match="'utc' is stored as the table shows"):
+        rows.put_many(frame.assign(utc=frame.t), id="id", overwrite=True)
+    assert rows[id] == {"t": "2020-01-01T00:30:00+02:00", "utc": "2019-12-31T22:30:00Z"}
+
+
+@pytest.mark.parametrize("convert", [lambda results: results, *LIBRARIES.values()])
+def test_an_original_knows_its_ids_and_its_writes(memory, convert):
+    rows = memory.collection("Rows")
+    for key in (1, 2):
+        memory.put(f"rows/{key}", {"id": 3 - key, "n": key, "@metadata": {"@collection": "Rows"}})
+    original = convert(rows.query())
+    frame = rows.query().to_pandas()
+    with pytest.raises(errors.InvalidArgument, match="Pass id='@id'"):
+        rows.put_many(frame.assign(double=frame.n * 2), id="id", original=original)
+    rows.put_many(frame.assign(n=9), id="@id", original=original)
+    with pytest.raises(errors.ConcurrencyError, match="already written"):
+        rows.put_many(frame, id="@id", original=original)
+    rows.put_many(frame, id="@id", original=original, overwrite=True)
+    assert rows[1] == {"id": 2, "n": 1}
+
+
+def test_different_rows_with_one_id_are_reported(memory):
+    rows = memory.collection("Rows")
+    frame = pl.DataFrame({"key": 1, "n": [1, 2, 3]})
+    with pytest.warns(UserWarning, match="rows that differ"):
+        rows.put_many(frame, id="key")
+    with pytest.raises(errors.InvalidArgument, match="rows that differ"):
+        rows.put_many(frame[:2], id="key", columns=["n"])
+    assert rows[1]["n"] == 3
+
+
+def test_an_alias_is_not_taken_for_a_field(memory):
+    rows = memory.collection("Rows")
+    id = rows.put({"net": 10, "price": 10})
+    results = memory.query("from Rows as r select r.net as price, r.net as net")
+    with pytest.raises(errors.InvalidArgument, match="'price' is an alias"):
+        rows.put_many(results.to_pandas().assign(price=2), id="id", original=results)
+    rows.put_many(results.to_pandas().assign(net=2), id="id", original=results)
+    assert rows[id] == {"net": 2, "price": 10}

@@ -64,7 +64,7 @@ def test_other_writes_survive_or_conflict(db, original_of):
     assert [tuple(row.values()) for row in read(rows)] == [(3, 7), (7, 9), (2, 9)]
     with pytest.raises(errors.ConcurrencyError, match="'stock' of the document 'rows/1'"):
         rows.put_many(frame.assign(stock=0), **options)
-    with pytest.raises(errors.ConcurrencyError, match="'price' of the document 'rows/3'"):
+    with pytest.raises(errors.InvalidArgument, match="'rows/3' in rows that differ"):
         rows.put_many(frame.iloc[[2, 2]].assign(price=[5, 6]), **options)
     rows.delete(3)
     with pytest.raises(errors.ConcurrencyError, match="'rows/3' was deleted"):
