@@ -13,7 +13,6 @@ from pynori.api.names import folded
 from pynori.errors import InvalidArgument
 from pynori.rql import parse
 from pynori.rql.format import format_expression
-from pynori.runtime.reporting.callers import warn_caller
 
 WrittenColumns = dict[str, set[str]]  # by the folded id of a document
 _written: dict[int, WrittenColumns] = {}  # by the identity of an original, since tables are not hashable
@@ -30,7 +29,10 @@ def check_own_id(documents: Documents[Any], column: str, key: Key, row: Row) -> 
     """Raise InvalidArgument if the key of an original's row does not name the document that the row was read from."""
     own_column = "@id" if "@id" in row else "id"
     own_id = row.get(own_column)
-    if column != own_column and isinstance(own_id, str) and folded(own_id) not in map(folded, documents.ids_for(key)):
+    if column == own_column or not isinstance(own_id, str):
+        return
+    is_document_id = own_column == "@id" or "/" in own_id  # Otherwise it is a field of a table from elsewhere.
+    if is_document_id and folded(own_id) not in map(folded, documents.ids_for(key)):
         raise InvalidArgument(
             f"the column '{column}' does not have the ids of the original: it has {key!r:.60} for the document "
             f"'{own_id}'. Pass id='{own_column}'."
@@ -45,19 +47,14 @@ def aliased_columns(rql: str) -> set[str]:
     return {name for name, source in sources.items() if source not in (name, f"{query.source.alias}.{name}")}
 
 
-def check_duplicates(rows: Iterable[Row], column: str, *, refuses: bool) -> Iterator[Row]:
-    """Yield the rows. If two different ones have the same key, raise InvalidArgument or warn once."""
+def refuse_duplicates(rows: Iterable[Row], column: str) -> Iterator[Row]:
+    """Yield the rows. Raise InvalidArgument if two different ones have the same key."""
     digests: dict[str, int] = {}
-    remaining = iter(rows)
-    for row in remaining:
+    for row in rows:
         key = row.get(column)
         digest = hash(repr(row))
         if key not in (None, "") and digests.setdefault(str(key), digest) != digest:
-            problem = f"the column '{column}' has the id {key!r:.60} in rows that differ"
-            if refuses:
-                raise InvalidArgument(f"{problem}. Keep one of them, or pass overwrite=True.")
-            warn_caller(f"{problem}, so the last one is stored. If that is meant, pass overwrite=True.", UserWarning)
-            yield row
-            break
+            raise InvalidArgument(
+                f"the column '{column}' has the id {key!r:.60} in rows that differ. Keep one, or pass overwrite=True."
+            )
         yield row
-    yield from remaining

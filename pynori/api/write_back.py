@@ -33,7 +33,7 @@ from pynori.api.new_rows import NewRows
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import Results
 from pynori.api.round_trip import CollectionTypes, RoundTrip, RowTarget
-from pynori.api.row_identity import WrittenColumns, aliased_columns, check_duplicates, check_own_id, written_from
+from pynori.api.row_identity import WrittenColumns, aliased_columns, check_own_id, refuse_duplicates, written_from
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.system.imports import loaded
@@ -62,11 +62,10 @@ def put_table(
             new_rows = NewRows(documents.model.kind, table)
             values = map(new_rows.restore, rows) if new_rows.is_needed else rows
             return BulkPut(documents, None, None, values, hasattr(table, "__len__")).run()
-        replaces = columns is None and original is None
-        if not overwrite:
-            rows = check_duplicates(rows, id, refuses=not replaces)
-        if replaces:
+        if columns is None and original is None:
             return BulkPut(documents, id, RoundTrip(documents, id, table, overwrite), rows, False).run()
+        if not overwrite:
+            rows = refuse_duplicates(rows, id)
         types = CollectionTypes(documents, table) if original is None else Original(documents, id, original, table)
         return WriteBack(documents, id, rows, types, overwrite).run()
 
@@ -320,6 +319,7 @@ class WriteBack(BulkPut):
         if original is not None:
             read = original.row_of(key) or {}
             cells = {name: cell for name, cell in cells.items() if not is_same_cell(cell, read.get(name))}
+            _refuse_moved_json(original, read, cells)
             cells |= {name: cell for name, cell in row.items() if name in written}
             _warn_of_hidden_edits(original, target, row, cells)
         changes = target.changes_for(cells)
@@ -330,7 +330,8 @@ class WriteBack(BulkPut):
                     state = "was already written with this original" if name in written else "is edited"
                     raise ConcurrencyError(
                         f"'{name}' of the document '{stored.id}' {state}, and the stored value is not the one in "
-                        "the original. Read that field again, leave it out with columns=, or pass overwrite=True.",
+                        "the original. Read that field again, or leave it out with columns=. With overwrite=True, "
+                        "the table's value replaces the stored one.",
                         document_id=stored.id,
                     )
                 if name in original.aliases:
@@ -339,6 +340,31 @@ class WriteBack(BulkPut):
                         f"or pass overwrite=True to write the field '{name}'."
                     )
         return target.body_with(target.members, changes) if changes else None
+
+
+def _refuse_moved_json(original: Original, read: Row, edited: Row) -> None:
+    """Raise InvalidArgument if JSON text of the original was moved to a column whose strings are not JSON."""
+    for name, cell in edited.items():
+        if not is_json(cell) or original.has_json_text((name,)):
+            continue
+        for path in _paths_to(cell, read, ()):
+            if original.has_json_text(path):
+                raise InvalidArgument(
+                    f"'{name}' has the value {cell!r:.60}, which is JSON text in the column '{path[0]}' of mixed "
+                    "types. Move such values with update() or a migration, or decode them with json.loads()."
+                )
+
+
+def _paths_to(text: str, value: Any, path: Path) -> Iterator[Path]:
+    """Yield the places of a string within a value."""
+    if isinstance(value, dict):
+        for name, member in value.items():
+            yield from _paths_to(text, member, (*path, name))
+    elif isinstance(value, list):
+        for item in value:
+            yield from _paths_to(text, item, (*path, None))
+    elif isinstance(value, str) and value == text:
+        yield path
 
 
 def _warn_of_hidden_edits(original: Original, target: RowTarget, row: Row, edited: Row) -> None:

@@ -223,8 +223,7 @@ def test_an_original_knows_its_ids_and_its_writes(memory, convert):
 def test_different_rows_with_one_id_are_reported(memory):
     rows = memory.collection("Rows")
     frame = pl.DataFrame({"key": 1, "n": [1, 2, 3]})
-    with pytest.warns(UserWarning, match="rows that differ"):
-        rows.put_many(frame, id="key")
+    rows.put_many(frame, id="key")
     with pytest.raises(errors.InvalidArgument, match="rows that differ"):
         rows.put_many(frame[:2], id="key", columns=["n"])
     assert rows[1]["n"] == 3
@@ -238,3 +237,19 @@ def test_an_alias_is_not_taken_for_a_field(memory):
         rows.put_many(results.to_pandas().assign(price=2), id="id", original=results)
     rows.put_many(results.to_pandas().assign(net=2), id="id", original=results)
     assert rows[id] == {"net": 2, "price": 10}
+
+
+def test_json_text_is_not_moved_into_a_column_of_strings(memory):
+    rows = memory.collection("Rows")
+    rows.put_many([{"old": 1}, {"old": "a"}, {"new": "k"}])
+    results = rows.query()
+    with pytest.warns(UserWarning, match="old"), pytest.raises(errors.InvalidArgument, match="JSON text"):
+        rows.put_many(results.to_pandas().assign(new=lambda f: f.new.fillna(f.old)), id="id", original=results)
+
+
+def test_an_original_from_elsewhere_may_have_a_field_named_id(memory):
+    rows = memory.collection("Rows")
+    frame = pl.DataFrame({"sku": ["a"], "id": ["external-1"], "n": [1]})
+    rows.put_many(frame, id="sku")
+    rows.put_many(frame.with_columns(n=2), id="sku", original=frame)
+    assert rows["a"]["n"] == 2

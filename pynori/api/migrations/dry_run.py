@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Sequence
-from contextlib import ExitStack, closing
+from contextlib import closing
 from functools import partial
 from itertools import count
 from typing import Any, Final
@@ -15,10 +15,10 @@ from pynori.api.document import METADATA, stored_members
 from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.definitions import Migration, MigrationExample, MigrationReport, takes_step
 from pynori.api.migrations.freezing import Freezer
-from pynori.api.migrations.function_state import FunctionState
 from pynori.api.migrations.history import MIGRATIONS, Record
 from pynori.api.migrations.numbers import decode_with_texts
 from pynori.api.migrations.progress import Progress
+from pynori.api.migrations.repetitions import Repetitions
 from pynori.api.migrations.runner import bind
 from pynori.api.migrations.sources import Backlog, Entry, Source, open_scratch
 from pynori.api.migrations.supervision import Supervision
@@ -95,9 +95,8 @@ class DryRun:
         marks = record.marks or SystemRand().random_bytes(8).hex()
         has_marks = bool(record.marks)
         freezer = Freezer()
-        function_state = FunctionState(migration.change)
-        with closing(Backlog(self._overlay)) as backlog, ExitStack() as at_end:
-            at_end.callback(function_state.note_discarded_calls)
+        repetitions = Repetitions(self._database, migration, is_dry_run=True)
+        with closing(Backlog(self._overlay)) as backlog, closing(repetitions):
             backlog.fill(migration.collection, record.last, lambda: None)
             report = MigrationReport(migration.name, migration.collection, backlog.count)
             while keys := backlog.peek(limits.MIGRATION_STEP_DOCUMENTS, self._database.backend.batch_size_bytes):
@@ -105,7 +104,7 @@ class DryRun:
                     self._overlay.prefetch(keys)
                 for key in keys:
                     workspace = Workspace(self._overlay, migration.collection, marks, has_marks)
-                    function = bind(migration.change, workspace, has_step, freezer, function_state)
+                    function = bind(migration.change, workspace, has_step, freezer, repetitions)
                     try:
                         Supervision(self._database).run(partial(workspace.visit, key, function))
                         self._validate(workspace)

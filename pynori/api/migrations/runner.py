@@ -24,10 +24,10 @@ from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.class_check import check_results
 from pynori.api.migrations.definitions import Migration, MigrationReport, identify, takes_step
 from pynori.api.migrations.freezing import Freezer
-from pynori.api.migrations.function_state import FunctionState
 from pynori.api.migrations.lease import Lease, Overtaken
 from pynori.api.migrations.progress import Progress
 from pynori.api.migrations.rename import Rename
+from pynori.api.migrations.repetitions import Repetitions
 from pynori.api.migrations.sources import Backlog, Source
 from pynori.api.migrations.step import MigrationStep
 from pynori.api.migrations.supervision import Supervision
@@ -45,13 +45,13 @@ _now_ms = SystemClock().monotonic_ms
 
 
 def bind(
-    change: Callable[..., object], workspace: Workspace, has_step: bool, freezer: Freezer, state: FunctionState
+    change: Callable[..., object], workspace: Workspace, has_step: bool, freezer: Freezer, repetitions: Repetitions
 ) -> Callable[[Document], object]:
     """Return a change as a function of the document alone."""
     if not has_step:
         return change
     workspace.freezer = freezer
-    workspace.function_state = state
+    workspace.repetitions = repetitions
     return lambda document: change(document, MigrationStep(workspace))
 
 
@@ -61,6 +61,7 @@ class _Attempt:
     def __init__(self, database: Connected, workspace: Workspace) -> None:
         self.workspace = workspace
         self.supervision = Supervision(database)
+        workspace.has_other_reads = self.supervision.has_reads
         self.keys: list[str] = []  # whose visits have begun
         self.has_failed = False  # The function has raised an error, although its reads were current.
 
@@ -119,7 +120,7 @@ class Runner:
         # A function of `Collection.migrate` without a step may write to the database, even to its own document.
         self._is_supervised = documents is None or self._has_step
         self._freezer = Freezer()
-        self._function_state = FunctionState(migration.change)
+        self._repetitions = Repetitions(database, migration, is_dry_run=False)
         self._fingerprint = identify(migration.change)
         self._lease = Lease(self._coordinated, migration, order)
         self._source = Source(self._coordinated, skips_conflicts=documents is not None)
@@ -135,7 +136,7 @@ class Runner:
                     self._work_through(backlog)
         except BaseException:
             self._lease.release()
-            self._function_state.note_discarded_calls()
+            self._repetitions.close()
             raise
         if self._lease.record.marks:
             self._delete_marks()
@@ -176,9 +177,7 @@ class Runner:
                 if is_done or self._try_step(backlog, keys, attempt, precedence):
                     self._step_count = min(2 * self._step_count, self._step_count_max)
                     return
-                self._function_state.note_discarded_calls()
             except ConcurrencyError:
-                self._function_state.note_discarded_calls()
                 self._lease.confirm()
                 if attempt.has_failed or number == limits.UPDATE_TRIES_MAX:
                     raise
@@ -248,7 +247,7 @@ class Runner:
     def _visit(self, keys: list[str], attempt: _Attempt) -> None:
         workspace = attempt.workspace
         workspace.prefetch(keys)
-        function = bind(self._migration.change, workspace, self._has_step, self._freezer, self._function_state)
+        function = bind(self._migration.change, workspace, self._has_step, self._freezer, self._repetitions)
         visit = partial(attempt.visit, keys, function, self._lease.renewal_due_ms, not self._is_supervised)
         if self._is_supervised:
             attempt.supervision.run(visit)
@@ -295,7 +294,7 @@ class Runner:
             fields["function"] = [self._fingerprint, identify(self._migration.change)]
         last = keys[-1] if keys else record.last
         self._lease.commit(transaction, through, last=last, changed=record.changed + changed_count, **fields)
-        self._function_state.note_commit(last)
+        self._repetitions.note_commit(keys)
         backlog.advance(len(keys))
         self.report.done_count += len(keys)
         self.report.changed_count += changed_count

@@ -20,9 +20,9 @@ from pynori.api.backend import Command, Transaction
 from pynori.api.document import METADATA, OF_ONE_READ, OWN_METADATA, Document, body_of, encode, unwritable
 from pynori.api.mapping.shapes import shape_of
 from pynori.api.migrations.freezing import Freezer, make_freezable
-from pynori.api.migrations.function_state import FunctionState
 from pynori.api.migrations.history import MIGRATIONS
 from pynori.api.migrations.numbers import decode_with_texts, plain_floats
+from pynori.api.migrations.repetitions import Repetitions
 from pynori.api.migrations.sources import Source
 from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument, Stored
@@ -68,7 +68,8 @@ class Workspace:
         self._copies: dict[str, Copy] = {}
         self.is_visiting = False
         self.freezer: Freezer | None = None  # A function with a step may try to change documents of its earlier calls.
-        self.function_state: FunctionState | None = None  # also only for a function with a step
+        self.repetitions: Repetitions | None = None  # also only for a function with a step
+        self.has_other_reads: Callable[[], bool] = lambda: False  # whether the function has read past its step
         self.size_bytes = 0  # of the changes, and of the documents that were loaded singly
         self.changed_count = 0
         self.created_count = 0
@@ -145,8 +146,12 @@ class Workspace:
             _restore_numbers(document, stored)
         deleted_before = self.deleted_count
         self._keep_copies(key)
-        if self.function_state is not None:
-            self.function_state.note_call(key, has_deleted=self.deleted_count > deleted_before)
+        if self.repetitions is not None:
+            reads = tuple(hash((read_key, read.baseline)) for read_key, read in self._copies.items())
+            if self.deleted_count == deleted_before:
+                self.repetitions.note_sparing(key, reads)
+            elif not self.has_other_reads():
+                self.repetitions.check_deleting(key, reads)
 
     def _call(self, function: Callable[[Document], object], copy: Copy) -> bool:
         """Call the function for a working copy, and return whether its result has replaced the fields."""

@@ -13,18 +13,20 @@ from __future__ import annotations
 import errno
 import os
 import re
+import sys
 from contextlib import suppress
 from pathlib import Path
 
 from pynori.errors import DatabaseClosed, StorageFailed
 from pynori.runtime.files.folders import DATA_FILE, read_headers
+from pynori.runtime.threadsafe.cache import LruCache
 
 _DESCRIPTORS = "/proc/self/fd"
 _BOUND_PATH = re.compile(rf"{_DESCRIPTORS}/\d+")
 _HAS_DESCRIPTORS = os.path.isdir(_DESCRIPTORS)
 _ENVIRONMENT_ID = slice(32, 48)  # `FileHeader.env_id`, in the data file
 # The identity of the open data file, by bound path. Only the owner of a descriptor changes its entry.
-_data_files: dict[str, set[tuple[int, bytes]]] = {}
+_data_files = LruCache[str, set[tuple[int, bytes]]](sys.maxsize)
 
 
 class BoundFolder:
@@ -36,7 +38,7 @@ class BoundFolder:
         self._descriptors.append(os.open(directory, os.O_PATH | os.O_DIRECTORY))
         self._status = os.fstat(self._descriptors[0])
         self._path = Path(f"{_DESCRIPTORS}/{self._descriptors[0]}") if _HAS_DESCRIPTORS else directory.resolve()
-        _data_files.pop(str(self._path), None)  # A daemonized process reuses the numbers of its descriptors.
+        _data_files.pop(str(self._path))  # A daemonized process reuses the numbers of its descriptors.
         # The absolute path when it was first opened: with the symbolic links that the caller used, and without.
         self.given: Path = directory.absolute() if origin is None else origin.given
         self.location: Path = real_path(self._path) if origin is None else origin.location
@@ -50,7 +52,7 @@ class BoundFolder:
 
     def bind_files(self) -> None:
         """Tie the bound path to the data file, which the caller keeps open. Copies are not tied. Raises OSError."""
-        _data_files[str(self.path)] = _identify_data_file(str(self.path))
+        _data_files.put(str(self.path), _identify_data_file(str(self.path)))
 
     def copy(self) -> BoundFolder:
         """Open the same directory again. Its location serves if the descriptor is gone, as in a daemonized process."""
@@ -73,7 +75,7 @@ class BoundFolder:
         while self._descriptors:
             descriptor = self._descriptors.pop()
             if self._is_at(descriptor):
-                _data_files.pop(str(self._path), None)
+                _data_files.pop(str(self._path))
                 os.close(descriptor)
 
     __del__ = close

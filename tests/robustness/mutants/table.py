@@ -350,7 +350,7 @@ RECOVERY = (
     one(
         "header names the journal that was cut",
         "storage/recovery",
-        "    header.journal_first = recovery.reader.number + 1\n",
+        "    header.journal_first = env.journal.current.number\n",
         "    header.journal_first = recovery.reader.number\n",
     ),
     one(
