@@ -599,8 +599,8 @@ STRONG_BACKLOG_SIZE_BYTES_MAX: Final = 1024 * MIB  # of commits kept for an abse
 STRONG_CONTENT_KEPT_MS: Final = 600_000  # for which a strong database keeps a content that no attachment refers to
 DATABASE_SHARDS_MAX: Final = 1_024  # of one sharded database
 SHARD_MOVE_WAIT_MS_MAX: Final = 30_000  # for which a request waits while the shard that it needs is being replaced
-SHARD_MERGE_ROWS_MAX: Final = 500_000  # partial groups, or terms of facets, that one query takes from all shards
-SHARD_MERGE_SIZE_BYTES_MAX: Final = 64 * MIB  # of those rows
+SHARD_MERGE_ROWS_MAX: Final = 500_000  # distinct groups, or terms of facets, that one query merges
+SHARD_MERGE_SIZE_BYTES_MAX: Final = 64 * MIB  # of one row for each of those
 SHARD_MERGE_CACHE_SIZE_BYTES: Final = 256 * MIB  # of the merged groups that a node keeps for later queries
 SHARD_LOCK_WAIT_MS_MAX: Final = 15_000  # for which a write waits while a batch over several shards locks its document
 

@@ -1,9 +1,10 @@
 """What sharding costs, by the CPU time of all server processes, as ratios of one run.
 
-    python bench/macro/sharding.py [--ravendb COMMAND] [--seconds 2] [--rounds 3] [cluster] [shares] [node]
+    python bench/macro/sharding.py [--ravendb COMMAND] [--seconds 2] [--rounds 3] [cluster] [shares] [groups] [node]
 
 `cluster` compares 4 shards on 3 nodes with an unsharded database on one of them, for requests of `pynori.open` and for
 forwarded ones. `shares` compares each node's part of the work of writes and indexing with its part of the documents.
+`groups` has the latency of the top three of 100,000 groups after a write, on 3 shards and without shards.
 `node` has 3 shards on one node, beside RavenDB with the same. COMMAND starts RavenDB, and takes --ServerUrl and
 --DataDir. Rounds alternate between the databases, and the median is printed.
 """
@@ -19,6 +20,7 @@ import statistics
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +33,8 @@ DOCUMENT_COUNT = 20_000
 BATCHED_DOCUMENT_COUNT = 200_000
 BATCH_SIZE = 1_000
 CONNECTIONS = 16
+GROUP_COUNT = 100_000
+TOP_GROUPS = "from Baskets group by p[] order by count() as long desc select key(), count() limit 3"
 IDS = [f"orders/{number}" for number in range(DOCUMENT_COUNT)]
 INDEX = {"Name": "Orders", "Maps": ["from o in docs.Orders select new { o.Company, o.Total, o.Note }"]}
 Servers = dict[str, int]  # the id of each process, by its URL
@@ -215,6 +219,39 @@ def compare_shares(servers: Servers, options: argparse.Namespace) -> None:
             print(f"{name:24}", *columns)
 
 
+# ---------------------------------------------------------------- groups of 3 shards on 3 nodes
+
+
+def save_basket(database_url: str, number: int, product_count: int) -> None:
+    basket = {"p": random.choices(range(GROUP_COUNT), k=product_count), "@metadata": {"@collection": "Baskets"}}
+    fetch("PUT", f"{database_url}/docs?id=baskets/{number}", basket)
+
+
+def top_groups_us(database_url: str, product_count: int) -> float:
+    """Save a new basket, and return the latency of the next query, which includes its indexing."""
+    save_basket(database_url, random.getrandbits(48), product_count)
+    query = {"Query": TOP_GROUPS, "WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": "00:05:00"}
+    began = time.perf_counter()
+    fetch("POST", f"{database_url}/queries", query)
+    return (time.perf_counter() - began) * 1e6
+
+
+def compare_groups(servers: Servers, options: argparse.Namespace) -> None:
+    url = next(iter(servers))
+    create(url, "sharded", "ABC")
+    create(url, "plain")
+    database_urls = [f"{url}/databases/{name}" for name in ("sharded", "plain")]
+    for database_url in database_urls:
+        for number in range(800):
+            save_basket(database_url, number, 1_000)
+    print("top three of 100,000 groups: 3 shards, unsharded, ratio")
+    for count in (10, 1_000):
+        queries = [partial(top_groups_us, database_url, count) for database_url in database_urls]
+        print_ratios(f"latency after a write to {count:,} groups", queries, 5 * options.rounds)
+        costs = [partial(cost_us, servers, query, options.seconds) for query in queries]
+        print_ratios("CPU time of that write and query", costs, options.rounds)
+
+
 # ---------------------------------------------------------------- 3 shards on one node
 
 
@@ -237,12 +274,12 @@ def main() -> None:
     parser.add_argument("--ravendb", type=shlex.split, metavar="COMMAND")
     parser.add_argument("--seconds", type=float, default=2)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("parts", nargs="*", default=["cluster", "shares", "node"])
+    parser.add_argument("parts", nargs="*", default=["cluster", "shares", "groups", "node"])
     options = parser.parse_args()
     serve = [*PYNORI, "serve"]
     with tempfile.TemporaryDirectory() as options.folder, contextlib.ExitStack() as stack:
         folder = Path(options.folder)
-        for part, compare in (("cluster", compare_in_cluster), ("shares", compare_shares)):
+        for part, compare in (("cluster", compare_in_cluster), ("shares", compare_shares), ("groups", compare_groups)):
             if part in options.parts:
                 with started(serve, folder / part, 3) as servers:
                     compare(servers, options)

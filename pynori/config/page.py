@@ -258,7 +258,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
             "the wait for a document that a batch, or a cluster-wide transaction in any database, has locked",
             "Start the node that is named, or restore the quorum.",
         ),
-        Limit("SHARD_MERGE_ROWS_MAX", "partial groups or terms that one query merges", "Add a condition on the key."),
+        Limit("SHARD_MERGE_ROWS_MAX", "distinct groups or terms that one query merges", "Add a condition on the key."),
         Limit("SHARD_MERGE_SIZE_BYTES_MAX", "those groups or terms together", "Add a condition on the key."),
         Limit("CHANGES_UNREAD_SIZE_BYTES_MAX", "notifications that a client has not read", "Read them sooner."),
         Limit("SCRIPT_FETCHES_MAX", "a chain of loads from other shards in one patch", "Split the script."),

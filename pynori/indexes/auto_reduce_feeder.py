@@ -6,7 +6,7 @@ not import the compilers that static indexes need. `feeding.py` describes the me
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -17,12 +17,13 @@ from pynori.indexes.auto import ALL_DOCUMENTS, AutoIndexDefinition, count_field,
 from pynori.indexes.auto_feeder import PLAIN, kept_fields
 from pynori.indexes.entries import EntryWriter
 from pynori.indexes.feeding import FeedResult
+from pynori.indexes.group_log import GroupLog, position_of
 from pynori.limits import INDEX_ERROR_SIZE_MAX
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
     from pynori_core.index import Fed, IndexWriter
-    from pynori_core.reduce import RowProgram
+    from pynori_core.reduce import ReducedGroup, ReduceFunction, RowProgram, RowReduce
 
     from pynori.indexes.references import References
 
@@ -31,6 +32,18 @@ class GroupFeeder:
     """The base of the feeders of map-reduce indexes. It takes deleted documents out of their groups."""
 
     _groups: ReduceStore | None = None  # set by `start`, for each batch
+
+    def __init__(self) -> None:
+        self.log = GroupLog()
+        # A merge sets this to have the errors of the groups that fail at present kept in it, by the groups' ids.
+        self.failures: dict[str, list[str]] | None = None
+        self.failed_vector_count = 0  # of the last batch; these are not in `failures`
+
+    @property
+    def groups(self) -> ReduceStore:
+        """The rows of the present batch. A merge puts those of the shards here."""
+        assert self._groups is not None, "start comes first"
+        return self._groups
 
     def forget(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
@@ -43,10 +56,36 @@ class GroupFeeder:
         assert self._groups is not None, "start comes first"
         self._groups.delete(id)
 
-    def put_rows(self, id: str, rows: Sequence[tuple[bytes, bytes]]) -> None:
-        """Add ready-made (key, row) pairs under an id. This is how the rows of several shards are merged."""
-        assert self._groups is not None, "start comes first"
-        self._groups.put(id, rows)
+    def _reduce(
+        self,
+        writer: IndexWriter,
+        function: ReduceFunction | RowReduce,
+        plain: Sequence[tuple[bytes, int]],
+        result: FeedResult,
+    ) -> Iterator[ReducedGroup]:
+        """Reduce the changed groups, and yield those whose entries the caller must write.
+
+        The engine does not tell which groups it has written, so it gets no `plain` fields while that must be known.
+        """
+        if self.failures is not None:
+            return _track_failures(self.groups.reduce(function, () if self.failures else plain), result, self.failures)
+        if self.log.is_followed:
+            return self.log.record(position_of(writer), self.groups.reduce(function))
+        return self.groups.reduce(function, plain)
+
+
+def _track_failures(
+    groups: Iterable[ReducedGroup], result: FeedResult, failures: dict[str, list[str]]
+) -> Iterator[ReducedGroup]:
+    """Yield some groups, and update `failures` by what the caller adds to `result` for each."""
+    for group in groups:
+        failed_count = result.failed
+        error_count = len(result.errors)
+        yield group
+        if result.failed > failed_count:
+            failures[group.entry_id] = [message for *_, message in result.errors[error_count:]]
+        else:
+            failures.pop(group.entry_id, None)
 
 
 class AutoReduceFeeder(GroupFeeder):
@@ -58,6 +97,7 @@ class AutoReduceFeeder(GroupFeeder):
 
     def __init__(self, definition: AutoIndexDefinition, takes_parts: bool = False) -> None:
         """Set `takes_parts` when merging shards, where a single row may stand for many documents."""
+        super().__init__()
         self._takes_parts = takes_parts
         reads_all_documents = definition.collection.lower() == ALL_DOCUMENTS
         self.collections: tuple[str, ...] | None = None if reads_all_documents else (definition.collection,)
@@ -107,7 +147,8 @@ class AutoReduceFeeder(GroupFeeder):
         result = FeedResult(0)
         names = [*self._keys, *self._sums, self._count]
         is_plain = sorted(names) == sorted({*names, *self._options})  # each is kept once, under a name of its own
-        for group in self._groups.reduce(self.paths.reduce, plain_fields(self._entries, names) if is_plain else ()):
+        plain = plain_fields(self._entries, names) if is_plain else []
+        for group in self._reduce(writer, self.paths.reduce, plain, result):
             if group.result is None:
                 writer.put(group.entry_id, [])
                 continue

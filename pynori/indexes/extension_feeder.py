@@ -59,7 +59,7 @@ class ExtensionFeeder:
     def __init__(self, maps: Maps, inner: StaticMapFeeder | StaticReduceFeeder) -> None:
         self.kind = KINDS[maps.source]
         self._maps = maps
-        self._inner = inner
+        self.inner = inner
         self._step = INDEX_SEGMENTS_STEP if self.kind is Kind.SEGMENT else INDEX_SCRIPT_DOCUMENTS_MAX
         self.collections = inner.collections
         self.loaded_collections = inner.loaded_collections
@@ -71,8 +71,8 @@ class ExtensionFeeder:
         return documents.extension_counts(self.kind)[2]
 
     def start(self, writer: IndexWriter) -> None:
-        self._inner.references = self.references
-        self._inner.start(writer)
+        self.inner.references = self.references
+        self.inner.start(writer)
 
     def feed(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int,
@@ -112,7 +112,7 @@ class ExtensionFeeder:
         """Do nothing, because this index stores no entries under the ids of documents."""
 
     def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
-        return self._inner.finish(writer, documents)
+        return self.inner.finish(writer, documents)
 
     def _put(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, places: list[Place], result: FeedResult
@@ -131,10 +131,10 @@ class ExtensionFeeder:
                 writer.set_meta(key, msgspec.msgpack.encode(KnownRow(id, name, last)))
                 result.documents += 1
                 if (map_object := map_input(documents, self.kind, row)) is None:
-                    self._inner.remove(writer, key)
+                    self.inner.remove(writer, key)
                 else:
                     items.append(MapItem(key, msgspec.json.encode(map_object), map_object["Name"]))
-            self._inner.put(writer, documents, collection, items, result)
+            self.inner.put(writer, documents, collection, items, result)
         result.errors = [(document_id_by_key.get(key, key), action, message) for key, action, message in result.errors]
         return result
 
@@ -142,7 +142,7 @@ class ExtensionFeeder:
         key = _key_of(place)
         if writer.meta(key) is not None:
             writer.set_meta(key, None)
-            self._inner.remove(writer, key)
+            self.inner.remove(writer, key)
             if self.references is not None:
                 self.references.note(key, ())
             result.documents += 1

@@ -1,55 +1,105 @@
-"""Merges the groups of a sharded map-reduce index into one temporary index in memory, which a query then reads.
+"""Merges the groups of a sharded map-reduce index into one index in memory, which a query then reads.
 
 Each shard has only a *part* of a group: the key, and the rows that come from its own documents (`group_parts.py`). This
-module feeds the parts of all shards to an ordinary reduce feeder, which reduces them to the final results.
+module feeds the parts of all shards to an ordinary reduce feeder, which reduces them to the final results. A part takes
+the place of a document there, so replacing it reduces only its group again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from contextlib import closing
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pynori_core.index import IndexStore
 
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.auto_reduce_feeder import AutoReduceFeeder
 from pynori.indexes.feeders import maps_for
-from pynori.indexes.feeding import FeedResult
 from pynori.indexes.group_parts import Part
 from pynori.indexes.reduce_feeder import StaticReduceFeeder
 from pynori.indexes.reducers import make_reducer
 from pynori.indexes.tables import Definition
+from pynori.limits import INDEX_ERRORS_KEPT_MAX
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
 
+ROWS_PER_ID_MAX: Final = 65_536  # The engine takes no more for one document.
+
 
 class MergedGroups(NamedTuple):
-    """An index in memory. Its memory is freed when nothing refers to it."""
+    """An index in memory, with the facts of one commit. Its memory is freed when nothing refers to it."""
 
     store: IndexStore
     declared_fields: frozenset[str] | None
     size_bytes: int
-    reduced: FeedResult  # how many groups there were, and which have failed
+    counted_bytes: int  # as in `GroupMerge`
+    group_count: int
+    failed_count: int
+    failures: dict[str, list[str]]  # as in `GroupFeeder`
+    errors: list[str]
+    takes_changes: bool  # False if it has rows or failures that a later merge could not replace
 
 
-def merge_parts(definition: Definition, database: Database, parts: Iterable[Part]) -> MergedGroups:
-    """Return an index with the results of some groups. Blocks.
+class GroupMerge:
+    """One commit to merged groups. Its methods block, and may use different threads, one at a time.
 
     A group whose reduce fails has no result, as in an unsharded database.
     """
-    feeder = _make_feeder(definition, database)
-    store = IndexStore.create(None)
-    with closing(database.snapshot()) as documents, store.write() as writer:
-        feeder.start(writer)
-        keyed_rows = ((key, row) for key, rows in parts for row in rows)
-        for number, keyed_row in enumerate(keyed_rows):
-            feeder.put_rows(f"{number:08x}", [keyed_row])
-        reduced = feeder.finish(writer, documents)
-        writer.merge()
-        size_bytes = writer.changed_bytes
-    return MergedGroups(store, feeder.declared_fields, size_bytes, reduced)
+
+    def __init__(self, definition: Definition, database: Database, earlier: MergedGroups | None) -> None:
+        self._database = database
+        self._failures = dict(earlier.failures) if earlier else {}
+        self._feeder = _make_feeder(definition, database)
+        self._feeder.failures = self._failures
+        self._store = earlier.store if earlier else IndexStore.create(None)
+        self._writer = self._store.write()
+        self._feeder.start(self._writer)
+        self._groups = self._feeder.groups
+        self._added_count = 0
+        self._has_long_parts = False
+        self.group_count = self._groups.group_count
+        self.counted_bytes = earlier.counted_bytes if earlier else 0  # of the key and the first row of each group
+
+    def add(self, part: Part) -> None:
+        """Add a part that will never be replaced."""
+        self._added_count += 1
+        self.replace(f"{self._added_count:08x}", part)
+
+    def replace(self, id: str, part: Part | None) -> None:
+        """Replace the part that has an id. None removes it."""
+        if part is None:
+            self._groups.delete(id)
+            return
+        key, rows = part
+        self._groups.put(id, [(key, row) for row in rows[:ROWS_PER_ID_MAX]])
+        if self._groups.group_count > self.group_count:
+            self.group_count += 1
+            self.counted_bytes += len(key) + len(rows[0])
+        if len(rows) > ROWS_PER_ID_MAX:
+            self._has_long_parts = True
+            self.replace(f"{id}+", (key, rows[ROWS_PER_ID_MAX:]))
+
+    def finish(self) -> MergedGroups:
+        """Reduce the groups whose parts have changed, and commit."""
+        with closing(self._database.snapshot()) as documents, self._writer as writer:
+            reduced = self._feeder.finish(writer, documents)
+            writer.merge()
+            errors = [message for *_, message in reduced.errors]
+            errors += [message for messages in self._failures.values() for message in messages]
+            merged = MergedGroups(
+                self._store,
+                self._feeder.declared_fields,
+                max(writer.size_before_bytes, writer.changed_bytes),
+                self.counted_bytes,
+                self._groups.group_count,
+                len(self._failures) + self._feeder.failed_vector_count,
+                self._failures,
+                list(dict.fromkeys(errors))[:INDEX_ERRORS_KEPT_MAX],
+                takes_changes=not (self._has_long_parts or self._feeder.failed_vector_count),
+            )
+            writer.publish()
+        return merged
 
 
 def _make_feeder(definition: Definition, database: Database) -> AutoReduceFeeder | StaticReduceFeeder:

@@ -11,7 +11,7 @@ hidden groups are listed in the metadata too.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -73,13 +73,35 @@ class PartWriter:
             self._writer.set_meta(HIDDEN_PAGES, _encode(sorted(self._pages)))
 
 
-def static_parts(snapshot: IndexSnapshot, entries: Matches) -> Iterator[Part]:
-    """Yield the parts of the groups of some entries, and those of all groups without an entry."""
+def static_parts(snapshot: IndexSnapshot, entries: Matches) -> Iterator[tuple[str, Part]]:
+    """Yield the ids and parts of the groups of some entries, and those of all groups without an entry."""
     for group_id in _group_ids(snapshot, entries):
         stored = snapshot.meta(PART_PREFIX + group_id)
         if stored is None:
             raise OperationFailed("the files of a map-reduce index were not built by a shard. Reset the index.")
-        yield _decode_part(stored)
+        yield group_id, _decode_part(stored)
+
+
+def changed_parts(
+    snapshot: IndexSnapshot, entries: Matches | None, group_ids: Collection[str], is_auto: bool
+) -> Iterator[tuple[str, Part | bytes | None]]:
+    """Yield some groups as `static_parts` or `auto_results` would, and with None those that they would leave out.
+
+    `entries` is None to select all groups.
+    """
+    ids = sorted(group_ids)
+    for start in range(0, len(ids), READ_STEP):
+        step = ids[start : start + READ_STEP]
+        present = snapshot.documents_in(step)
+        selected = present if entries is None else present & entries
+        if is_auto:
+            results = dict(auto_results(snapshot, selected))
+            yield from ((id, results.get(id)) for id in step)
+            continue
+        unselected_ids = set(snapshot.documents(present - selected))
+        for id in step:
+            stored = None if id in unselected_ids else snapshot.meta(PART_PREFIX + id)
+            yield id, None if stored is None else _decode_part(stored)
 
 
 def _group_ids(snapshot: IndexSnapshot, entries: Matches) -> Iterator[str]:
@@ -90,19 +112,25 @@ def _group_ids(snapshot: IndexSnapshot, entries: Matches) -> Iterator[str]:
         yield from sorted(_decode_names(snapshot.meta(HIDDEN_PREFIX + page) or _NO_NAMES))
 
 
-def auto_results(snapshot: IndexSnapshot, entries: Matches) -> Iterator[bytes]:
-    """Yield the JSON of some groups of an automatic index."""
+def auto_results(snapshot: IndexSnapshot, entries: Matches) -> Iterator[tuple[str, bytes]]:
+    """Yield the ids and the JSON of some groups of an automatic index."""
     for start in range(0, len(entries), READ_STEP):
-        yield from filter(None, snapshot.stored(entries[start : start + READ_STEP]))
+        step = entries[start : start + READ_STEP]
+        yield from (
+            (id, json) for id, json in zip(snapshot.documents(step), snapshot.stored(step), strict=True) if json
+        )
 
 
-def auto_parts(definition: AutoIndexDefinition, results: Iterable[bytes]) -> Iterator[Part]:
-    """Yield the parts for a definition, from the results of automatic indexes that cover it."""
+def auto_part_reader(definition: AutoIndexDefinition) -> Callable[[bytes], Part]:
+    """Return a function that makes a part for a definition from a result of an automatic index that covers it."""
     keys = [group.path for group in definition.group_by]
     sums = [sum_field(path, keys) for path in definition.summed_paths]
     count = count_field(keys)
     reduce = SumReduce(len(sums))
-    for json in results:
+
+    def read_part(json: bytes) -> Part:
         result = msgspec.json.decode(json)
         key = msgspec.json.encode([result[name] for name in keys])
-        yield key, [reduce.pack(result[count], [result[name] for name in sums])]
+        return key, [reduce.pack(result[count], [result[name] for name in sums])]
+
+    return read_part

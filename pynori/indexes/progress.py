@@ -52,14 +52,14 @@ class IndexProgress(msgspec.Struct):
     map_attempts: int = 0
     map_errors: int = 0
     reference_attempts: int = 0
-    reduce_attempts: int = 0
+    reduce_attempts: int = 0  # It must never be reset in an open index: `group_log.py` tells commits apart by it.
     reduce_errors: int = 0
     outputs_max: int = 0  # the most entries that one document gave
     last_indexing: str | None = None
     failure: str | None = None  # Why the index has stopped permanently.
 
     @classmethod
-    def read(cls, snapshot: IndexSnapshot) -> IndexProgress:
+    def read(cls, snapshot: IndexSnapshot | IndexWriter) -> IndexProgress:
         stored = snapshot.meta(PROGRESS_KEY)
         return cls() if stored is None else _decode_progress(stored)
 

@@ -56,6 +56,7 @@ class StaticReduceFeeder(GroupFeeder):
         embedder: Embedder | None = None, keeps_parts: bool = False,
     ) -> None:  # fmt: skip
         """Set `keeps_parts` for the index of a shard, whose groups are merged with others (`group_parts.py`)."""
+        super().__init__()
         self.keeps_parts = keeps_parts
         self._embedder = embedder
         self._definition = definition
@@ -116,9 +117,11 @@ class StaticReduceFeeder(GroupFeeder):
             self._reduce_parts(writer, self._groups, result)
         else:
             function = self._reducer.native or self._reducer.reduce
-            for group in self._groups.reduce(function, self._plain if self._output is None else ()):
+            for group in self._reduce(writer, function, self._plain if self._output is None else (), result):
                 self._group(writer, group, group.result, group.error, result)
+        failed_count = result.failed
         self._entries.vectors.finish(result, "Reduce")
+        self.failed_vector_count = result.failed - failed_count
         result.documents = self._groups.reduced_count
         if self._output is not None:
             if self._is_new:
@@ -135,7 +138,7 @@ class StaticReduceFeeder(GroupFeeder):
         """
         parts = PartWriter(writer)
         failed_count = result.failed
-        reduced = groups.reduce(self._reducer.native_part or self._reducer.reduce)
+        reduced = self._reduce(writer, self._reducer.native_part or self._reducer.reduce, (), result)
         for group, rows in self._part_rows.of_each(groups, reduced):
             row, error = None, group.error
             try:

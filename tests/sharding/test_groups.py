@@ -1,17 +1,13 @@
 """Groups, facets and suggestions of a sharded database are those of an unsharded one."""
 
-import asyncio
 import json
 import random
 
 import pytest
 
-from pynori import limits
-from pynori.errors import LimitExceeded
 from pynori.indexes.definition import IndexDefinition
 from pynori.queries.plan.key_conditions import key_condition
 from pynori.rql.parser import parse
-from pynori.server.sharding.partial_results import collect
 from tests.sharding.databases import Pair, Refused, put
 from tests.waiting import wait_until
 
@@ -308,18 +304,6 @@ def test_a_query_names_the_shard_that_is_down(own_cluster):
         database.ask("GET", "/indexes/stats")
     assert len(database.ask("GET", "/indexes")["Results"]) == 2
     own_cluster.nodes[2].start()
-
-
-@pytest.mark.parametrize(
-    "batch", [(limits.SHARD_MERGE_ROWS_MAX // 3, b""), (1, bytes(limits.MIB))], ids=["rows", "size"]
-)
-def test_too_many_partial_results_are_refused(batch):
-    async def endless():
-        while True:
-            yield batch
-
-    with pytest.raises(LimitExceeded, match="SHARD_MERGE_ROWS_MAX"):
-        asyncio.run(collect([endless(), endless()]))
 
 
 @pytest.mark.parametrize(

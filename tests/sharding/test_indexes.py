@@ -162,7 +162,9 @@ def test_the_stored_form_of_the_parts_of_groups():
                 parts.finish()
             with store.read() as snapshot:
                 assert {key: snapshot.meta(key) for key in golden} == stored
-                assert list(static_parts(snapshot, snapshot.all())) == ([(b'"a"', rows)] if rows else [])
+                assert [part for _, part in static_parts(snapshot, snapshot.all())] == (
+                    [(b'"a"', rows)] if rows else []
+                )
 
 
 def store_owned_things(database):

@@ -25,11 +25,11 @@ class Budget:
     """Counts the memory of one report, against its own limit and that of its database."""
 
     def __init__(self) -> None:
-        self._size_bytes = 0
+        self.size_bytes = 0
 
     def hold(self, size_bytes: int) -> None:
-        self._size_bytes += size_bytes
-        if self._size_bytes > limits.REPORT_SIZE_BYTES_MAX:
+        self.size_bytes += size_bytes
+        if self.size_bytes > limits.REPORT_SIZE_BYTES_MAX:
             raise LimitExceeded(
                 f"the groups of a report must fit into {limits.REPORT_SIZE_BYTES_MAX} bytes (REPORT_SIZE_BYTES_MAX). "
                 "Add a condition, or use keys and distinct counts with fewer values."

@@ -7,7 +7,7 @@ top of the sum without being among the top of any shard.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Any
@@ -78,7 +78,7 @@ def tally(reading: IndexedQuery, subjects: Subjects) -> Iterator[Tally]:
     return _tally_facets(reading, subjects.facets)
 
 
-def merge(subjects: Subjects, tallies: Iterable[Tally]) -> Answers:
+def merge(subjects: Subjects, tallies: TallySums) -> Answers:
     """Return the results of a query, from what all shards have for it."""
     if subjects.suggests:
         return _merge_suggestions(subjects.suggests, tallies)
@@ -94,21 +94,34 @@ def _add_numbers(left: Numbers, right: Numbers) -> Numbers:
     return left_count + right_count, left_sum + right_sum, min(left_min, right_min), max(left_max, right_max)
 
 
-def _add_up(tallies: Iterable[Tally], subject_count: int) -> list[list[Tally]]:
-    """Return the tallies of each subject, with one for each term."""
-    subjects: list[dict[Hashable, Tally]] = [{} for _ in range(subject_count)]
-    long_keys: dict[tuple[int, str], list[bytes | None]] = {}  # by subject and text
-    for tally in jobs.checked(tallies):
-        identity = _identity(tally.term)
+class TallySums:
+    """Adds up the tallies of the shards as they arrive."""
+
+    def __init__(self) -> None:
+        self._totals: dict[Hashable, Tally] = {}
+        self._long_keys: dict[tuple[int, str], list[bytes | None]] = {}  # by subject and text
+        self.size_bytes = 0  # of the first tally of each term
+
+    def __len__(self) -> int:
+        return len(self._totals)
+
+    def add(self, tally: Tally) -> None:
         if tally.key != b"":
-            identity = (identity, tally.key)
-            long_keys.setdefault((tally.subject, str(tally.term)), []).append(tally.key)
-        total = subjects[tally.subject].setdefault(identity, tally)
-        if total is not tally:
+            self._long_keys.setdefault((tally.subject, str(tally.term)), []).append(tally.key)
+        total = self._totals.setdefault((tally.subject, _identity(tally.term), tally.key), tally)
+        if total is tally:
+            self.size_bytes += len(msgspec.msgpack.encode(tally))
+        else:
             total.add(tally)
-    for (_, text), keys in long_keys.items():
-        check_keys(text, keys)
-    return [list(terms.values()) for terms in subjects]
+
+    def by_subject(self, subject_count: int) -> list[list[Tally]]:
+        """Return the tallies of each subject, with one for each term."""
+        for (_, text), keys in self._long_keys.items():
+            check_keys(text, keys)
+        subjects: list[list[Tally]] = [[] for _ in range(subject_count)]
+        for total in jobs.checked(self._totals.values()):
+            subjects[total.subject].append(total)
+        return subjects
 
 
 def _identity(term: Scalar | CutText) -> Hashable:
@@ -128,9 +141,9 @@ def _tally_facets(reading: IndexedQuery, selected_facets: Sequence[Facet]) -> It
             yield Tally(subject, term, count, numbers, key=key)
 
 
-def _merge_facets(selected_facets: Sequence[Facet], tallies: Iterable[Tally]) -> Answers:
+def _merge_facets(selected_facets: Sequence[Facet], tallies: TallySums) -> Answers:
     """Return the results of some facets, from what all shards have for them."""
-    answers = list(map(_merge_facet, selected_facets, _add_up(tallies, len(selected_facets))))
+    answers = list(map(_merge_facet, selected_facets, tallies.by_subject(len(selected_facets))))
     return answers, [named_terms(facet.path, answer) for facet, answer in zip(selected_facets, answers, strict=True)]
 
 
@@ -167,9 +180,9 @@ def _tally_suggestions(reading: IndexedQuery, suggests: Sequence[Suggest]) -> It
             yield Tally(subject, term, snapshot.count_of(field.number, term))
 
 
-def _merge_suggestions(suggests: Sequence[Suggest], tallies: Iterable[Tally]) -> Answers:
+def _merge_suggestions(suggests: Sequence[Suggest], tallies: TallySums) -> Answers:
     """Return the results of some suggestions, from what all shards have for them."""
-    tallies_by_word = iter(_add_up(tallies, sum(len(suggest.words) for suggest in suggests)))
+    tallies_by_word = iter(tallies.by_subject(sum(len(suggest.words) for suggest in suggests)))
     answers = []
     for suggest in suggests:
         terms = [term for _ in suggest.words for term in _best_terms(suggest, next(tallies_by_word))]

@@ -4,8 +4,8 @@ Such results combine documents of several shards, so the shards' results cannot 
 every shard for its partial results (`partial_results.py`), and combines them:
 
 - For a map-reduce index, each shard sends the *parts* of its groups, which are rows that the reduce accepts. They are
-  reduced again into an index in memory, on which the unchanged query then runs. That index is cached for as long as the
-  shards' indexes do not change.
+  reduced again into an index in memory, on which the unchanged query then runs. That index is kept, and later
+  queries merge only the groups that have changed (`kept_groups.py`).
 - For facets and suggestions, each shard sends *tallies*, which are its terms with their counts, to be added up.
 
 A `Source` describes the index that one shard has read.
@@ -13,23 +13,21 @@ A `Source` describes the index that one shard has read.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Iterator, Mapping
+from collections.abc import Hashable, Mapping
 from contextlib import closing, suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 from pynori_core.documents import DocumentSnapshot
-from pynori_core.index import IndexStore
+from pynori_core.index import IndexSnapshot, IndexStore
 
 from pynori import limits
 from pynori.documents.other_shards import BlockingReads
 from pynori.documents.script_extensions import ANSWERS
 from pynori.errors import PynoriError, ShardMoved
-from pynori.indexes.auto import AutoIndexDefinition, to_build
+from pynori.indexes.auto import to_build
 from pynori.indexes.feeders import content_digest
-from pynori.indexes.group_parts import Part, auto_parts
 from pynori.indexes.index import Index
 from pynori.indexes.moment import Moment
 from pynori.indexes.progress import check_shards
@@ -52,34 +50,38 @@ from pynori.queries.results.extensions import WantedExtensions
 from pynori.queries.sharding.totals import ROUNDS_MAX, Shares, add_up, needed_names
 from pynori.queries.timings import span
 from pynori.queries.values import Values
-from pynori.rql.ast import Parameter, walk
+from pynori.rql.ast import Expression, Parameter, walk
 from pynori.runtime.net.calls import Items
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.server.databases.open_database import OpenDatabase
-from pynori.server.sharding.partial_results import Host, Question, Source, ask_all, collect, plan_of, rows_in
+from pynori.server.sharding.kept_groups import GroupsSnapshot, KeptGroups, Responses
+from pynori.server.sharding.partial_results import Host, Question, Source, ask_all, check_size, fold, plan_of, rows_in
 from pynori.sharding.queries.members import call_for_series, included_extensions
 from pynori.sharding.queries.shard_context import context_ids
 from pynori.sharding.shards import Instance, Shards
 
 if TYPE_CHECKING:
-    from pynori.indexes.group_merge import MergedGroups
     from pynori.queries.results.series_query import SeriesResult
 
 ERRORS_CALL: Final = "merge errors"
 KEPT_INDEX_SIZE_BYTES_MIN: Final = limits.MIB  # The least size that a merged index is charged in the cache.
+CATCH_UP_ROUNDS_MAX: Final = 3  # How often a query asks for changes again, before it asks for all groups.
+DEFINITIONS_CACHED: Final = 1_024
+
+_kept = LruCache[Hashable, KeptGroups](limits.SHARD_MERGE_CACHE_SIZE_BYTES)
+# The definition that has last served a query, by database and hash of the text. A wrong one only costs a round.
+_last_definitions = LruCache[tuple[str, int], Definition](DEFINITIONS_CACHED)
 
 
-@dataclass(frozen=True, slots=True)
-class _Merged:
-    """An index of merged groups. Its memory is freed when neither the cache nor a query has it."""
+class _PinnedIndex(Index):
+    """An index for one reader, which gets a snapshot that was taken before other queries could change the store."""
 
-    versions: tuple[str, ...]  # of the shards' indexes
-    groups: MergedGroups
+    entries: IndexSnapshot
 
-
-_kept = LruCache[Hashable, _Merged](limits.SHARD_MERGE_CACHE_SIZE_BYTES)
+    def read(self) -> IndexSnapshot:
+        return self.entries
 
 
 class MergedIndex(OpenIndex):
@@ -147,6 +149,9 @@ class MergedQuery(PlannedQuery):
         moment.is_stale = self.index.is_stale
         return moment
 
+    def _result_etag(self, pipeline: Pipeline, last_etag: int, moment: Moment | None) -> int:
+        return super()._result_etag(pipeline, last_etag, None)  # The sources count, not the commits of the merge.
+
     def _find_pipeline(self) -> Pipeline:
         return Pipeline(self.shape, self.index, self._pipelines.database)
 
@@ -189,7 +194,7 @@ async def plan_merged_query(server: Host, opened: OpenDatabase, request: QueryRe
 
         report = MergedReport(pipelines, shape, request, began_ms)
         with span(report.timings, "Wait"):
-            await report.ask_shards(opened)
+            await report.ask_shards(server, opened)
         return report
     planned = await gil.run(request.is_long, lambda: MergedQuery(pipelines, shape, request, began_ms))
     with span(planned.timings, "Wait"):
@@ -200,7 +205,7 @@ async def plan_merged_query(server: Host, opened: OpenDatabase, request: QueryRe
 
 
 async def merged_groups(server: Host, opened: OpenDatabase, index_name: str) -> Index:
-    """Return an index in memory with all groups of a map-reduce index."""
+    """Return an index in memory with all groups of a map-reduce index. It can be read once."""
     request = QueryRequest(f"from index {msgspec.json.encode(index_name).decode()}")
     values = Values({}, server.clock.now())
     index, _ = await Merge(server, opened, request, await plan_of(request, values), values).run()
@@ -219,17 +224,22 @@ class Merge:
         if opened.shard.instance is None:
             raise ShardMoved(f"database '{opened.name}' is not sharded any more")
         self.shards = opened.shard.instance.shards
+        self._text_key = (opened.database.id, hash(request.text))
+        self._catch_up_rounds = 0
         self._in_thread = partial(server.query_threads.run, job=Job(opened.database.id))
 
     async def run(self) -> tuple[MergedIndex, Answers | None]:
         """Return the merged index, and for an index that is not map-reduce also the facets or suggestions.
 
         The shards are asked again, with a refined question, if they have different definitions of the index, if one
-        needs all groups, or if the tallies depend on facts that were not known yet.
+        needs all groups, if their changes do not fit the kept groups, or if the tallies depend on facts that were not
+        known yet.
         """
         subjects = await self._in_thread(self._read_subjects) if selects_by_terms(self._plan.query) else None
         question = self._question
-        for _ in range(ROUNDS_MAX):
+        if not question.request.moment_id:
+            question.positions = self._guess_positions()
+        for _ in range(ROUNDS_MAX + CATCH_UP_ROUNDS_MAX + 1):
             async with ask_all(self.shards, question, Source) as (sources, streams):
                 if (definition := self._common_definition(sources)) is None:
                     if question.wants_newest:
@@ -242,28 +252,33 @@ class Merge:
                 _check_errors(sources)
                 if definition.is_map_reduce:
                     merged = await self._merge_groups(definition, sources, streams)
-                    return self._build_index(definition, sources, merged.store, merged.declared_fields), None
+                    if merged is None:
+                        continue
+                    return self._build_index(definition, merged.sources, merged), None
                 if subjects is None:
                     break
                 tallies.check_condition(self._plan.query)
-                answers = await self._in_thread(partial(self._merge_tallies, subjects, await collect(streams)))
+                answers = await self._merge_tallies(subjects, streams)
                 if answers is None:
                     continue
-                return self._build_index(definition, sources, IndexStore.create(None), None), answers
+                return self._build_index(definition, sources, None), answers
         raise ShardMoved(f"the shards have different definitions of the index '{self._plan.index_name}'")
 
-    def _merge_tallies(self, subjects: tallies.Subjects, batches: list[bytes]) -> Answers | None:
-        """Return the facets or suggestions, or None if the shards must count again with further facts. Blocks."""
-        shares: list[Shares] = []
+    async def _merge_tallies(self, subjects: tallies.Subjects, streams: list[Items]) -> Answers | None:
+        """Return the facets or suggestions, or None if the shards must count again with further facts."""
+        shares: list[Shares] = [{} for _ in streams]
+        sums = tallies.TallySums()
 
-        def read_tallies() -> Iterator[tallies.Tally]:
-            for row in rows_in(batches, tallies.Tally | Shares):
+        def add_batch(shard: int, batch: bytes) -> None:
+            for row in rows_in(batch, tallies.Tally | Shares):
                 if isinstance(row, tallies.Tally):
-                    yield row
+                    sums.add(row)
                 else:
-                    shares.append(row)
+                    shares[shard] = row
+            check_size(len(sums), sums.size_bytes)
 
-        answers = tallies.merge(subjects, read_tallies())
+        await fold(dict(enumerate(streams)), add_batch, self._in_thread)
+        answers = await self._in_thread(partial(tallies.merge, subjects, sums))
         earlier_totals = self._question.known
         totals = add_up(shares)
         self._question.known = earlier_totals | totals
@@ -287,33 +302,51 @@ class Merge:
             return definition_from_json(sources[0].definition)
         return None if self._plan.requirements is None else to_build(self._plan.requirements, ())
 
-    async def _merge_groups(self, definition: Definition, sources: list[Source], streams: list[Items]) -> MergedGroups:
-        """Reduce the shards' parts into an index in memory. On a cache hit, the streams are not read at all."""
+    def _key_condition(self, definition: Definition) -> Expression | None:
+        return None if self._question.wants_all_groups else key_condition(self._plan.query, definition)
 
-        def merge(parts: Iterable[Part]) -> MergedGroups:
-            from pynori.indexes.group_merge import merge_parts  # it loads the compilers, which takes long
-
-            return merge_parts(definition, self._opened.database, parts)
-
-        condition = None if self._question.wants_all_groups else key_condition(self._plan.query, definition)
+    def _cache_key(self, definition: Definition) -> Hashable:
+        """Return the key of the groups that the query reads. Held moments have their own, which take no changes."""
+        request = self._question.request
+        condition = self._key_condition(definition)
         nodes = () if condition is None else walk(condition)
         parameters = [self._values.of(node) for node in nodes if isinstance(node, Parameter)]
-        selection = (condition, msgspec.json.encode(parameters), context_ids(self._question.request))
-        key = (self._opened.database.id, content_digest(definition), selection)
-        versions = tuple(source.version for source in sources)
-        merged = _kept.get(key)
-        if merged is None or merged.versions != versions:
-            batches = await collect(streams)
-            if isinstance(definition, AutoIndexDefinition):
-                parts = auto_parts(definition, rows_in(batches, bytes))
-            else:
-                parts = rows_in(batches, Part)
-            merged = _Merged(versions, await self._in_thread(partial(merge, parts)))
-            await self._report_errors(sources[0].name, [message for *_, message in merged.groups.reduced.errors])
-            _kept.put(key, merged, max(merged.groups.size_bytes, KEPT_INDEX_SIZE_BYTES_MIN))
-        if condition is None:  # only then is it known how large a share of all groups fails
-            _check_errors(sources, (merged.groups.reduced.documents, merged.groups.reduced.failed))
-        return merged.groups
+        selection = (condition, msgspec.json.encode(parameters), context_ids(request))
+        return self._opened.database.id, content_digest(definition), selection, bool(request.moment_id)
+
+    def _guess_positions(self) -> dict[str, int]:
+        """Return the positions of the kept groups that the query will probably read."""
+        definition = _last_definitions.get(self._text_key)
+        kept = None if definition is None else _kept.get(self._cache_key(definition))
+        return {} if kept is None else kept.positions
+
+    async def _merge_groups(
+        self, definition: Definition, sources: list[Source], streams: list[Items]
+    ) -> GroupsSnapshot | None:
+        """Return the merged groups, or None if the shards must be asked with other positions."""
+        _last_definitions.put(self._text_key, definition)
+        key = self._cache_key(definition)
+        if (kept := _kept.get(key)) is None:
+            kept = KeptGroups()
+            _kept.put(key, kept, KEPT_INDEX_SIZE_BYTES_MIN)
+        responses = Responses(definition, self._opened.database, self._in_thread, sources, streams)
+        may_ask_again = self._catch_up_rounds < CATCH_UP_ROUNDS_MAX
+        merged = await kept.read(responses, self._question.positions or {}, may_ask_again)
+        if isinstance(merged, dict):
+            self._question.positions = merged
+            self._catch_up_rounds = self._catch_up_rounds + 1 if merged else CATCH_UP_ROUNDS_MAX
+            return None
+        groups = merged.groups
+        try:
+            if merged.has_merged:
+                _kept.put(key, kept, max(groups.size_bytes, KEPT_INDEX_SIZE_BYTES_MIN))
+                await self._report_errors(sources[0].name, groups.errors)
+            if self._key_condition(definition) is None:  # only then is it known how large a share of all groups fails
+                _check_errors(merged.sources, (groups.group_count, groups.failed_count))
+        except BaseException:
+            merged.entries.close()
+            raise
+        return merged
 
     async def _report_errors(self, index_name: str, messages: list[str]) -> None:
         """Send the errors of a merge to the Members of the first shard.
@@ -327,12 +360,12 @@ class Merge:
             with suppress(PynoriError):  # a Member that is down must not fail the query
                 await self.shards.network.send(Instance.of(shard, node), ERRORS_CALL, (index_name, messages))
 
-    def _build_index(
-        self, definition: Definition, sources: list[Source], store: IndexStore, fields: frozenset[str] | None
-    ) -> MergedIndex:
-        """Return the index on which the query runs: `store`, with the settings of this shard's index of that name."""
-        index = Index(definition, self._opened.database, self._server.clock, "", store=store)
-        index.declared_fields = fields
+    def _build_index(self, definition: Definition, sources: list[Source], merged: GroupsSnapshot | None) -> MergedIndex:
+        """Return the index on which the query runs, with the settings of this shard's index of that name."""
+        store = merged.groups.store if merged else IndexStore.create(None)
+        index = _PinnedIndex(definition, self._opened.database, self._server.clock, "", store=store)
+        index.entries = merged.entries if merged else store.read()
+        index.declared_fields = merged.groups.declared_fields if merged else None
         if (local_index := self._opened.indexes.get(definition.name)) is not None:
             index.settings = local_index.settings
         return MergedIndex(index, sources)

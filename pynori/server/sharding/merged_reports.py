@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -11,6 +12,7 @@ import msgspec
 from pynori.documents.scan_plans import ScanPlan, packed, unpacked
 from pynori.errors import ShardMoved
 from pynori.indexes.moment import Moment
+from pynori.queries import memory
 from pynori.queries.context import QueryContext
 from pynori.queries.facts import etag_number
 from pynori.queries.pipeline.held import joint_stamp, stamp_of
@@ -22,10 +24,9 @@ from pynori.queries.reports.scanning import scan_groups
 from pynori.queries.results.execution import Execution
 from pynori.queries.values import Values
 from pynori.runtime.net.calls import Streamed
-from pynori.runtime.scheduling import jobs
 from pynori.runtime.scheduling.jobs import Job
 from pynori.server.databases.open_database import OpenDatabase
-from pynori.server.sharding.partial_results import Host, Question, ask_all, batches_of, collect, from_threads, rows_in
+from pynori.server.sharding.partial_results import Host, Question, ask_all, batches_of, fold, from_threads, rows_in
 
 DISTINCT_VALUES_PER_ROW: Final = 1_024
 
@@ -74,14 +75,25 @@ class MergedReport(PlannedQuery):
     """A report whose groups come from all shards."""
 
     _scans: list[Scanned]
-    _batches: list[bytes]
+    _groups: list[Group]
+    _budget: Budget
 
-    async def ask_shards(self, opened: OpenDatabase) -> None:
+    async def ask_shards(self, server: Host, opened: OpenDatabase) -> None:
         if opened.shard.instance is None:
             raise ShardMoved(f"database '{opened.name}' is not sharded any more")
         question = Question(self.request, self.values.now)
         async with ask_all(opened.shard.instance.shards, question, Scanned) as (self._scans, streams):
-            self._batches = [] if self._is_declined else await collect(streams)
+            if self._is_declined:
+                return
+            in_thread = partial(server.query_threads.run, job=Job(opened.database.id))
+            self._budget = Budget()
+            table = await in_thread(self._make_table)
+            await fold(dict(enumerate(streams)), lambda _, batch: _merge_batch(table, batch), in_thread)
+        self._groups = await in_thread(lambda: list(table.groups(are_partial=False)))
+
+    def _make_table(self) -> GroupTable:
+        assert self.plan.report is not None
+        return GroupTable(compile_report(self.plan.report, self.values).plan, self._budget)
 
     @property
     def _is_declined(self) -> bool:
@@ -95,15 +107,18 @@ class MergedReport(PlannedQuery):
         return self.execute(context, NO_OVERRIDES)
 
     def execute(self, context: QueryContext, overrides: Overrides) -> Execution:
-        return super().execute(context, Overrides(report_groups=self._merge))
+        return super().execute(context, Overrides(report_groups=self._find_groups))
 
     def _result_etag(self, pipeline: Pipeline, last_etag: int, moment: Moment | None) -> int:
         return etag_number(super()._result_etag(pipeline, 0, moment), self.stamp)
 
-    def _merge(self, context: QueryContext, plan: ScanPlan) -> list[Group] | None:
+    def _find_groups(self, context: QueryContext, plan: ScanPlan) -> list[Group] | None:
         if self._is_declined:
             return None
-        table = GroupTable(plan, Budget())
-        for row in jobs.checked(rows_in(self._batches, list[Any])):
-            table.merge(list(map(unpacked, row)))
-        return list(table.groups(are_partial=False))
+        memory.hold(self._budget.size_bytes)  # The query had no account while they were merged.
+        return list(self._groups)
+
+
+def _merge_batch(table: GroupTable, batch: bytes) -> None:
+    for row in rows_in(batch, list[Any]):
+        table.merge(list(map(unpacked, row)))

@@ -4,12 +4,13 @@ For a map-reduce index, the shard sends the *parts* of its groups, which are row
 and suggestions it sends *tallies*, which are terms with their counts.
 
 The call first returns a `Source`, which identifies the shard's index and its version. The rows follow as a stream, and
-are read only if the caller pulls them, because the caller may have them cached.
+are read only if the caller pulls them, because the caller may have them cached. A caller that has an earlier version of
+the groups gets only those that have changed, if the index still knows them (`indexes/group_log.py`).
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, closing
 from datetime import datetime
 from functools import partial
@@ -20,9 +21,12 @@ import msgspec
 from pynori import limits
 from pynori.cluster.model.sharding import Shard
 from pynori.errors import IndexDoesNotExist, LimitExceeded
+from pynori.indexes.auto_reduce_feeder import GroupFeeder
 from pynori.indexes.definition import REPLACEMENT_PREFIX
+from pynori.indexes.extension_feeder import ExtensionFeeder
 from pynori.indexes.feeders import content_digest
-from pynori.indexes.group_parts import auto_results, static_parts
+from pynori.indexes.group_log import position_of
+from pynori.indexes.group_parts import auto_results, changed_parts, static_parts
 from pynori.indexes.moment import Moment
 from pynori.indexes.tables import Definition, definition_json
 from pynori.limits import MIB
@@ -75,6 +79,8 @@ class Question(msgspec.Struct):
     wants_newest: bool = False  # read the replacement of the index, if one is being built
     wants_all_groups: bool = False  # apply no condition on the key
     known: Shares = {}  # the facts of `Totals`
+    # The positions of the groups that the caller has, by `Source.opening`. None if it takes no changes, as in 0.3.0.
+    positions: dict[str, int] | None = None
 
 
 class Source(msgspec.Struct, array_like=True):
@@ -92,6 +98,13 @@ class Source(msgspec.Struct, array_like=True):
     needs_all_groups: bool
     maps: tuple[int, int]  # as `IndexSource.map_counts`
     stamp: str = ""  # as `stamp_of` gives it
+    position: int | None = None  # as in `group_log.py`. If it is set, each row comes with the id of its group.
+    since: int | None = None  # If it is set, the rows are the changes after this position, and None removes a part.
+
+    @property
+    def opening(self) -> str:
+        """The open index, among whose versions positions can be compared."""
+        return self.version.rpartition(" ")[0]
 
 
 async def plan_of(request: QueryRequest, values: Values) -> Plan:
@@ -163,7 +176,19 @@ def _partial_result(
         index_source.map_counts,
         stamp_of(opened.database, moment.last_etag),
     )
-    return source, batches_of(_rows(opened, query_plan, values, definition, view, moment, question))
+    feeder = index.index.feeder
+    if isinstance(feeder, ExtensionFeeder):
+        feeder = feeder.inner
+    changed_ids = None
+    if question.positions is not None and isinstance(feeder, GroupFeeder):
+        since = question.positions.get(source.opening)
+        source.position = position_of(moment.entries)
+        changed_ids = feeder.log.follow(since, source.position)
+        source.since = None if changed_ids is None else since
+    rows = _rows(opened, query_plan, values, definition, view, moment, question, changed_ids)
+    if definition.is_map_reduce and source.position is None:
+        rows = (row for _, row in rows)
+    return source, batches_of(rows)
 
 
 async def _find(opened: OpenDatabase, query_plan: Plan, question: Question, values: Values) -> IndexSource:
@@ -196,8 +221,9 @@ def _rows(
     view: IndexView,
     moment: Moment,
     question: Question,
+    changed_ids: set[str] | None,
 ) -> Iterator[Any]:
-    """Yield the results of an automatic grouping, the parts of a static one, or else tallies and shares. Blocks."""
+    """Yield the ids of groups with their results (automatic) or parts (static), or else tallies and shares. Blocks."""
     database = opened.database
     query = query_plan.query
     documents = moment.documents
@@ -208,8 +234,11 @@ def _rows(
     reading = AskingQuery(totals, query_plan, view, documents, values, scripts.find, once=False)
     if definition.is_map_reduce:
         condition = None if question.wants_all_groups else key_condition(query, definition)
-        entries = reading.matcher.where(condition)
-        yield from (auto_results if view.auto else static_parts)(view.snapshot, entries)
+        if changed_ids is None:
+            yield from (auto_results if view.auto else static_parts)(view.snapshot, reading.matcher.where(condition))
+        else:
+            entries = None if condition is None else reading.matcher.where(condition)
+            yield from changed_parts(view.snapshot, entries, changed_ids, view.auto)
     else:
         yield from tallies.tally(reading, tallies.subjects_of(query, values, question.setups.get))
         yield totals.shares
@@ -263,30 +292,40 @@ async def ask_all(
             await close_items(items)
 
 
-async def collect(streams: list[Items]) -> list[bytes]:
-    """Return the batches of all shards, shard by shard. Raises LimitExceeded."""
-    row_count = size_bytes = 0
+async def fold(
+    streams: Mapping[int, Items],
+    take: Callable[[int, bytes], None],
+    in_thread: Callable[[Callable[[], None]], Awaitable[None]],
+) -> None:
+    """Pass each batch to `take` in a thread, with the number of its stream.
 
-    async def read(items: Items) -> list[bytes]:
-        nonlocal row_count, size_bytes
-        batches = []
-        async for count, batch in items:
-            row_count += count
-            size_bytes += len(batch)
-            if row_count > limits.SHARD_MERGE_ROWS_MAX or size_bytes > limits.SHARD_MERGE_SIZE_BYTES_MAX:
-                raise LimitExceeded(
-                    f"a query can merge at most {limits.SHARD_MERGE_ROWS_MAX} groups or terms of the shards "
-                    f"(SHARD_MERGE_ROWS_MAX), with {limits.SHARD_MERGE_SIZE_BYTES_MAX} bytes together "
-                    "(SHARD_MERGE_SIZE_BYTES_MAX), and this one needs more. Add a condition; for groups, on their key."
-                )
-            batches.append(batch)
-        return batches
-
-    return [batch for batches in await together(map(read, streams)) for batch in batches]
+    The streams take turns, so only one batch of each is held, and the order does not depend on their speed.
+    """
+    unfinished = {number: aiter(items) for number, items in streams.items()}
+    while unfinished:
+        batches = await together(map(_next_batch, unfinished.values()))
+        for number, batch in zip(list(unfinished), batches, strict=True):
+            if batch is None:
+                del unfinished[number]
+            else:
+                await in_thread(partial(take, number, batch))
 
 
-def rows_in(batches: Iterable[bytes], row_type: Any) -> Iterator[Any]:
-    decode = msgspec.msgpack.Decoder(list[row_type]).decode
-    for batch in batches:
-        jobs.check()
-        yield from decode(batch)
+async def _next_batch(batches: AsyncIterator[Batch]) -> bytes | None:
+    async for _, batch in batches:
+        return batch
+    return None
+
+
+def check_size(count: int, size_bytes: int) -> None:
+    """Raise LimitExceeded if a merge has too many distinct groups or terms, or too large ones."""
+    if count > limits.SHARD_MERGE_ROWS_MAX or size_bytes > limits.SHARD_MERGE_SIZE_BYTES_MAX:
+        raise LimitExceeded(
+            f"a query can merge at most {limits.SHARD_MERGE_ROWS_MAX} distinct groups or terms "
+            f"(SHARD_MERGE_ROWS_MAX), with {limits.SHARD_MERGE_SIZE_BYTES_MAX} bytes together "
+            "(SHARD_MERGE_SIZE_BYTES_MAX), and this one needs more"
+        )
+
+
+def rows_in(batch: bytes, row_type: Any) -> Iterator[Any]:
+    return jobs.checked(msgspec.msgpack.decode(batch, type=list[row_type]))

@@ -1,0 +1,53 @@
+"""A server with low limits, whose merges of groups a test watches and steers through the files of a folder.
+
+The folder is its first argument. `parts` gets a byte for each merged part. While `fail` exists, merges fail before
+their commit. While `old` exists, shard 1 ignores positions, as version 0.3.0 does.
+"""
+
+import runpy
+import sys
+from pathlib import Path
+
+from pynori import limits
+from pynori.errors import OperationFailed
+from pynori.indexes import group_log
+from pynori.indexes.group_merge import GroupMerge
+from pynori.server.sharding import partial_results
+
+ROWS_MAX = 300
+SIZE_BYTES_MAX = 60_000
+CHANGES_MAX = 100
+
+
+def observe(folder):
+    replace = GroupMerge.replace
+    finish = GroupMerge.finish
+    serve = partial_results.serve
+
+    def count_and_replace(merge, id, part):
+        with (folder / "parts").open("ab") as parts:
+            parts.write(b".")
+        replace(merge, id, part)
+
+    def fail_or_finish(merge):
+        if (folder / "fail").exists():
+            raise OperationFailed("a planted failure")
+        return finish(merge)
+
+    def serve_as_old_or_new(server, opened, plan, question, values):
+        if (folder / "old").exists() and opened.name.endswith("$1"):
+            question.positions = None
+        return serve(server, opened, plan, question, values)
+
+    GroupMerge.replace = count_and_replace
+    GroupMerge.finish = fail_or_finish
+    partial_results.serve = serve_as_old_or_new
+    partial_results.BATCH_SIZE_BYTES = 2_000
+    limits.SHARD_MERGE_ROWS_MAX = ROWS_MAX
+    limits.SHARD_MERGE_SIZE_BYTES_MAX = SIZE_BYTES_MAX
+    group_log.CHANGES_MAX = CHANGES_MAX
+
+
+if __name__ == "__main__":
+    observe(Path(sys.argv.pop(1)))
+    runpy.run_module("pynori", run_name="__main__")
