@@ -19,12 +19,15 @@ from pynori.indexes.group_parts import Part
 from pynori.indexes.reduce_feeder import StaticReduceFeeder
 from pynori.indexes.reducers import make_reducer
 from pynori.indexes.tables import Definition
-from pynori.limits import INDEX_ERRORS_KEPT_MAX
+from pynori.limits import INDEX_ERRORS_KEPT_MAX, MIB
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
 
 ROWS_PER_ID_MAX: Final = 65_536  # The engine takes no more for one document.
+COMMIT_SIZE_BYTES: Final = 256 * MIB  # The parts of many shards may not fit into one transaction.
+# A merge must not wait for a slow reader. The pages that one retains count in `size_bytes`, which the cache bounds.
+SCRATCH_BYTES_MAX: Final = 1 << 50
 
 
 class MergedGroups(NamedTuple):
@@ -42,7 +45,7 @@ class MergedGroups(NamedTuple):
 
 
 class GroupMerge:
-    """One commit to merged groups. Its methods block, and may use different threads, one at a time.
+    """One update of merged groups. Its methods block, and may use different threads, one at a time.
 
     A group whose reduce fails has no result, as in an unsharded database.
     """
@@ -52,14 +55,24 @@ class GroupMerge:
         self._failures = dict(earlier.failures) if earlier else {}
         self._feeder = _make_feeder(definition, database)
         self._feeder.failures = self._failures
-        self._store = earlier.store if earlier else IndexStore.create(None)
+        self._store = earlier.store if earlier else IndexStore.create(None, scratch_bytes_max=SCRATCH_BYTES_MAX)
+        self._begin()
+        self._failed_vector_count = 0
+        self._added_count = 0
+        self._has_long_parts = False
+        self.counted_bytes = earlier.counted_bytes if earlier else 0  # of the key and the first row of each group
+
+    def _begin(self) -> None:
         self._writer = self._store.write()
         self._feeder.start(self._writer)
         self._groups = self._feeder.groups
-        self._added_count = 0
-        self._has_long_parts = False
         self.group_count = self._groups.group_count
-        self.counted_bytes = earlier.counted_bytes if earlier else 0  # of the key and the first row of each group
+
+    def commit_if_large(self) -> None:
+        """Go on in a new transaction if the present one has grown large."""
+        if self._writer.changed_bytes > COMMIT_SIZE_BYTES:
+            self.finish()
+            self._begin()
 
     def add(self, part: Part) -> None:
         """Add a part that will never be replaced."""
@@ -85,18 +98,20 @@ class GroupMerge:
         with closing(self._database.snapshot()) as documents, self._writer as writer:
             reduced = self._feeder.finish(writer, documents)
             writer.merge()
+            # A later commit may fail for the same vectors again, so a sum could be too high.
+            self._failed_vector_count = max(self._failed_vector_count, self._feeder.failed_vector_count)
             errors = [message for *_, message in reduced.errors]
             errors += [message for messages in self._failures.values() for message in messages]
             merged = MergedGroups(
                 self._store,
                 self._feeder.declared_fields,
-                max(writer.size_before_bytes, writer.changed_bytes),
+                max(writer.size_before_bytes, writer.changed_bytes, self._store.statistics()["scratch_bytes"]),
                 self.counted_bytes,
                 self._groups.group_count,
-                len(self._failures) + self._feeder.failed_vector_count,
+                len(self._failures) + self._failed_vector_count,
                 self._failures,
                 list(dict.fromkeys(errors))[:INDEX_ERRORS_KEPT_MAX],
-                takes_changes=not (self._has_long_parts or self._feeder.failed_vector_count),
+                takes_changes=not (self._has_long_parts or self._failed_vector_count),
             )
             writer.publish()
         return merged

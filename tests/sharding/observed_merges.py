@@ -10,7 +10,7 @@ from pathlib import Path
 
 from pynori import limits
 from pynori.errors import OperationFailed
-from pynori.indexes import group_log
+from pynori.indexes import group_log, group_merge
 from pynori.indexes.group_merge import GroupMerge
 from pynori.server.sharding import partial_results
 
@@ -45,6 +45,7 @@ def observe(folder):
     partial_results.BATCH_SIZE_BYTES = 2_000
     limits.SHARD_MERGE_ROWS_MAX = ROWS_MAX
     limits.SHARD_MERGE_SIZE_BYTES_MAX = SIZE_BYTES_MAX
+    group_merge.COMMIT_SIZE_BYTES = 100_000
     group_log.CHANGES_MAX = CHANGES_MAX
 
 

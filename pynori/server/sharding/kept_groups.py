@@ -60,6 +60,7 @@ class Responses:
         return GroupMerge(self.definition, self.database, earlier)
 
     def _put_batch(self, merge: GroupMerge, shard: int, batch: bytes) -> None:
+        merge.commit_if_large()
         definition = self.definition
         read_part = auto_part_reader(definition) if isinstance(definition, AutoIndexDefinition) else None
         row_type: Any = Part if read_part is None else bytes
