@@ -7,6 +7,7 @@ the place of a document there, so replacing it reduces only its group again.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from contextlib import closing
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -28,6 +29,9 @@ ROWS_PER_ID_MAX: Final = 65_536  # The engine takes no more for one document.
 COMMIT_SIZE_BYTES: Final = 256 * MIB  # The parts of many shards may not fit into one transaction.
 # A merge must not wait for a slow reader. The pages that one retains count in `size_bytes`, which the cache bounds.
 SCRATCH_BYTES_MAX: Final = 1 << 50
+LATE_ENTRIES_MAX: Final = 5_000  # Each query sorts them, so with more the next change leads to a whole merge.
+GROUP_NUMBER_DIGITS: Final = 16  # The id of a result begins with them.
+KEY_OVERHEAD_BYTES: Final = 48  # of a bytes object in a list
 
 
 class MergedGroups(NamedTuple):
@@ -41,7 +45,14 @@ class MergedGroups(NamedTuple):
     failed_count: int
     failures: dict[str, list[str]]  # as in `GroupFeeder`
     errors: list[str]
-    takes_changes: bool  # False if it has rows or failures that a later merge could not replace
+    takes_changes: bool  # False if it has rows or failures that a later merge could not replace, or many late entries
+    keys: list[bytes]  # in the order in which the engine has numbered the groups, from 1
+    last_early_entry: int  # The entries up to it are in the order of their keys, and the others are *late*.
+    late_count: int
+
+    def key_of(self, result_id: str) -> bytes:
+        """Return the key of the group to which a result belongs."""
+        return self.keys[int(result_id[:GROUP_NUMBER_DIGITS], 16) - 1]
 
 
 class GroupMerge:
@@ -56,8 +67,10 @@ class GroupMerge:
         self._feeder = _make_feeder(definition, database)
         self._feeder.failures = self._failures
         self._store = earlier.store if earlier else IndexStore.create(None, scratch_bytes_max=SCRATCH_BYTES_MAX)
+        self._keys = list(earlier.keys) if earlier else []
         self._begin()
         self._failed_vector_count = 0
+        self._last_early_entry = earlier.last_early_entry if earlier else None
         self._added_count = 0
         self._has_long_parts = False
         self.counted_bytes = earlier.counted_bytes if earlier else 0  # of the key and the first row of each group
@@ -67,6 +80,8 @@ class GroupMerge:
         self._feeder.start(self._writer)
         self._groups = self._feeder.groups
         self.group_count = self._groups.group_count
+        while self._keys and not self._groups.rows(self._keys[-1]):  # The engine numbers on from the last live group.
+            self._keys.pop()
 
     def commit_if_large(self) -> None:
         """Go on in a new transaction if the present one has grown large."""
@@ -88,6 +103,7 @@ class GroupMerge:
         self._groups.put(id, [(key, row) for row in rows[:ROWS_PER_ID_MAX]])
         if self._groups.group_count > self.group_count:
             self.group_count += 1
+            self._keys.append(key)
             self.counted_bytes += len(key) + len(rows[0])
         if len(rows) > ROWS_PER_ID_MAX:
             self._has_long_parts = True
@@ -102,19 +118,28 @@ class GroupMerge:
             self._failed_vector_count = max(self._failed_vector_count, self._feeder.failed_vector_count)
             errors = [message for *_, message in reduced.errors]
             errors += [message for messages in self._failures.values() for message in messages]
-            merged = MergedGroups(
-                self._store,
-                self._feeder.declared_fields,
-                max(writer.size_before_bytes, writer.changed_bytes, self._store.statistics()["scratch_bytes"]),
-                self.counted_bytes,
-                self._groups.group_count,
-                len(self._failures) + self._failed_vector_count,
-                self._failures,
-                list(dict.fromkeys(errors))[:INDEX_ERRORS_KEPT_MAX],
-                takes_changes=not (self._has_long_parts or self._failed_vector_count),
-            )
+            size_bytes = max(writer.size_before_bytes, writer.changed_bytes, self._store.statistics()["scratch_bytes"])
+            group_count = self._groups.group_count
             writer.publish()
-        return merged
+        with self._store.read() as snapshot:
+            entries = snapshot.all()
+        if self._last_early_entry is None:
+            self._last_early_entry = entries[len(entries) - 1] if entries else -1
+        late_count = len(entries) - bisect_right(entries, self._last_early_entry)
+        return MergedGroups(
+            self._store,
+            self._feeder.declared_fields,
+            size_bytes + self.counted_bytes + len(self._keys) * KEY_OVERHEAD_BYTES,
+            self.counted_bytes,
+            group_count,
+            len(self._failures) + self._failed_vector_count,
+            self._failures,
+            list(dict.fromkeys(errors))[:INDEX_ERRORS_KEPT_MAX],
+            takes_changes=not (self._has_long_parts or self._failed_vector_count or late_count > LATE_ENTRIES_MAX),
+            keys=self._keys,
+            last_early_entry=self._last_early_entry,
+            late_count=late_count,
+        )
 
 
 def _make_feeder(definition: Definition, database: Database) -> AutoReduceFeeder | StaticReduceFeeder:

@@ -104,6 +104,29 @@ def test_a_query_after_one_write_merges_one_part(pair, controls):
             assert count_merged_parts(pair, controls, text) == 0, text
 
 
+def test_ties_are_in_the_order_of_a_whole_merge_on_every_node(db, cluster, controls):
+    print("seed", SEED)
+    rand = random.Random(SEED)
+    db.ask("PUT", "/admin/indexes", {"Indexes": [{"Name": name, **REDUCES[name]} for name in ("Sums", "Script")]})
+    companies = [None, *range(5, 15), *"aBcDé", "x" * 600 + "b", "x" * 600 + "a"]
+    top = "from Orders group by Company order by count() desc select Company, count()"
+    texts = [top, "from index Sums", "from index Script where Count < 3 order by Total desc, Count"]
+    nodes = [db.through(node) for node in cluster.nodes]
+    for _ in range(8):
+        orders = {f"orders/{rand.randrange(20)}": {"Company": rand.choice(companies), "Total": 1} for _ in range(6)}
+        db.store(orders, "Orders")
+        for text in texts:
+            pages = [rand.choice(nodes).query(f"{text} limit {skip}, 3")["Results"] for skip in range(0, 21, 3)]
+            # Without a search all scores are the same, but they need a whole merge.
+            scored = text.replace("order by", "order by score(),") if "order by" in text else f"{text} order by score()"
+            assert [group for page in pages for group in page] == db.query(scored)["Results"], text
+    db.query(top)
+    db.store({"orders/new": {"Company": "new"}}, "Orders")
+    (controls / "parts").write_bytes(b"")
+    db.query(f"{top} limit 3")
+    assert (controls / "parts").stat().st_size == 1
+
+
 def test_concurrent_queries_see_their_writes_and_one_result_for_each_etag(db):
     results_by_etag = {}
 

@@ -47,6 +47,7 @@ from pynori.queries.results import tallies
 from pynori.queries.results.by_terms import Answers, Finished, finished_rows
 from pynori.queries.results.execution import Execution, ResultStages
 from pynori.queries.results.extensions import WantedExtensions
+from pynori.queries.sharding.group_order import KeyOrderedQuery, can_place_late_groups
 from pynori.queries.sharding.totals import ROUNDS_MAX, Shares, add_up, needed_names
 from pynori.queries.timings import span
 from pynori.queries.values import Values
@@ -63,6 +64,7 @@ from pynori.sharding.queries.shard_context import context_ids
 from pynori.sharding.shards import Instance, Shards
 
 if TYPE_CHECKING:
+    from pynori.indexes.group_merge import MergedGroups
     from pynori.queries.results.series_query import SeriesResult
 
 ERRORS_CALL: Final = "merge errors"
@@ -87,8 +89,9 @@ class _PinnedIndex(Index):
 class MergedIndex(OpenIndex):
     """Represents the indexes of all shards to a query. It holds their merged groups, or is empty for tallies."""
 
-    def __init__(self, index: Index, sources: list[Source]) -> None:
+    def __init__(self, index: Index, sources: list[Source], groups: MergedGroups | None) -> None:
         super().__init__(index)
+        self.groups = groups
         self._sources = sources
 
     @property
@@ -157,6 +160,9 @@ class MergedQuery(PlannedQuery):
 
     def _overrides(self) -> Overrides:
         overrides = Overrides(through_terms=None if self.answers is None else partial(_finished_rows, self.answers))
+        groups = self.index.groups
+        if groups is not None and groups.late_count and can_place_late_groups(self.plan.query):
+            overrides = overrides._replace(indexed=partial(KeyOrderedQuery, groups))
         reads = self._pipelines.database.blocking_reads()
         if reads is None:  # its conversion was cancelled
             return overrides
@@ -225,6 +231,7 @@ class Merge:
             raise ShardMoved(f"database '{opened.name}' is not sharded any more")
         self.shards = opened.shard.instance.shards
         self._text_key = (opened.database.id, hash(request.text))
+        self._takes_changes = not request.moment_id and can_place_late_groups(plan.query)
         self._catch_up_rounds = 0
         self._in_thread = partial(server.query_threads.run, job=Job(opened.database.id))
 
@@ -237,7 +244,7 @@ class Merge:
         """
         subjects = await self._in_thread(self._read_subjects) if selects_by_terms(self._plan.query) else None
         question = self._question
-        if not question.request.moment_id:
+        if self._takes_changes:
             question.positions = self._guess_positions()
         for _ in range(ROUNDS_MAX + CATCH_UP_ROUNDS_MAX + 1):
             async with ask_all(self.shards, question, Source) as (sources, streams):
@@ -306,13 +313,13 @@ class Merge:
         return None if self._question.wants_all_groups else key_condition(self._plan.query, definition)
 
     def _cache_key(self, definition: Definition) -> Hashable:
-        """Return the key of the groups that the query reads. Held moments have their own, which take no changes."""
+        """Return the key of the groups that the query reads. Those that take no changes are kept apart."""
         request = self._question.request
         condition = self._key_condition(definition)
         nodes = () if condition is None else walk(condition)
         parameters = [self._values.of(node) for node in nodes if isinstance(node, Parameter)]
         selection = (condition, msgspec.json.encode(parameters), context_ids(request))
-        return self._opened.database.id, content_digest(definition), selection, bool(request.moment_id)
+        return self._opened.database.id, content_digest(definition), selection, self._takes_changes
 
     def _guess_positions(self) -> dict[str, int]:
         """Return the positions of the kept groups that the query will probably read."""
@@ -368,7 +375,7 @@ class Merge:
         index.declared_fields = merged.groups.declared_fields if merged else None
         if (local_index := self._opened.indexes.get(definition.name)) is not None:
             index.settings = local_index.settings
-        return MergedIndex(index, sources)
+        return MergedIndex(index, sources, merged.groups if merged else None)
 
 
 def _check_errors(sources: list[Source], groups: tuple[int, int] = (0, 0)) -> None:
