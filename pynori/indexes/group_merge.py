@@ -1,14 +1,15 @@
 """Merges the groups of a sharded map-reduce index into one index in memory, which a query then reads.
 
 Each shard has only a *part* of a group: the key, and the rows that come from its own documents (`group_parts.py`). This
-module feeds the parts of all shards to an ordinary reduce feeder, which reduces them to the final results. A part takes
-the place of a document there, so replacing it reduces only its group again.
+module feeds the parts of all shards to an ordinary reduce feeder, which reduces them to the final results. A group
+takes the place of a document there, so replacing a part reduces only its group again.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from contextlib import closing
+from hashlib import blake2b
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pynori_core.index import IndexStore
@@ -17,10 +18,12 @@ from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.auto_reduce_feeder import AutoReduceFeeder
 from pynori.indexes.feeders import maps_for
 from pynori.indexes.group_parts import Part
+from pynori.indexes.kept_parts import KeptParts
 from pynori.indexes.reduce_feeder import StaticReduceFeeder
 from pynori.indexes.reducers import make_reducer
 from pynori.indexes.tables import Definition
 from pynori.limits import INDEX_ERRORS_KEPT_MAX, MIB
+from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
@@ -31,7 +34,6 @@ COMMIT_SIZE_BYTES: Final = 256 * MIB  # The parts of many shards may not fit int
 SCRATCH_BYTES_MAX: Final = 1 << 50
 LATE_ENTRIES_MAX: Final = 5_000  # Each query sorts them, so with more the next change leads to a whole merge.
 GROUP_NUMBER_DIGITS: Final = 16  # The id of a result begins with them.
-KEY_OVERHEAD_BYTES: Final = 48  # of a bytes object in a list
 
 
 class MergedGroups(NamedTuple):
@@ -40,7 +42,7 @@ class MergedGroups(NamedTuple):
     store: IndexStore
     declared_fields: frozenset[str] | None
     size_bytes: int
-    counted_bytes: int  # as in `GroupMerge`
+    parts: KeptParts  # for the next merge, which changes them
     group_count: int
     failed_count: int
     failures: dict[str, list[str]]  # as in `GroupFeeder`
@@ -68,49 +70,52 @@ class GroupMerge:
         self._feeder.failures = self._failures
         self._store = earlier.store if earlier else IndexStore.create(None, scratch_bytes_max=SCRATCH_BYTES_MAX)
         self._keys = list(earlier.keys) if earlier else []
-        self._begin()
         self._failed_vector_count = 0
-        self._last_early_entry = earlier.last_early_entry if earlier else None
+        self._is_whole = earlier is None
+        self._last_early_entry = earlier.last_early_entry if earlier else 0
         self._added_count = 0
         self._has_long_parts = False
-        self.counted_bytes = earlier.counted_bytes if earlier else 0  # of the key and the first row of each group
+        self.parts = earlier.parts if earlier else KeptParts()
 
     def _begin(self) -> None:
         self._writer = self._store.write()
         self._feeder.start(self._writer)
         self._groups = self._feeder.groups
-        self.group_count = self._groups.group_count
         while self._keys and not self._groups.rows(self._keys[-1]):  # The engine numbers on from the last live group.
             self._keys.pop()
 
-    def commit_if_large(self) -> None:
-        """Go on in a new transaction if the present one has grown large."""
-        if self._writer.changed_bytes > COMMIT_SIZE_BYTES:
-            self.finish()
-            self._begin()
-
-    def add(self, part: Part) -> None:
+    def add(self, id_prefix: str, part: Part) -> None:
         """Add a part that will never be replaced."""
         self._added_count += 1
-        self.replace(f"{self._added_count:08x}", part)
+        self.replace(f"{id_prefix}{self._added_count:08x}", part)
 
     def replace(self, id: str, part: Part | None) -> None:
-        """Replace the part that has an id. None removes it."""
-        if part is None:
-            self._groups.delete(id)
-            return
-        key, rows = part
-        self._groups.put(id, [(key, row) for row in rows[:ROWS_PER_ID_MAX]])
-        if self._groups.group_count > self.group_count:
-            self.group_count += 1
-            self._keys.append(key)
-            self.counted_bytes += len(key) + len(rows[0])
-        if len(rows) > ROWS_PER_ID_MAX:
-            self._has_long_parts = True
-            self.replace(f"{id}+", (key, rows[ROWS_PER_ID_MAX:]))
+        """Replace the part that has an id. None removes it. The ids must ascend with the shards."""
+        self.parts.replace(id, part)
 
     def finish(self) -> MergedGroups:
         """Reduce the groups whose parts have changed, and commit."""
+        self._begin()
+        for key in jobs.checked(sorted(self.parts.changed_keys)):
+            if self._writer.changed_bytes > COMMIT_SIZE_BYTES:
+                self._commit()
+                self._begin()
+            self._put_group(key)
+        self.parts.changed_keys.clear()
+        return self._commit()
+
+    def _put_group(self, key: bytes) -> None:
+        id = blake2b(key, digest_size=16).hexdigest()
+        rows = [(key, row) for row in self.parts.take_rows(key)]
+        group_count = self._groups.group_count
+        self._groups.put(id, rows[:ROWS_PER_ID_MAX])
+        if self._groups.group_count > group_count:
+            self._keys.append(key)
+        for start in range(ROWS_PER_ID_MAX, len(rows), ROWS_PER_ID_MAX):
+            self._has_long_parts = True
+            self._groups.put(f"{id}/{start}", rows[start : start + ROWS_PER_ID_MAX])
+
+    def _commit(self) -> MergedGroups:
         with closing(self._database.snapshot()) as documents, self._writer as writer:
             reduced = self._feeder.finish(writer, documents)
             writer.merge()
@@ -123,14 +128,14 @@ class GroupMerge:
             writer.publish()
         with self._store.read() as snapshot:
             entries = snapshot.all()
-        if self._last_early_entry is None:
-            self._last_early_entry = entries[len(entries) - 1] if entries else -1
+        if self._is_whole and entries:
+            self._last_early_entry = entries[len(entries) - 1]
         late_count = len(entries) - bisect_right(entries, self._last_early_entry)
         return MergedGroups(
             self._store,
             self._feeder.declared_fields,
-            size_bytes + self.counted_bytes + len(self._keys) * KEY_OVERHEAD_BYTES,
-            self.counted_bytes,
+            size_bytes + self.parts.size_bytes + self.parts.counted_bytes,
+            self.parts,
             group_count,
             len(self._failures) + self._failed_vector_count,
             self._failures,

@@ -127,6 +127,13 @@ def test_ties_are_in_the_order_of_a_whole_merge_on_every_node(db, cluster, contr
     assert (controls / "parts").stat().st_size == 1
 
 
+def test_a_sum_of_fractions_does_not_depend_on_the_order_of_merges(db):
+    for shard, total in ((2, 0.3), (1, 0.2), (0, 0.1)):
+        db.store({db.id_in(shard): {"Company": "a", "Total": total}}, "Orders")
+        (group,) = db.query(BY_COMPANY)["Results"]
+    assert group["Total"] == 0.1 + 0.2 + 0.3 != 0.3 + 0.2 + 0.1
+
+
 def test_concurrent_queries_see_their_writes_and_one_result_for_each_etag(db):
     results_by_etag = {}
 

@@ -1,7 +1,7 @@
 """Puts merged groups that tie into the order of their keys, so that pages do not depend on a node's earlier merges.
 
-An index leaves ties in the order of its entries. The first commit of a merge writes those by key, and a changed group
-keeps its entry. Only the *late* entries, which later commits have added, must therefore be sorted into a page.
+An index leaves ties in the order of its entries. A whole merge writes those by key, and a changed group
+keeps its entry. Only the *late* entries, which later merges have added, must therefore be sorted into a page.
 """
 
 from __future__ import annotations

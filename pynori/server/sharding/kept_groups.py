@@ -60,17 +60,17 @@ class Responses:
         return GroupMerge(self.definition, self.database, earlier)
 
     def _put_batch(self, merge: GroupMerge, shard: int, batch: bytes) -> None:
-        merge.commit_if_large()
+        id_prefix = f"{shard:04x}"
         definition = self.definition
         read_part = auto_part_reader(definition) if isinstance(definition, AutoIndexDefinition) else None
         row_type: Any = Part if read_part is None else bytes
         if self.sources[shard].position is None:
             for row in rows_in(batch, row_type):
-                merge.add(read_part(row) if read_part else row)
+                merge.add(id_prefix, read_part(row) if read_part else row)
         else:
             for group_id, row in rows_in(batch, tuple[str, row_type | None]):
-                merge.replace(f"{shard}/{group_id}", read_part(row) if read_part and row else row)
-        check_size(merge.group_count, merge.counted_bytes)
+                merge.replace(id_prefix + group_id, read_part(row) if read_part and row else row)
+        check_size(merge.parts.group_count, merge.parts.counted_bytes)
 
 
 class KeptGroups:
