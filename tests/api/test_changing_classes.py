@@ -364,23 +364,3 @@ def test_an_invalid_document_does_not_use_up_the_offset_of_a_delete(memory):
     with pytest.raises(pynori.errors.DocumentDoesNotFit):
         versions.where().order_by(-versions.fields.number).offset(1).delete()
     assert len(versions) == 3
-
-
-def test_a_removed_field_stays_with_an_item_that_is_changed_and_moved(memory):
-    @dataclass
-    class Line:
-        sku: str
-        count: int
-
-    @dataclass
-    class Basket:
-        lines: list[Line]
-
-    def edit(basket):
-        basket.lines = basket.lines[:0:-1]
-        for line in basket.lines:
-            line.count += 1
-
-    id = memory.collection("Baskets").put({"lines": [{"sku": sku, "count": 1, "note": sku} for sku in "abc"]})
-    memory.collection(Basket).update(id, edit)
-    assert memory.get(id)["lines"] == [{"sku": sku, "count": 2, "note": sku} for sku in "cb"]

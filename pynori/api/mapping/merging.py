@@ -16,7 +16,6 @@ program renames the object, `after` is `{"name": "Bo"}`, and the merge is `{"nam
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -80,7 +79,7 @@ def _merged_items(stored: list[msgspec.Raw], before: list[msgspec.Raw], after: l
     """Merge the three versions of a list.
 
     An unchanged item keeps its stored text, wherever it has moved. A changed item is matched with a remaining old item
-    by its strings or by order, if that is unambiguous, and merged with it.
+    by order, if that is unambiguous, and merged with it.
     """
     if len(stored) != len(before) or not all(map(corresponds, stored, before)):  # a set, or a list that was sorted
         return after
@@ -105,10 +104,8 @@ def _old_indexes(before: list[msgspec.Raw], after: list[msgspec.Raw]) -> list[in
         if old_indexes[index] is None and (candidates := unmatched_by_text.get(bytes(item))):
             old_indexes[index] = candidates.pop()
 
-    _match_by_strings(before, after, old_indexes)
-
     # Pair the rest by order if as many old items remain as new ones, or if the list has grown and nothing has moved.
-    unmatched_old = sorted(set(range(len(before))).difference(old_indexes))
+    unmatched_old = sorted(old_index for candidates in unmatched_by_text.values() for old_index in candidates)
     unmatched_new = [index for index, old_index in enumerate(old_indexes) if old_index is None]
     if len(unmatched_old) == len(unmatched_new) or (
         len(unmatched_old) < len(unmatched_new)
@@ -117,33 +114,6 @@ def _old_indexes(before: list[msgspec.Raw], after: list[msgspec.Raw]) -> list[in
         for index, old_index in zip(unmatched_new, unmatched_old, strict=False):
             old_indexes[index] = old_index
     return old_indexes
-
-
-def _match_by_strings(before: list[msgspec.Raw], after: list[msgspec.Raw], old_indexes: list[int | None]) -> None:
-    """Match changed objects that alone have some string in both lists, such as a key, unless others contradict that."""
-    if None not in old_indexes:
-        return
-    old_owners = _owners_of_strings(before)
-    pairs = {(old_owners[string], index) for string, index in _owners_of_strings(after).items() if string in old_owners}
-    old_counts = Counter(old_index for old_index, _ in pairs)
-    new_counts = Counter(index for _, index in pairs)
-    matched = set(old_indexes)
-    for old_index, index in pairs:
-        is_free = old_indexes[index] is None and old_index not in matched
-        if is_free and old_counts[old_index] == new_counts[index] == 1:
-            old_indexes[index] = old_index
-
-
-def _owners_of_strings(items: list[msgspec.Raw]) -> dict[tuple[str, bytes], int]:
-    """Return the index of the item for each property with a string that only one item has."""
-    owners = defaultdict(list)
-    for index, item in enumerate(items):
-        if is_object(item):
-            for name, text in members_of(item).items():
-                owners[name, bytes(text)].append(index)
-    return {
-        (name, text): indexes[0] for (name, text), indexes in owners.items() if len(indexes) == 1 and text[:1] == b'"'
-    }
 
 
 def with_renewed(stored: msgspec.Raw, first: msgspec.Raw, second: msgspec.Raw) -> msgspec.Raw:
