@@ -319,7 +319,8 @@ class WriteBack(BulkPut):
         if original is not None:
             read = original.row_of(key) or {}
             cells = {name: cell for name, cell in cells.items() if not is_same_cell(cell, read.get(name))}
-            _refuse_moved_json(original, read, cells)
+            if not self._overwrite:
+                _refuse_moved_json(original, read, cells)
             cells |= {name: cell for name, cell in row.items() if name in written}
             _warn_of_hidden_edits(original, target, row, cells)
         changes = target.changes_for(cells)

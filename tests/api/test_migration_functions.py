@@ -148,6 +148,7 @@ def test_a_function_that_remembers_discarded_calls_deletes_nothing(memory, cause
 
     def remove_duplicate(row, step):
         if row["key"] in seen:
+            step.get("totals/1")
             step.delete(row.id)
         elif cause == "query":
             row["others"] = len(memory.query("from Others"))
@@ -156,9 +157,22 @@ def test_a_function_that_remembers_discarded_calls_deletes_nothing(memory, cause
     migrations = [Migration("remove duplicates", "Rows", remove_duplicate)]
     if cause == "dry run":
         assert memory.migrate(migrations, dry_run=True)[0].deleted_count == 1
+        assert memory.migrate(migrations, dry_run=True)[0].errors
     with pytest.raises(InvalidArgument, match="may not delete"):
         memory.migrate(migrations)
     assert len(rows) == 3
     if cause == "dry run":
         seen.clear()
         assert memory.migrate(migrations)[0].deleted_count == 1
+
+
+def test_the_first_migration_does_not_run_again_under_another_name(memory):
+    memory.put("rows/1", {"price": 1})
+
+    def to_cents(row):
+        row["price"] *= 100
+
+    memory.migrate([Migration("cents", "Rows", to_cents)])
+    with pytest.raises(InvalidArgument, match="which the list lacks"):
+        memory.migrate([Migration("to cents", "Rows", to_cents)])
+    assert memory.get("rows/1") == {"price": 100}

@@ -190,7 +190,10 @@ def test_a_list_must_not_contradict_the_recorded_order(memory):
     for names in ("acb", "axbc", "xabc", "abx", "abcc"):
         with pytest.raises(errors.InvalidArgument):
             migrate(names)
-    assert migrate("x") + migrate("cd") + migrate("abcde") == ["x", "d", "e"]
+    with pytest.raises(errors.InvalidArgument, match="which the list lacks"):
+        migrate("x")
+    assert memory.migrate([Migration("x", "Rows", lambda row: double(row))])[0].name == "x"
+    assert migrate("cd") + migrate("abcde") == ["d", "e"]
 
 
 @pytest.mark.parametrize("version", RECORDS)

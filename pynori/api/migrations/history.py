@@ -9,7 +9,7 @@ import msgspec
 
 from pynori.api.backend import Backend, Command
 from pynori.api.document import body_of
-from pynori.api.migrations.definitions import Migration, MigrationState
+from pynori.api.migrations.definitions import Migration, MigrationState, identify
 from pynori.api.names import folded
 from pynori.api.records import Stored
 from pynori.errors import InvalidArgument, OperationFailed
@@ -111,8 +111,15 @@ def _refuse_skipping(pending: Migration, previous_key: str, unlisted: list[tuple
     """Refuse a new migration in the place of a recorded one, or on top of one that is half done."""
     for state, record in unlisted:
         is_in_the_way = not record.finished and folded(state.collection) == folded(pending.collection)
-        if is_in_the_way or (previous_key and record.after == previous_key):
+        has_same_place = record.after == previous_key
+        if is_in_the_way or (has_same_place and (previous_key or _is_renamed(pending, state, record))):
             raise InvalidArgument(
                 f"the database has {'run' if record.finished else 'begun'} the migration '{state.name}', which the "
                 f"list lacks. Add it before '{pending.name}'."
             )
+
+
+def _is_renamed(pending: Migration, state: MigrationState, record: Record) -> bool:
+    """Return whether a new migration is a recorded one under another name."""
+    is_same_collection = folded(state.collection) == folded(pending.collection)
+    return is_same_collection and identify(pending.change) in (record.function or ())

@@ -17,19 +17,21 @@ from pynori.api.migrations.history import key_of
 from pynori.errors import InvalidArgument
 from pynori.runtime.threadsafe.cache import LruCache
 
-Reads = tuple[int, ...]  # a hash of each document that a call has read through its step
+Reads = dict[str, int]  # by key, a hash of each document that a call has read through its step
 _CALLS_MAX: Final = 50_000  # of one migration; the first ones are enough to tell
-_left_by_runs = LruCache[Hashable, dict[str, Reads]](4 * _CALLS_MAX)
+# The identity of the function, and its calls. The function itself may refer to the handle, and would keep it open.
+_left_by_runs = LruCache[Hashable, tuple[int, dict[str, Reads]]](4 * _CALLS_MAX)
 
 
 class Repetitions:
     """The calls of one migration on one handle that have deleted nothing, and are not committed."""
 
     def __init__(self, database: Connected, migration: Migration, is_dry_run: bool) -> None:
-        """A dry run starts afresh, so that it can show what a corrected function does."""
+        """The dry run of another function starts afresh, so that it can show what a correction does."""
         self._key = (weakref.ref(database), key_of(migration))
-        earlier = _left_by_runs.pop(self._key)
-        self._sparing: dict[str, Reads] = {} if is_dry_run or earlier is None else earlier
+        self._function = hash(getattr(migration.change, "__code__", None)) ^ id(migration.change)
+        earlier_function, earlier_calls = _left_by_runs.pop(self._key) or (0, {})
+        self._sparing = {} if is_dry_run and earlier_function != self._function else earlier_calls
 
     def note_sparing(self, key: str, reads: Reads) -> None:
         """Record that the call for a document has deleted nothing."""
@@ -37,12 +39,13 @@ class Repetitions:
             self._sparing[key] = reads
 
     def check_deleting(self, key: str, reads: Reads) -> None:
-        """Raise InvalidArgument if an earlier call has read all that this one has, and deleted nothing."""
-        if set(reads).issubset(self._sparing.get(key, ())):
+        """Raise InvalidArgument if an earlier call deleted nothing, and no document that both read has changed."""
+        earlier = self._sparing.get(key)
+        if earlier is not None and all(earlier[shared] == reads[shared] for shared in earlier.keys() & reads.keys()):
             raise InvalidArgument(
                 "a migration's function may not delete what it has kept, given the same documents, in a dry run or in "
                 "a step that was not stored. Keep its state in documents of the step, and use a fixed time instead of "
-                "the clock. If you have changed the function, make a new dry run."
+                "the clock. After a correction, define the function again and make a new dry run."
             )
 
     def note_commit(self, keys: list[str]) -> None:
@@ -53,4 +56,4 @@ class Repetitions:
     def close(self) -> None:
         """Leave the calls for the next run."""
         if self._sparing:
-            _left_by_runs.put(self._key, self._sparing, len(self._sparing))
+            _left_by_runs.put(self._key, (self._function, self._sparing), len(self._sparing))

@@ -147,7 +147,7 @@ class Workspace:
         deleted_before = self.deleted_count
         self._keep_copies(key)
         if self.repetitions is not None:
-            reads = tuple(hash((read_key, read.baseline)) for read_key, read in self._copies.items())
+            reads = {read_key: hash(read.baseline) for read_key, read in self._copies.items()}
             if self.deleted_count == deleted_before:
                 self.repetitions.note_sparing(key, reads)
             elif not self.has_other_reads():
