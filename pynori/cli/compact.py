@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import click
@@ -82,10 +82,10 @@ def compact_closed(directory: Path, keep_tombstones: bool = False) -> tuple[int,
     is_embedded = data_directory_of(directory) is None
     # The folder's lock makes programs wait. If one has it, the engine's refusal names that program.
     lock = FileLock.take(directory)
-    DocumentStore.open(str(directory), "A", key=key).close()
-    if lock is None:
-        raise DatabaseInUse("another program is opening the database")
-    with closing(lock):
+    with nullcontext() if lock is None else closing(lock):
+        DocumentStore.open(str(directory), "A", key=key).close()
+        if lock is None:
+            raise DatabaseInUse("another program is opening the database")
         target = directory.with_name(f".compacting-{directory.name}")
         if target.exists():
             shutil.rmtree(target)
