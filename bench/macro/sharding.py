@@ -1,7 +1,8 @@
 """What sharding costs, by the CPU time of all server processes, as ratios of one run.
 
-    python bench/macro/sharding.py [--ravendb COMMAND] [--seconds 2] [--rounds 3] [cluster] [shares] [groups] [node]
+    python bench/macro/sharding.py [--ravendb COMMAND] [--seconds 2] [--rounds 3] [PART ...]
 
+`busiest` compares the busiest of 3 nodes, which have a shard each, with a fourth server that has all documents.
 `cluster` compares 4 shards on 3 nodes with an unsharded database on one of them, for requests of `pynori.open` and for
 forwarded ones. `shares` compares each node's part of the work of writes and indexing with its part of the documents.
 `groups` has the latency of the top three of 100,000 groups after a write, on 3 shards and without shards.
@@ -14,6 +15,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
+import operator
 import random
 import shlex
 import statistics
@@ -32,6 +34,8 @@ import pynori
 DOCUMENT_COUNT = 20_000
 BATCHED_DOCUMENT_COUNT = 200_000
 BATCH_SIZE = 1_000
+BULK_SIZE = 20_000
+CUSTOMER_COUNT = 2_000
 CONNECTIONS = 16
 GROUP_COUNT = 100_000
 TOP_GROUPS = "from Baskets group by p[] order by count() as long desc select key(), count() limit 3"
@@ -219,6 +223,64 @@ def compare_shares(servers: Servers, options: argparse.Namespace) -> None:
             print(f"{name:24}", *columns)
 
 
+# ---------------------------------------------------------------- the busiest of 3 nodes
+
+
+def busiest_us(servers: Servers, request: Callable[[], object], seconds: float) -> float:
+    """Return the CPU time of the busiest server for one request."""
+    before = cpu_seconds(servers)
+    deadline = time.monotonic() + seconds
+    count = 0
+    while time.monotonic() < deadline:
+        request()
+        count += 1
+    return max(map(operator.sub, cpu_seconds(servers), before)) / count * 1e6
+
+
+def requests_to(database: pynori.Database) -> dict[str, Callable[[], object]]:
+    """Store invoices with their customers, and return the requests to compare, by their labels."""
+    invoices = database.collection("Invoices")
+    with database.batch() as batch:
+        for number in range(DOCUMENT_COUNT):
+            customer = f"customers/{number % CUSTOMER_COUNT}"
+            invoice = order(number) | {"Customer": customer, "@metadata": {"@collection": "Invoices"}}
+            batch.put(f"invoices/{number}${customer}", invoice)
+    body = order(0)
+    rows = [{"Total": number, "Note": order(number)["Note"]} for number in range(BULK_SIZE)]
+
+    def query_by_key() -> object:
+        customer = f"customers/{random.randrange(CUSTOMER_COUNT)}"
+        return invoices.query("Customer = $id", id=customer, shard_context=customer)
+
+    def put_named_rows() -> object:
+        named = [row | {"Key": f"named/{random.getrandbits(48)}"} for row in rows]
+        return database.collection("Named").put_many(named, id="Key")
+
+    return {
+        "load": lambda: database.get(random.choice(IDS)),
+        "save": lambda: database.put(random.choice(IDS), body),
+        "query by key": query_by_key,
+        f"put_many of {BULK_SIZE:,} rows": lambda: database.collection("Rows").put_many(rows),
+        "the same with given ids": put_named_rows,
+    }
+
+
+def compare_busiest(servers: Servers, options: argparse.Namespace) -> None:
+    print("through pynori.open: the busiest of 3 nodes, a single server, ratio")
+    with contextlib.ExitStack() as stack:
+        single = stack.enter_context(started([*PYNORI, "serve"], Path(options.folder) / "single"))
+        measures: dict[str, list[Callable[[], float]]] = {}
+        for nodes, tags in ((servers, "ABC"), (single, "")):
+            url = next(iter(nodes))
+            create(url, "shop", tags)
+            fill(url, "shop")
+            database = stack.enter_context(pynori.open(f"{url}/shop", cache="none", scan_first=False))
+            for label, request in requests_to(database).items():
+                measures.setdefault(label, []).append(partial(busiest_us, nodes, request, options.seconds))
+        for label, pair in measures.items():
+            print_ratios(label, pair, options.rounds)
+
+
 # ---------------------------------------------------------------- groups of 3 shards on 3 nodes
 
 
@@ -269,17 +331,25 @@ def compare_on_node(peers: Sequence[Servers], options: argparse.Namespace) -> No
         print_ratios(label, [replayed(servers, "sharded", request, IDS, options) for servers in peers], options.rounds)
 
 
+ON_THREE_NODES = {
+    "busiest": compare_busiest,
+    "cluster": compare_in_cluster,
+    "shares": compare_shares,
+    "groups": compare_groups,
+}
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--ravendb", type=shlex.split, metavar="COMMAND")
     parser.add_argument("--seconds", type=float, default=2)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("parts", nargs="*", default=["cluster", "shares", "groups", "node"])
+    parser.add_argument("parts", nargs="*", default=["busiest", "cluster", "shares", "groups", "node"])
     options = parser.parse_args()
     serve = [*PYNORI, "serve"]
     with tempfile.TemporaryDirectory() as options.folder, contextlib.ExitStack() as stack:
         folder = Path(options.folder)
-        for part, compare in (("cluster", compare_in_cluster), ("shares", compare_shares), ("groups", compare_groups)):
+        for part, compare in ON_THREE_NODES.items():
             if part in options.parts:
                 with started(serve, folder / part, 3) as servers:
                     compare(servers, options)
