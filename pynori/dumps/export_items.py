@@ -222,7 +222,7 @@ class ItemExport:
     def _of_owners(self, kind: Kind, pieces: Callable[[StreamItem], Iterable[bytes]]) -> Iterator[bytes]:
         """Yield `pieces(document)` for each exported document that has extensions of this kind."""
         for owner in filter(None, map(self._snapshot.newest, owners_of(self._snapshot, kind))):
-            is_taken = owner.kind != "tombstone" and self._options.has_collection(owner.collection)
+            is_taken = owner.kind != "TOMBSTONE" and self._options.has_collection(owner.collection)
             yield from pieces(owner) if is_taken and not self._is_skipped(owner) else [b""]
 
     def _own_vector(self, etag: int) -> str:

@@ -195,6 +195,20 @@ def test_the_preview_of_an_import_counts_a_document_in_conflict_as_replaced(run,
     run(main())
 
 
+def test_an_imported_version_does_not_replace_one_that_is_in_conflict(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            await conflict(api)
+            lines = (await api.call("GET", "/databases/copy/export")).body.splitlines()
+            version = json.loads(next(line for line in lines if b"John" in line).replace(b"John", b"Third"))
+            version["ChangeVector"] = f"X:1-{'X' * 21}A"
+            await done(api, "POST", "/databases/copy/import", json.dumps(version).encode())
+            versions = await done(api, "GET", "/databases/copy/replication/conflicts?docId=users/1")
+            assert sorted(result["Doc"]["Name"] for result in versions["Results"]) == ["Doe", "John", "Third"]
+
+    run(main())
+
+
 def test_the_trial_of_a_patch_names_a_conflict_that_it_would_end(run, open_api) -> None:
     async def main() -> None:
         async with open_api() as api:

@@ -116,7 +116,7 @@ def conflict_item(
         for tag, etag, origin in parse_vector(change_vector)
     ]
     entries = [("A" if tag in ("RAFT", "TRXN") else tag, etag, origin) for tag, etag, origin in entries]
-    if (present := snapshot.newest(id)) is not None and present.kind != "version":
+    if (present := snapshot.newest(id)) is not None and present.kind != "CONFLICT":
         present_entries = parse_vector(present.change_vector)
         entries += [(tag, etag, origin) for tag, etag, origin in present_entries if not origin.startswith(_IMPORTED)]
     vector = ", ".join(f"{tag}:{etag}-{format_database_id(origin)}" for tag, etag, origin in entries)

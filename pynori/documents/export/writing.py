@@ -122,7 +122,7 @@ def exported_lines(snapshot: DocumentSnapshot, collection: str, all_revisions: b
     yield from _conflict_lines(snapshot, is_wanted, rivals=False)
     for kind in (Kind.ATTACHMENT, Kind.COUNTER, Kind.SERIES):
         for head in map(snapshot.newest, owners_of(snapshot, kind)):
-            if head is None or head.kind == "tombstone" or not is_wanted(head.collection):
+            if head is None or head.kind == "TOMBSTONE" or not is_wanted(head.collection):
                 continue
             if kind is Kind.SERIES:
                 for series in stored_series(snapshot, head.id):

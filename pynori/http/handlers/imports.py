@@ -128,7 +128,7 @@ class Upload:
                 return stored.collection
             if self._database.neighbours is not None:
                 newest = snapshot.newest(id)
-                return newest.collection if newest and newest.kind == "version" and not newest.deleted else None
+                return newest.collection if newest and newest.kind == "CONFLICT" and not newest.deleted else None
         return next((version.collection for version in self._database.conflicts(id) if version.json), None)
 
     def begun(self) -> None:
