@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import shutil
-from contextlib import closing, nullcontext
+from contextlib import ExitStack, closing
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -15,6 +16,9 @@ from pynori.cli.keys import key_of, with_keys
 from pynori.cli.terminal import say
 from pynori.errors import DatabaseInUse
 from pynori.runtime.net.local_sockets import FileLock
+
+if TYPE_CHECKING:
+    from pynori.security.keys import Key
 
 
 @click.command
@@ -35,68 +39,96 @@ def command(directory: Path, keep_tombstones: bool, dry_run: bool) -> None:
     A folder of `pynori.open` also loses its expired documents, and the tombstones that no index or subscription needs,
     except for the newest 1,000.
     """
-    from pynori.embed.store import data_directory_of
-
-    keep_tombstones |= data_directory_of(directory.absolute()) is not None
     found = environments(directory.resolve())
     for database in found:
         if database.parent.name == "Indexes" and database.parent.parent in found:
             continue
         if database.name == "System" and (database.parent / "PYNORI").exists():
             continue
+        given = directory.absolute() / database.relative_to(directory.resolve())
         if dry_run:
-            _preview(database, purges=not keep_tombstones and data_directory_of(database) is None)
+            _preview(given, keep_tombstones)
             continue
         with using(database):
-            before, after, purged_count = compact_closed(database, keep_tombstones)
+            before, after, purged_count = compact_and_purge(given, keep_tombstones)
         say(f"{database}: {before:,} bytes before, {after:,} now")
         if purged_count:
             say(f"Purged {purged_count:,} tombstones. A watch that has yet to read them must start again.")
 
 
-def _preview(directory: Path, purges: bool) -> None:
-    """Open a database as its compaction would, and say what that needs."""
+def _may_purge(directory: Path) -> bool:
+    """Open a database, and return whether it is a folder of `pynori.open`. Its path may have symbolic links."""
     from pynori_core.documents import DocumentStore
 
+    from pynori.embed.purging import belongs_to_server
+
+    resolved = directory.resolve()
+    with closing(DocumentStore.open(str(resolved), "A", key=key_of(resolved))) as store:
+        return not belongs_to_server(store, (directory, resolved))
+
+
+def _preview(given: Path, keep_tombstones: bool) -> None:
+    """Open a database as its compaction would, and say what that needs."""
     from pynori.server.databases.compaction import size_bytes
 
+    directory = given.resolve()
     with using(directory):
-        DocumentStore.open(str(directory), "A", key=key_of(directory)).close()
+        purges = _may_purge(given) and not keep_tombstones
         size, free = size_bytes(directory), shutil.disk_usage(directory).free
     purge = f", and purge unneeded tombstones but the newest {limits.COMPACT_TOMBSTONES_KEPT:,}" if purges else ""
     show_dry_run(f"rewrite {directory}, which has {size:,} bytes{purge}. Its disk has {free:,} bytes free")
 
 
-def compact_closed(directory: Path, keep_tombstones: bool = False) -> tuple[int, int, int]:
-    """Compact a database that no process has open. Return its bytes before and after, and the tombstones purged."""
-    from pynori_core.documents import DocumentStore
-    from pynori_core.tools import Compaction
+def compact_closed(directory: Path, keep_tombstones: bool = False) -> tuple[int, int]:
+    """Compact a database that no process has open, and return its bytes on disk before and after."""
+    return compact_and_purge(directory, keep_tombstones)[:2]
 
-    from pynori.embed.store import data_directory_of
-    from pynori.embed.upkeep import purge_closed
+
+def compact_and_purge(given: Path, keep_tombstones: bool = False) -> tuple[int, int, int]:
+    """Compact a closed database. Return its bytes before and after, and the number of purged tombstones.
+
+    A purge cannot be undone, so it is made in a first copy, which is then copied again without the freed space.
+    """
+    from pynori.embed.upkeep import prepare_purge, purge_copy
     from pynori.runtime.files.replacement import finish_replacement, replace_files
     from pynori.server.databases.compaction import size_bytes
 
+    directory = given.resolve()
     finish_replacement(directory)
     key = key_of(directory)
-    is_embedded = data_directory_of(directory) is None
-    # The folder's lock makes programs wait. If one has it, the engine's refusal names that program.
-    lock = FileLock.take(directory)
-    with nullcontext() if lock is None else closing(lock):
-        DocumentStore.open(str(directory), "A", key=key).close()
+    with ExitStack() as cleanup:
+        # The folder's lock makes programs wait. If one has it, the engine's refusal names that program.
+        if (lock := FileLock.take(directory)) is not None:
+            cleanup.callback(lock.close)
+        purges = _may_purge(given) and not keep_tombstones
         if lock is None:
             raise DatabaseInUse("another program is opening the database")
+        first_copy = directory.with_name(f".purging-{directory.name}")
         target = directory.with_name(f".compacting-{directory.name}")
-        if target.exists():
-            shutil.rmtree(target)
+        for temporary in (first_copy, target):
+            if temporary.exists():
+                shutil.rmtree(temporary)
+            cleanup.callback(shutil.rmtree, temporary, ignore_errors=True)
         before = size_bytes(directory)
-        purged_count = purge_closed(directory, key) if is_embedded and not keep_tombstones else 0
-        with (
-            closing(DocumentStore.open(str(directory), "A", key=key)) as store,
-            closing(Compaction(store, str(target), "A")) as compaction,
-        ):
-            compaction.copy()
-            compaction.finish()
+        purged_count = 0
+        if purges and (etag := prepare_purge(directory, key)):
+            _copy(directory, first_copy, key)
+            purged_count = purge_copy(first_copy, key, etag)
+            _copy(first_copy, target, key)
+        else:
+            _copy(directory, target, key)
         # The directory has other files too, and handles that are idle may be bound to it.
         replace_files(directory, target, in_place=True)
     return before, size_bytes(directory), purged_count
+
+
+def _copy(source: Path, target: Path, key: Key | None) -> None:
+    from pynori_core.documents import DocumentStore
+    from pynori_core.tools import Compaction
+
+    with (
+        closing(DocumentStore.open(str(source), "A", key=key)) as store,
+        closing(Compaction(store, str(target), "A")) as compaction,
+    ):
+        compaction.copy()
+        compaction.finish()

@@ -11,8 +11,10 @@ newest EMBEDDED_TOMBSTONES_KEPT. It is driven by the number of tombstones, since
 from __future__ import annotations
 
 import threading
+from collections.abc import Iterable
 from contextlib import closing, suppress
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 from pynori_core.base import EngineError
@@ -43,6 +45,14 @@ class Purged(Protocol):
     def parts(self) -> EmbeddedParts: ...
     def loaded_queries(self) -> EmbeddedQueries: ...
     def snapshot(self) -> DocumentSnapshot: ...
+
+
+def belongs_to_server(store: DocumentStore, paths: Iterable[Path]) -> bool:
+    """Return whether replicas or ETL tasks, which only a server knows, may need the tombstones of a store."""
+    if any(map(data_directory_of, paths)):
+        return True
+    with DocumentSnapshot(store) as snapshot:
+        return any(value for prefix in _SERVER_POSITIONS for _, value in positions_under(snapshot, prefix))
 
 
 class DeletionHold:
@@ -115,26 +125,26 @@ class Purger:
     @with_our_errors
     def purge(self, kept_count: int) -> None:
         """Purge what no reader holds, except for the newest `kept_count` tombstones."""
-        if self.belongs_to_server():
-            return
+        folder = self._held.folder
+        if not belongs_to_server(self._held.store, () if folder is None else (folder.location, folder.given)):
+            self.purge_through(self.find_horizon(kept_count))
+
+    def find_horizon(self, kept_count: int) -> int:
+        """Load all readers, and return the last etag that neither they nor the newest `kept_count` tombstones need."""
         parts = self._held.parts()
         folder = self._held.folder
         if folder is not None and any((folder.path / INDEXES).glob("*")):
             self._held.loaded_queries()
         parts.on_loop(parts.renew_holds)
-        etag = self._last_etag_to_purge(kept_count)
+        return min(self._last_etag_to_purge(kept_count), parts.on_loop(partial(self._held_etag, parts)))
+
+    def purge_through(self, etag: int) -> None:
+        """Purge the tombstones up to an etag, unless a loaded reader holds them."""
+        parts = self._held.parts()
         while parts.on_loop(partial(self._purge_step, parts, etag)):
             # A program that closes purges more than it has added, and leaves the rest of an old backlog to the next.
             if self._is_stopping and self._held.store.counts()[1] <= self._count_at_open - ROUND_TOMBSTONES:
                 return
-
-    def belongs_to_server(self) -> bool:
-        """Return whether replicas or ETL tasks, which only a server knows, may need the tombstones."""
-        folder = self._held.folder
-        if folder is not None and (data_directory_of(folder.location) or data_directory_of(folder.given)):
-            return True
-        with closing(self._held.snapshot()) as snapshot:
-            return any(value for prefix in _SERVER_POSITIONS for _, value in positions_under(snapshot, prefix))
 
     def _last_etag_to_purge(self, kept_count: int) -> int:
         """Return an etag after which `kept_count` tombstones follow, or a lower one if a reader holds that."""

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 from pynori import limits
@@ -19,26 +20,35 @@ from pynori.text.filters import lower
 _LOOK_S = 0.02  # between two looks at whether an index has failed
 
 
-def purge_closed(directory: Path, key: Key | None) -> int:
-    """Delete the expired documents, bring the indexes up to date, and purge the older tombstones that nobody needs.
-
-    Return how many were purged.
-    """
+@contextmanager
+def _hold(directory: Path, key: Key | None) -> Iterator[Held]:
     with closing(BoundFolder(directory)) as folder, closing(Held.open(folder, Options(key=key), create=False)) as held:
-        if held.purger.belongs_to_server():
-            return 0
-        held.purger.stop()  # The purge below does all of the work, and counts it.
+        yield held
+
+
+def prepare_purge(directory: Path, key: Key | None) -> int:
+    """Delete the expired documents and bring the indexes up to date. Return the last etag to purge, or 0 for none."""
+    with _hold(directory, key) as held:
+        held.purger.stop()  # Only the copy is purged.
         parts = held.parts()
         parts.on_loop(parts.delete_expired)
-        if (folder.path / INDEXES).exists():
+        if (directory / INDEXES).exists():
             indexes = held.loaded_queries().indexes
             filled_collections = set(map(lower, held.collections()))
             parts.on_loop(lambda: _catch_up(indexes, filled_collections))
     # Closing has made the progress of the indexes durable, and only that releases their tombstones.
-    with closing(BoundFolder(directory)) as folder, closing(Held.open(folder, Options(key=key), create=False)) as held:
+    with _hold(directory, key) as held:
+        held.purger.stop()
+        kept_count = limits.COMPACT_TOMBSTONES_KEPT
+        return held.purger.find_horizon(kept_count) if held.store.counts()[1] > kept_count else 0
+
+
+def purge_copy(directory: Path, key: Key | None, etag: int) -> int:
+    """Purge the tombstones up to an etag from a copy of a folder's store, and return how many they were."""
+    with _hold(directory, key) as held:
         count_before = held.store.counts()[1]
-        held.purger.purge(limits.COMPACT_TOMBSTONES_KEPT)
-        return max(0, count_before - held.store.counts()[1])
+        held.purger.purge_through(etag)
+        return count_before - held.store.counts()[1]
 
 
 async def _catch_up(indexes: Indexes, filled_collections: set[str]) -> None:

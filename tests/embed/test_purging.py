@@ -8,9 +8,10 @@ import pytest
 
 import pynori
 from pynori import limits
-from pynori.cli.compact import compact_closed
+from pynori.cli.compact import compact_and_purge, compact_closed
 from pynori.embed import purging
 from pynori.errors import PositionTooOld
+from pynori.runtime.files import replacement
 from tests.embed.folders import BY_NUMBER, embed, numbers_in_index
 from tests.waiting import wait_until
 
@@ -62,14 +63,29 @@ def test_compact_gives_the_space_back_and_idle_handles_go_on(folder: Path) -> No
         recent = db.watch().position
         churn(db, 2)
         idle = pynori.open(folder)
-    kept_bytes = compact_closed(folder, keep_tombstones=True)[1]
-    _, size_bytes, purged_count = compact_closed(folder)
+    _, kept_bytes = compact_closed(folder, keep_tombstones=True)
+    _, size_bytes, purged_count = compact_and_purge(folder)
     assert size_bytes < kept_bytes / 2 and purged_count == 19_002
     with idle:
         assert len(list(idle.watch(since=recent, timeout=0))) == 2
         assert idle.statistics().tombstones == 1_000 and numbers_in_index(idle) == []
         with pytest.raises(PositionTooOld):
             idle.watch(since=position)
+
+
+def test_a_failed_compaction_purges_nothing(folder: Path, no_tail: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*arguments: object, **keywords: object) -> None:
+        raise OSError("the disk is full")
+
+    with pynori.open(folder) as db:
+        position = db.watch().position
+        churn(db, 5)
+    monkeypatch.setattr(replacement, "replace_files", fail)
+    with pytest.raises(OSError, match="full"):
+        compact_closed(folder)
+    assert list(folder.parent.iterdir()) == [folder]
+    with pynori.open(folder) as db:
+        assert len(list(db.watch(since=position, timeout=0))) == 5
 
 
 def test_indexes_that_are_not_loaded_get_their_deletions(folder: Path, no_tail: None) -> None:
