@@ -340,6 +340,9 @@ class Backend(ABC):
     @abstractmethod
     def database_id(self) -> str: ...
 
+    def trim_memory(self) -> None:  # noqa: B027
+        """Write out the changed pages that this process holds, between the transactions of a long series."""
+
     def current_location(self) -> str:
         """Return where another process finds this database now. Raise if its folder was deleted or replaced."""
         return self.location

@@ -52,6 +52,7 @@ from pynori.documents.wire import UNIQUE_PREFIX, ChangePage
 from pynori.embed.edits import EmbeddedEditor, Execute
 from pynori.embed.ids import NewIds
 from pynori.embed.operations import HeldOperations
+from pynori.embed.ownership import return_to_owner
 from pynori.embed.purging import Purger
 from pynori.embed.startup import many_imports
 from pynori.embed.steps import result_of
@@ -82,6 +83,7 @@ with contextlib.suppress(RuntimeError):
 
 CLOSED = "the database is closed, or was opened before a fork"
 CHECKPOINT_PAUSE_MS = 10
+TRIM_BYTES_MIN = 16 << 20  # Fewer changed pages are not worth a checkpoint.
 
 
 def _charge_and_decode(stored: Stored) -> Document:
@@ -185,6 +187,7 @@ class Held(Backend):
         try:
             self._close_store()
         finally:
+            self._return_files()
             self.closed.set()
             if self.folder is not None:
                 self.folder.close()
@@ -204,6 +207,11 @@ class Held(Backend):
         if not self.is_forked:
             self.purger.stop()
             self._stop_background()
+            self._return_files()
+
+    def _return_files(self) -> None:
+        if self.folder is not None and not self._options.read_only and not self.closed.is_set():
+            return_to_owner(self.folder.path)
 
     def _stop_background(self) -> None:
         self._wake()
@@ -523,6 +531,14 @@ class Held(Backend):
                 if clock.monotonic_ms() >= end_ms:
                     raise
                 threads.sleep(CHECKPOINT_PAUSE_MS)
+
+    @with_our_errors
+    def trim_memory(self) -> None:
+        if self.folder is None or self.has_snapshots:  # A checkpoint would wait for the snapshots.
+            return
+        if self.store.environment()["scratch_bytes"] >= TRIM_BYTES_MIN:
+            with contextlib.suppress(Busy):
+                self.store.checkpoint()
 
     # ---- indexes
 
