@@ -140,32 +140,6 @@ def test_a_number_that_is_read_through_the_database_keeps_its_digits(db):
     assert type(db.get("prices/1")["price"]) is float
 
 
-@pytest.mark.parametrize("cause", ["dry run", "query"])
-def test_a_function_that_remembers_discarded_calls_deletes_nothing(memory, cause):
-    rows = memory.collection("Rows")
-    rows.put_many({"key": key} for key in "aab")
-    seen = set()
-
-    def remove_duplicate(row, step):
-        if row["key"] in seen:
-            step.get("totals/1")
-            step.delete(row.id)
-        elif cause == "query":
-            row["others"] = len(memory.query("from Others"))
-        seen.add(row["key"])
-
-    migrations = [Migration("remove duplicates", "Rows", remove_duplicate)]
-    if cause == "dry run":
-        assert memory.migrate(migrations, dry_run=True)[0].deleted_count == 1
-        assert memory.migrate(migrations, dry_run=True)[0].errors
-    with pytest.raises(InvalidArgument, match="may not delete"):
-        memory.migrate(migrations)
-    assert len(rows) == 3
-    if cause == "dry run":
-        seen.clear()
-        assert memory.migrate(migrations)[0].deleted_count == 1
-
-
 def test_the_first_migration_does_not_run_again_under_another_name(memory):
     memory.put("rows/1", {"price": 1})
 

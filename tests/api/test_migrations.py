@@ -20,6 +20,7 @@ import pytest
 import pynori
 from pynori import Migration, Rename, errors, limits
 from pynori.api import edits
+from pynori.embed import held
 
 HERE = Path(__file__).parent
 RECORDS = json.loads((HERE / "testdata/migration_records.json").read_text())
@@ -122,7 +123,7 @@ def test_a_suspended_rename_writes_nothing_after_it_was_overtaken(db, monkeypatc
 def shuffle_documents(seed, interrupted_ids):
     def change(row, step):
         if row.id in interrupted_ids:
-            interrupted_ids.remove(row.id)
+            interrupted_ids.discard(row.id)
             raise KeyboardInterrupt
         rand = random.Random(f"{seed} {row.id}")
         row["visits"] = row.get("visits", 0) + 1
@@ -271,9 +272,10 @@ def test_a_document_that_is_written_during_every_attempt_does_not_starve_the_run
         def touch(row):
             row["done"] = True
             if row.id == "rows/5":
-                increments.append(pool.submit(rows.increment, 5, n=1))
+                increment = pool.submit(rows.increment, 5, n=1)
+                increments.append(increment)
                 with suppress(TimeoutError):
-                    increments[-1].result(0.1)
+                    increment.result(0.1)
 
         run(db, touch)
     assert rows[5] == {"n": 5 + len(increments), "done": True}
@@ -311,6 +313,16 @@ def test_a_cancelled_call_stops_and_is_resumed(memory, monkeypatch):
 
     asyncio.run(main())
     assert sorted(row["n"] for row in rows) == [0, 2, 4, 6]
+
+
+def test_a_long_migration_writes_its_pages_out(tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "MIGRATION_STEP_DOCUMENTS", 1)
+    monkeypatch.setattr(held, "TRIM_BYTES_MIN", 0)
+    with pynori.open(tmp_path / "db") as db:
+        fill(db, 130)
+        before = db.backend.store.environment()["checkpoints"]
+        run(db, double)
+        assert db.backend.store.environment()["checkpoints"] > before
 
 
 def test_the_guide(capsys):

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import difflib
 import warnings
 from collections.abc import Iterable
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any, Final
 
 from pynori.api.connected import Connected
@@ -13,9 +14,11 @@ from pynori.api.migrations.definitions import Migration, MigrationReport, identi
 from pynori.api.migrations.history import Record, record_id, validate_list, validate_order
 from pynori.api.migrations.progress import Progress, ProgressOption
 from pynori.api.migrations.runner import Runner
-from pynori.errors import InvalidArgument
+from pynori.api.names import folded
+from pynori.errors import InvalidArgument, PynoriError
 
-_CALLER_LEVEL: Final = 5  # of the program's frame, for a warning in `_read_record`
+_CALLER_LEVEL: Final = 5  # of the program's frame, for a warning
+_SIMILARITY_MIN: Final = 0.8  # Two swapped letters among five reach it.
 
 
 def migrate_all(
@@ -31,8 +34,15 @@ def migrate_all(
     for migration in order:
         records[migration] = _read_record(database, migration)
     validate_order(database.backend, order)
-    if dry_run:
-        return _rehearse(database, records, option)
+    reports = (_rehearse if dry_run else _run)(database, records, option)
+    for report in reports:
+        if not report.total_count:
+            _warn_of_misspelling(database, report)
+    return reports
+
+
+def _run(database: Connected, records: dict[Migration, Record], option: ProgressOption) -> list[MigrationReport]:
+    order = list(records)
     reports = []
     for migration, record in records.items():
         if record.finished and not record.marks:
@@ -52,7 +62,23 @@ def migrate_collection(documents: Documents[Any], migration: Migration) -> int:
         return 0
     runner = Runner(documents.database, migration, Progress(False), documents=documents)
     runner.run()
+    if runner.has_run and not runner.report.total_count:
+        _warn_of_misspelling(documents.database, runner.report)
     return runner.report.changed_count
+
+
+def _warn_of_misspelling(database: Connected, report: MigrationReport) -> None:
+    """Warn if the collection of a migration does not exist, but one with a similar name does."""
+    names = {}
+    with suppress(PynoriError):  # A restricted token may not list the collections.
+        names = {folded(name): name for name in database.backend.collections() if not name.startswith("@")}
+    wanted = folded(report.collection)
+    if wanted not in names and (near := difflib.get_close_matches(wanted, names, 1, _SIMILARITY_MIN)):
+        message = (
+            f"the migration '{report.name}' has found no collection '{report.collection}'. "
+            f"Did you mean '{names[near[0]]}'?"
+        )
+        warnings.warn(message, stacklevel=_CALLER_LEVEL)
 
 
 def _rehearse(database: Connected, records: dict[Migration, Record], option: ProgressOption) -> list[MigrationReport]:

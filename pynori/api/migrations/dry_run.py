@@ -18,10 +18,10 @@ from pynori.api.migrations.freezing import Freezer
 from pynori.api.migrations.history import MIGRATIONS, Record
 from pynori.api.migrations.numbers import decode_with_texts
 from pynori.api.migrations.progress import Progress
-from pynori.api.migrations.repetitions import Repetitions
 from pynori.api.migrations.runner import bind
 from pynori.api.migrations.sources import Backlog, Entry, Source, open_scratch
 from pynori.api.migrations.supervision import Supervision
+from pynori.api.migrations.variables import forbid_memory
 from pynori.api.migrations.workspace import Change, Workspace, version_of
 from pynori.api.names import folded
 from pynori.api.records import Stored
@@ -95,25 +95,26 @@ class DryRun:
         marks = record.marks or SystemRand().random_bytes(8).hex()
         has_marks = bool(record.marks)
         freezer = Freezer()
-        repetitions = Repetitions(self._database, migration, is_dry_run=True)
-        with closing(Backlog(self._overlay)) as backlog, closing(repetitions):
+        with closing(Backlog(self._overlay)) as backlog:
             backlog.fill(migration.collection, record.last, lambda: None)
             report = MigrationReport(migration.name, migration.collection, backlog.count)
             while keys := backlog.peek(limits.MIGRATION_STEP_DOCUMENTS, self._database.backend.batch_size_bytes):
                 with next_transaction():  # This ends a cancelled call.
                     self._overlay.prefetch(keys)
-                for key in keys:
-                    workspace = Workspace(self._overlay, migration.collection, marks, has_marks)
-                    function = bind(migration.change, workspace, has_step, freezer, repetitions)
-                    try:
-                        Supervision(self._database).run(partial(workspace.visit, key, function))
-                        self._validate(workspace)
-                    except Exception as error:
-                        _note_error(report, key if (stored := workspace.stored.get(key)) is None else stored.id, error)
-                    else:
-                        self._keep(workspace, report)
-                        has_marks = workspace.has_marks
-                freezer.check_unchanged()
+                with forbid_memory(migration.change):
+                    for key in keys:
+                        workspace = Workspace(self._overlay, migration.collection, marks, has_marks)
+                        function = bind(migration.change, workspace, has_step, freezer)
+                        try:
+                            Supervision(self._database).run(partial(workspace.visit, key, function))
+                            self._validate(workspace)
+                        except Exception as error:
+                            stored = workspace.stored.get(key)
+                            _note_error(report, key if stored is None else stored.id, error)
+                        else:
+                            self._keep(workspace, report)
+                            has_marks = workspace.has_marks
+                    freezer.check_unchanged()
                 backlog.advance(len(keys))
                 report.done_count += len(keys)
                 progress.show(report)

@@ -30,7 +30,7 @@ from uuid import UUID
 from pynori.api.mapping.shapes import shape_of
 from pynori.errors import InvalidArgument
 
-_SCALARS = (NoneType, str, bytes, int, float, Decimal, date, time, timedelta, UUID, Enum, PurePath, Pattern, range)
+SCALARS = (NoneType, str, bytes, int, float, Decimal, date, time, timedelta, UUID, Enum, PurePath, Pattern, range)
 _DEPTH_MAX = 5  # Values within values may form a cycle.
 _ITEMS_MAX = 1_000  # Only this many items of one container count.
 
@@ -55,7 +55,7 @@ def _described(value: Any, depth: int) -> Any:
     """Reduce a value to nested lists of strings. Of an object that is not plain data, such as a database, only the
     class counts.
     """
-    if isinstance(value, _SCALARS):
+    if isinstance(value, SCALARS):
         return repr(value)
     if depth == _DEPTH_MAX:
         return type(value).__name__

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -27,10 +27,10 @@ from pynori.api.migrations.freezing import Freezer
 from pynori.api.migrations.lease import Lease, Overtaken
 from pynori.api.migrations.progress import Progress
 from pynori.api.migrations.rename import Rename
-from pynori.api.migrations.repetitions import Repetitions
 from pynori.api.migrations.sources import Backlog, Source
 from pynori.api.migrations.step import MigrationStep
 from pynori.api.migrations.supervision import Supervision
+from pynori.api.migrations.variables import forbid_memory
 from pynori.api.migrations.workspace import MARKS_PREFIX, Workspace
 from pynori.api.names import folded
 from pynori.api.precedence import Precedence
@@ -41,17 +41,17 @@ from pynori.errors import ConcurrencyError, DuplicateValue, LimitExceeded, Schem
 from pynori.runtime.scheduling.threads import sleep
 from pynori.runtime.time.clock import SystemClock, wire_time
 
+_STEPS_PER_TRIM: Final = 128  # Small documents change about 40 MB of pages in so many steps.
 _now_ms = SystemClock().monotonic_ms
 
 
 def bind(
-    change: Callable[..., object], workspace: Workspace, has_step: bool, freezer: Freezer, repetitions: Repetitions
+    change: Callable[..., object], workspace: Workspace, has_step: bool, freezer: Freezer
 ) -> Callable[[Document], object]:
     """Return a change as a function of the document alone."""
     if not has_step:
         return change
     workspace.freezer = freezer
-    workspace.repetitions = repetitions
     return lambda document: change(document, MigrationStep(workspace))
 
 
@@ -61,7 +61,6 @@ class _Attempt:
     def __init__(self, database: Connected, workspace: Workspace) -> None:
         self.workspace = workspace
         self.supervision = Supervision(database)
-        workspace.has_other_reads = self.supervision.has_reads
         self.keys: list[str] = []  # whose visits have begun
         self.has_failed = False  # The function has raised an error, although its reads were current.
 
@@ -120,7 +119,6 @@ class Runner:
         # A function of `Collection.migrate` without a step may write to the database, even to its own document.
         self._is_supervised = documents is None or self._has_step
         self._freezer = Freezer()
-        self._repetitions = Repetitions(database, migration, is_dry_run=False)
         self._fingerprint = identify(migration.change)
         self._lease = Lease(self._coordinated, migration, order)
         self._source = Source(self._coordinated, skips_conflicts=documents is not None)
@@ -136,7 +134,6 @@ class Runner:
                     self._work_through(backlog)
         except BaseException:
             self._lease.release()
-            self._repetitions.close()
             raise
         if self._lease.record.marks:
             self._delete_marks()
@@ -146,8 +143,12 @@ class Runner:
             self._copy_unique_rules(self._migration.change)
         backlog.fill(self._migration.collection, self._lease.record.last, self._lease.renew_if_due)
         self.report.total_count = self.report.done_count + backlog.count
+        done_steps = 0
         while not self._lease.record.finished:
             self._run_step(backlog)
+            done_steps += 1
+            if done_steps % _STEPS_PER_TRIM == 0:
+                self._database.backend.trim_memory()
             self._progress.show(self.report)
 
     def _copy_unique_rules(self, rename: Rename) -> None:
@@ -247,13 +248,14 @@ class Runner:
     def _visit(self, keys: list[str], attempt: _Attempt) -> None:
         workspace = attempt.workspace
         workspace.prefetch(keys)
-        function = bind(self._migration.change, workspace, self._has_step, self._freezer, self._repetitions)
+        function = bind(self._migration.change, workspace, self._has_step, self._freezer)
         visit = partial(attempt.visit, keys, function, self._lease.renewal_due_ms, not self._is_supervised)
         if self._is_supervised:
-            attempt.supervision.run(visit)
+            with forbid_memory(self._migration.change):
+                attempt.supervision.run(visit)
+                self._freezer.check_unchanged()
         else:
             visit()
-        self._freezer.check_unchanged()
         if self._documents is not None and self._checks_class:
             _check_class(self._documents, attempt)
 
@@ -294,13 +296,12 @@ class Runner:
             fields["function"] = [self._fingerprint, identify(self._migration.change)]
         last = keys[-1] if keys else record.last
         self._lease.commit(transaction, through, last=last, changed=record.changed + changed_count, **fields)
-        self._repetitions.note_commit(keys)
         backlog.advance(len(keys))
         self.report.done_count += len(keys)
         self.report.changed_count += changed_count
 
     def _delete_marks(self) -> None:
-        """Remove the marks of a finished migration. Any number of callers may do that at once."""
+        """Remove the marks and the state of a finished migration. Any number of callers may do that at once."""
         prefix = f"{MARKS_PREFIX}{self._lease.record.marks}/"
         last_id = ""
         while marks := list(self._coordinated.backend.scan(prefix, None, last_id, 0, CANDIDATES_MAX, False)):

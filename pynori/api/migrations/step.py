@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from pynori.api.document import METADATA, Document, body_of
 from pynori.api.migrations.numbers import decode_with_texts
+from pynori.api.migrations.state import StepState
 from pynori.api.migrations.workspace import EXTENSIONS, Copy, Workspace
 from pynori.api.models import DICTS, Model, model_of
 from pynori.api.names import collection_of_id, folded, is_possible_id
@@ -25,6 +26,22 @@ class MigrationStep:
 
     def __init__(self, workspace: Workspace) -> None:
         self._workspace = workspace
+
+    @property
+    def state(self) -> StepState:
+        """What the migration remembers between documents. It is committed with the step, and removed at the end.
+
+        It supports `[]`, `in`, `del`, `get` and `setdefault`. Keys and values are stored as JSON.
+        """
+        return StepState(self._copy_of, self._workspace.state_prefix)
+
+    def is_first(self, value: object) -> bool:
+        """Return whether the migration passes this value for the first time. Use a tuple for several fields."""
+        seen = StepState(self._copy_of, f"{self._workspace.state_prefix}seen/")
+        if value in seen:
+            return False
+        seen[value] = True
+        return True
 
     def get(self, id: str) -> Document | None:
         """Return a document of any collection, or `None`. Changes to it are stored when the function returns."""

@@ -55,9 +55,6 @@ class Supervision(Running):
             decoder.set(surrounding_decoder)
             running_transactions.set(surrounding)
 
-    def has_reads(self) -> bool:
-        return self.queries.has_queried or bool(self.reads)
-
     def may_have_missed(self, changed_keys: Container[str]) -> bool:
         """Return whether a read could have had another result if these changes had been committed."""
         return self.queries.has_queried or any(key in changed_keys for key in self.reads)

@@ -22,7 +22,6 @@ from pynori.api.mapping.shapes import shape_of
 from pynori.api.migrations.freezing import Freezer, make_freezable
 from pynori.api.migrations.history import MIGRATIONS
 from pynori.api.migrations.numbers import decode_with_texts, plain_floats
-from pynori.api.migrations.repetitions import Repetitions
 from pynori.api.migrations.sources import Source
 from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument, Stored
@@ -63,13 +62,12 @@ class Workspace:
     def __init__(self, source: Source, collection: str, marks: str, has_marks: bool) -> None:
         self.source = source
         self.has_marks = has_marks
+        self.state_prefix = f"{MARKS_PREFIX}{marks}/state/"
         self.stored: dict[str, Stored | None] = {}  # by key, as are the next two
         self.changes: dict[str, Change] = {}
         self._copies: dict[str, Copy] = {}
         self.is_visiting = False
         self.freezer: Freezer | None = None  # A function with a step may try to change documents of its earlier calls.
-        self.repetitions: Repetitions | None = None  # also only for a function with a step
-        self.has_other_reads: Callable[[], bool] = lambda: False  # whether the function has read past its step
         self.size_bytes = 0  # of the changes, and of the documents that were loaded singly
         self.changed_count = 0
         self.created_count = 0
@@ -144,14 +142,7 @@ class Workspace:
             is_replaced = self._call(function, copy)
         if is_replaced:  # Its numbers may have passed through another library.
             _restore_numbers(document, stored)
-        deleted_before = self.deleted_count
         self._keep_copies(key)
-        if self.repetitions is not None:
-            reads = {read_key: hash(read.baseline) for read_key, read in self._copies.items()}
-            if self.deleted_count == deleted_before:
-                self.repetitions.note_sparing(key, reads)
-            elif not self.has_other_reads():
-                self.repetitions.check_deleting(key, reads)
 
     def _call(self, function: Callable[[Document], object], copy: Copy) -> bool:
         """Call the function for a working copy, and return whether its result has replaced the fields."""
@@ -190,7 +181,9 @@ class Workspace:
             was_deleted = copy.was_deleted or (key in self.changes and self.changes[key].was_deleted)
             self.changes[key] = Change(copy.id, copy.collection, body, was_deleted)
             self.size_bytes += len(body or key)
-            if body is None:
+            if key.startswith(self.state_prefix):
+                self.has_marks = True
+            elif body is None:
                 self.deleted_count += 1
             elif copy.baseline is None:
                 self.created_count += 1
@@ -214,7 +207,7 @@ class Workspace:
         return {
             key: "" if stored is None else stored.change_vector
             for key, stored in self.stored.items()
-            if not (key.startswith(MARKS_PREFIX) and key in self.changes)
+            if key not in self.changes or self.changes[key].body is not _MARK
         }
 
     def to_transaction(self) -> Transaction:

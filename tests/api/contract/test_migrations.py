@@ -3,6 +3,7 @@
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from queue import SimpleQueue
 
 import pytest
 
@@ -62,18 +63,43 @@ def test_workers_that_start_together_migrate_each_document_once(connect, monkeyp
 
 def test_an_error_on_an_outdated_read_is_not_trusted_and_no_write_is_lost(db):
     db.put("rows/1", {"n": 1})
-    writes = [("rows/1", {"n": 2}), ("rates/1", {"rate": 10})]
+    writes = SimpleQueue()
+    writes.put(("rates/1", {"rate": 10}))
+    writes.put(("rows/1", {"n": 2}))
 
     def multiply(row, step):
         rate = step.get("rates/1")
-        if writes:
-            writer = threading.Thread(target=db.put, args=writes.pop())
+        if not writes.empty():
+            writer = threading.Thread(target=db.put, args=writes.get())
             writer.start()
             writer.join()
         row["n"] *= rate["rate"]
 
     db.migrate([Migration("multiply", "Rows", multiply)])
     assert db.get("rows/1") == {"n": 20}
+
+
+def test_the_state_follows_the_steps_through_a_dry_run_and_a_failure(db, monkeypatch):
+    monkeypatch.setattr(limits, "MIGRATION_STEP_DOCUMENTS", 2)
+    for number, key in enumerate("abcadb"):
+        db.put(f"rows/{number}", {"key": key, "divisor": number - 3})
+
+    def renumber(row, step):
+        if step.is_first(row["key"]):
+            row["number"] = step.state["last"] = step.state.get("last", 0) + 1
+        else:
+            step.delete(row.id)
+        row["share"] = 1 / row["divisor"]
+
+    migrations = [Migration("renumber", "Rows", renumber)]
+    with pytest.raises(ZeroDivisionError):
+        db.migrate(migrations)
+    db.put("rows/3", {"key": "a", "divisor": 1})
+    for dry_run in (True, True, False):
+        (report,) = db.migrate(migrations, dry_run=dry_run)
+        assert (report.changed_count, report.created_count, report.deleted_count) == (2, 0, 2)
+    assert {row["key"]: row["number"] for row in db.collection("Rows")} == {"a": 1, "b": 2, "c": 3, "d": 4}
+    assert db.collections() == {"Rows": 4, "@migrations": 2}
 
 
 def test_a_renamed_field_stays_unique(db):
