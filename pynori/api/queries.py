@@ -10,7 +10,7 @@ import contextlib
 import math
 import re
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import timedelta
 from decimal import Decimal
 from functools import lru_cache
@@ -72,9 +72,12 @@ def sources_of(text: str, is_count: bool) -> str | None:
     return sources if loaded else f"{sources} select id()"
 
 
-def used_in(text: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
-    """Return those parameters that a query's text refers to."""
-    return {name: value for name, value in parameters.items() if _is_used(name, text)}
+def used_in(text: str, parameters: Mapping[str, Any], original_text: str) -> dict[str, Any]:
+    """Return those parameters of an original query that a derived one refers to, and the original's shard context."""
+    used = {name: value for name, value in parameters.items() if _is_used(name, text)}
+    if "shard_context" in parameters:
+        add_shard_context(used, take_shard_context(dict(parameters), [original_text]))
+    return used
 
 
 def request(
@@ -84,9 +87,9 @@ def request(
 
     Raises InvalidQuery for an unused parameter, and InvalidArgument for one that cannot be compared correctly.
     """
-    if "shard_context" in parameters and not _is_used("shard_context", text):
+    if "shard_context" in parameters:
         parameters = dict(parameters)
-        parameters[SHARD_CONTEXT] = _shard_context_of(parameters.pop("shard_context"))
+        add_shard_context(parameters, take_shard_context(parameters, [text]))
     for name, value in parameters.items():
         if not _is_used(name, text) and name != SHARD_CONTEXT:
             raise InvalidQuery(f"the query does not use the parameter '{name}'. Refer to it as ${name}.")
@@ -107,12 +110,21 @@ def request(
         raise InvalidArgument(f"the query or a parameter cannot be serialized as JSON: {error}") from error
 
 
-def _shard_context_of(given: object) -> dict[str, list[str]]:
-    """Return the parameter that limits a query to the shards of one id, or of several. Raises InvalidArgument."""
+def take_shard_context(parameters: dict[str, Any], conditions: Iterable[object]) -> tuple[str, ...]:
+    """Remove the keyword `shard_context` and return its ids, unless RQL uses it as a value. Raises InvalidArgument."""
+    if any(isinstance(text, str) and _is_used("shard_context", text) for text in conditions):
+        return ()
+    given = parameters.pop("shard_context")
     ids = [given] if isinstance(given, str) else given
     if not (isinstance(ids, list | tuple | set | frozenset) and ids and all(isinstance(id, str) and id for id in ids)):
         raise InvalidArgument(f"shard_context must be a document id or a list of them, got {given!r:.60}")
-    return {"DocumentIds": sorted(ids)}
+    return tuple(sorted(ids))
+
+
+def add_shard_context(parameters: dict[str, Any], ids: tuple[str, ...]) -> None:
+    """Add the parameter that limits a query to the shards of some ids, if there are any."""
+    if ids:
+        parameters[SHARD_CONTEXT] = {"DocumentIds": list(ids)}
 
 
 def unchecked_request(

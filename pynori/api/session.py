@@ -361,7 +361,7 @@ class Session:
                 answer = fresh_answer(get_response(), options)
             else:
                 assert sources is not None
-                guard = queries.request(sources, queries.used_in(sources, event.parameters), options)
+                guard = queries.request(sources, queries.used_in(sources, event.parameters, text), options)
                 source_answer, answer = self._ask_at_one_moment([(sources, guard), (text, request)])
                 self._guard(source_answer)
             self._guard(answer)

@@ -40,6 +40,7 @@ from pynori.client.ids import HILO, ServerIds
 from pynori.client.node import Call, NoAnswer, Reply
 from pynori.client.operations import ServerOperations
 from pynori.client.router import Router
+from pynori.client.sharding import first_context_id
 from pynori.client.staging import Stager, encode_puts
 from pynori.client.unique_writes import Duties, UniqueWrites
 from pynori.documents.edits import Edit
@@ -164,9 +165,15 @@ class ServerBackend(Backend):
 
     # ---- reads
 
+    def _call_for_query(self, query: Query, tells_stamp: bool = False) -> Call:
+        body = body_with_offer(query)
+        id = first_context_id(body) if self.router.is_sharded else ""
+        path = f"{self._root}/queries"
+        return Call("POST", path, body, self.timeout_ms, document_id=id, tells_stamp=tells_stamp, may_span_shards=True)
+
     def _call_for(self, question: Question) -> Call:
         if not isinstance(question, Load):
-            return Call("POST", f"{self._root}/queries", body_with_offer(question), self.timeout_ms)
+            return self._call_for_query(question)
         ids = question.ids
         try:
             includes = ""
@@ -216,7 +223,7 @@ class ServerBackend(Backend):
         return self._confirming if is_latest or running_transactions.get() else None
 
     def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[bytes, str]:
-        call = Call("POST", f"{self._root}/queries", body_with_offer(query), self.timeout_ms, tells_stamp=True)
+        call = self._call_for_query(query, tells_stamp=True)
         confirming = self._confirming_for(is_latest)
         try:
             reply = self.router.send(call, fields=confirming)[0] if is_latest or confirming else self._cache.read(call)
@@ -286,7 +293,8 @@ class ServerBackend(Backend):
             content = msgspec.Raw(call.body) if isinstance(call.body, bytes) else None
             requests.append({"Method": call.method, "Url": path, "Query": f"?{query}", "Content": content, **members})
         body, more_ms = msgspec.json.encode({"Requests": requests}), max(item.more_ms for item in calls)
-        return Call("POST", database_path(self.name, "/multi_get"), body, more_ms)
+        path = database_path(self.name, "/multi_get")
+        return Call("POST", path, body, more_ms, document_id=calls[0].document_id, may_span_shards=True)
 
     def collections(self) -> dict[str, int]:
         counts = self._send("GET", "/collections/stats").json()["Collections"]

@@ -57,6 +57,7 @@ class Call(msgspec.Struct, frozen=True):
     is_optional: bool = False  # The caller can do without it, and gets a 403 or a 405 as a response, as it gets a 404.
     is_load: bool = False  # It reads documents by their ids.
     is_commit: bool = False  # The caller's `idle_work` runs while the node handles it.
+    may_span_shards: bool = False  # It goes to the node of `document_id`, but addresses the whole database.
 
 
 class Reply(msgspec.Struct):

@@ -189,7 +189,7 @@ class Router:
         Return None if it is not, or if the shard refuses. Nothing was done then, and the caller addresses the whole
         database.
         """
-        if shard.node is not node:
+        if shard.node is not node or call.may_span_shards:
             return None
         path = database_path(shard.name, call.path.removeprefix(database_path(self._name, "")))
         reply = self.exchange(node, msgspec.structs.replace(call, path=path), {**fields, PREFERRED_FIELD: "true"})

@@ -7,6 +7,7 @@ request, and the router then sends it to the whole database.
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -14,6 +15,15 @@ from dataclasses import dataclass
 import msgspec
 
 from pynori.client.node import Node
+from pynori.documents.wire import SHARD_CONTEXT
+
+_FIRST_CONTEXT_ID = re.compile(rb'"%b":\{"DocumentIds":\[("(?:[^"\\]|\\.)*")' % SHARD_CONTEXT.encode())
+
+
+def first_context_id(query_body: bytes) -> str:
+    """Return the first id of the shard context in a query that this client has encoded, or "" if it has none."""
+    match = _FIRST_CONTEXT_ID.search(query_body)
+    return "" if match is None else msgspec.json.decode(match[1], type=str)
 
 
 class ListedShard(msgspec.Struct, rename="pascal"):

@@ -1,5 +1,7 @@
 """A query with a shard context reads only the shards of its ids."""
 
+from dataclasses import dataclass
+
 import pytest
 
 import pynori
@@ -16,6 +18,12 @@ TEXTS = (
     "from index ByKind select facet(Kind)",
     "from index Counts order by Kind",
 )
+
+
+@dataclass
+class Thing:
+    Serial: int
+    Kind: str
 
 
 def fill(database, documents):
@@ -70,6 +78,54 @@ def test_python_queries_take_a_shard_context(db):
             things.query(shard_context=[])
 
 
+def test_a_selection_reads_and_writes_only_the_shards_of_its_context(db):
+    db.store(DOCUMENTS)
+    serials = sorted(document["Serial"] for document in documents_in(db, {2}).values())
+    with pynori.open(f"{db.url}/{db.name}", topology_cache=False) as opened:
+        things = opened.collection(Thing)
+        thing = things.fields
+        selected = things.where(shard_context=db.id_in(2)).where(thing.Serial >= 0)
+        assert [match.Serial for match in selected.order_by(thing.Serial).limit(3).offset(1)] == serials[1:4]
+        assert selected.count() == len(serials)
+        assert selected.sum(thing.Serial) == sum(serials)
+        assert sorted(selected.distinct(thing.Serial)) == serials
+        assert sum(group["n"] for group in selected.group_by(thing.Kind, n=pynori.Count())) == len(serials)
+        assert things.where("Serial = $shard_context", shard_context=3).count() == 1
+        with opened.session() as session:
+            assert session.where(Thing, shard_context=db.id_in(2)).count() == len(serials)
+        assert selected.update(Kind="changed") == things.count("Kind = 'changed'") == len(serials)
+        assert selected.delete() == len(serials)
+        opened.collection("Things").where(shard_context=db.id_in(1)).delete()
+    assert {id for id in DOCUMENTS if db.load(id)} == documents_in(db, {0}).keys()
+
+
+def test_an_unsharded_database_ignores_the_context():
+    with pynori.open("mem://") as opened:
+        things = opened.collection(Thing)
+        things.put_many([Thing(**document) for document in DOCUMENTS.values()])
+        selected = things.where(things.fields.Serial < 5, shard_context="things/1")
+        assert len(selected.all()) == selected.count() == selected.delete() == 5
+
+
+def test_a_query_for_one_shard_gets_that_shards_own_response(db):
+    fill(db, DOCUMENTS)
+    query = {"Query": "from Things", "QueryParameters": {"__shardContext": db.id_in(1)}}
+    direct = db.ask("POST", "/queries", query, shardNumber=1)
+    assert db.ask("POST", "/queries", query)["ResultEtag"] == direct["ResultEtag"]
+    assert db.ask("POST", "/streams/queries", query)["Results"] == direct["Results"]
+
+
+def test_loads_and_includes_reach_beyond_the_context(db):
+    near, far = db.id_in(0), db.id_in(1)
+    db.store({near: {"Other": far}, far: {"Serial": 7}})
+    for text in (
+        "from Things as t load t.Other as o select o.Serial as Serial",
+        "from Things as t select { Serial: load(t.Other).Serial }",
+    ):
+        assert [row["Serial"] for row in rows(db, text, near)] == [7]
+    assert list(db.query("from Things include Other", QueryParameters={"__shardContext": near})["Includes"]) == [far]
+
+
 def test_a_query_works_while_another_shard_is_down(own_cluster):
     with own_cluster.database(3) as db:
         fill(db, DOCUMENTS)
@@ -78,6 +134,14 @@ def test_a_query_works_while_another_shard_is_down(own_cluster):
         expected = [rows(db, text, id) for text in TEXTS]
         own_cluster.nodes[2].kill()
         assert [rows(db, text, id) for text in TEXTS] == expected
+        with pynori.open(f"{db.url}/{db.name}", topology_cache=False) as opened:
+            serial = opened.collection(Thing).fields.Serial
+            selected = opened.collection(Thing).where(serial >= 0, shard_context=id)
+            assert selected.order_by(serial).limit(2).all().total == selected.count() > 0
+            assert selected.sum(serial) == sum(thing.Serial for thing in selected)
+            assert selected.update(Kind="changed") == selected.delete() > 0
+        held = {"Query": "from Things", "QueryParameters": {"__shardContext": id}}
+        assert db.ask("POST", "/queries/snapshots", {"Queries": [held]})["Id"]
         with pytest.raises(Refused, match="unavailable"):
             rows(db, TEXTS[0])
         own_cluster.nodes[2].start()

@@ -55,6 +55,7 @@ class Criteria(NamedTuple):
     offset: int = 0
     includes: tuple[Include, ...] = ()
     skips_invalid: bool = False
+    shard_context: tuple[str, ...] = ()  # If it has ids, only their shards are read.
 
     @property
     def is_paged(self) -> bool:

@@ -10,7 +10,8 @@ document on which the two meanings differ, and the write is refused if there is 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 from pynori.api.documents import Documents
@@ -32,19 +33,22 @@ from pynori.api.querying.matching import Matching
 from pynori.errors import InvalidArgument
 
 
-def unambiguous(documents: Documents[Any], condition: Condition, options: Options) -> Condition:
+def unambiguous(
+    documents: Documents[Any], condition: Condition, options: Options, shard_context: tuple[str, ...]
+) -> Condition:
     """Return the condition to use for a write, narrowed to the documents that match under both meanings.
 
     Raises InvalidArgument if some document now matches under only Python's. The narrowing covers one that is written
     later.
     """
-    _refuse_sizes(documents, condition, options)
+    find = partial(Matching, documents, options=options, is_for_write=True, shard_context=shard_context)
+    _refuse_sizes(condition, find)
     item_tests: list[AnyItem | Among] = []
     as_in_rql = _by_items(condition, is_negated=False, item_tests=item_tests)
     if not item_tests:
         return condition
     matches_only_in_python = AllOf.of(condition, AnyOf.of(*item_tests), Not(as_in_rql))
-    for row in Matching(documents, matches_only_in_python, options, is_for_write=True).stream(wanted=1):
+    for row in find(matches_only_in_python).stream(wanted=1):
         test = next(test for test in item_tests if test._holds(row.record, ()))
         title = test.path.title
         if isinstance(test, Among):
@@ -60,12 +64,12 @@ def unambiguous(documents: Documents[Any], condition: Condition, options: Option
     return AllOf.of(condition, as_in_rql)
 
 
-def _refuse_sizes(documents: Documents[Any], condition: Condition, options: Options) -> None:
+def _refuse_sizes(condition: Condition, find: Callable[[Condition], Matching[Any]]) -> None:
     """Raise InvalidArgument if a match depends on whether a name such as `Count` is a missing key or a size."""
     tests = list(_tests_of_sizes(condition, is_negated=False))
     if not tests:
         return
-    for row in Matching(documents, condition, options, is_for_write=True).stream():
+    for row in find(condition).stream():
         for test in tests:
             if any(test.accepts(size) != test.accepts(None) for size in test.path.sizes_in_rql(row.record)):
                 raise InvalidArgument(

@@ -35,7 +35,9 @@ class Lookup(msgspec.Struct, frozen=True):
     index: str = ""  # the static index to query in place of the collection
     takes_any_order: bool = False  # It does not matter which of the matches that tie are on the page.
 
-    def request(self, collection: str, options: Options, checks_values: bool) -> tuple[str, Query]:
+    def request(
+        self, collection: str, options: Options, checks_values: bool, shard_context: tuple[str, ...] = ()
+    ) -> tuple[str, Query]:
         """Return the text of the query, and its request."""
         filter_clause = "" if self.filter is None else _FILTER
         results = _REPORT if self.report else self.results
@@ -48,6 +50,8 @@ class Lookup(msgspec.Struct, frozen=True):
             parameters["plan"] = msgspec.json.encode(self.filter).decode()
         if self.report:
             parameters["report"] = self.report
+        if shard_context:
+            queries.add_shard_context(parameters, shard_context)
         build = queries.request if checks_values else queries.unchecked_request
         return text, build(text, parameters, options, None if self.take == EVERYTHING else self.take, self.skip)
 

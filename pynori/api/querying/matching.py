@@ -93,6 +93,7 @@ class Matching(Generic[T]):
         includes: Sequence[str] = (),
         is_for_write: bool = False,
         guards: QueryGuards | None = None,
+        shard_context: tuple[str, ...] = (),
     ) -> None:
         is_for_write = is_for_write or guards is not None
         self.guards = guards
@@ -116,6 +117,7 @@ class Matching(Generic[T]):
         self._options = replace(options, allow_stale=False) if is_for_write and options.allow_stale else options
         self._is_for_write = is_for_write
         self._includes = includes
+        self._shard_context = shard_context
         self._rql_parts = condition._rql_parts()
         self._moment: OneMoment | None = None  # during `at_one_moment`
         self._delay = _NO_DELAY  # as `Connected.snapshot_delay`, of this read
@@ -186,7 +188,7 @@ class Matching(Generic[T]):
 
     def query_for(self, lookup: Lookup) -> tuple[str, Query]:
         """Return the text and the request of the query that `ask` runs."""
-        text, query = lookup.request(self.documents.name, self._options, checks_values=bool(self._rql_parts))
+        text, query = lookup.request(self.documents.name, self._options, bool(self._rql_parts), self._shard_context)
         assert query.members is not None
         if self.needs_index:
             query.members.scan_first = SCAN_NEVER
@@ -248,7 +250,7 @@ class Matching(Generic[T]):
 
     def load(self, ids: Sequence[str]) -> list[Row[T]]:
         """Load some documents, and return those that match, in the order of `ids`."""
-        answer = self.documents_by_id(ids, self._includes, self.documents.name or _ALL_DOCUMENTS)
+        answer = self.documents_by_id(ids, self._includes, self.documents.name or _ALL_DOCUMENTS, self._shard_context)
         self.included |= answer.includes
         rows = [Row(self.documents, text) for text in answer.results if len(text) > len(b"null")]
         positions = {folded(id): position for position, id in enumerate(ids)}
@@ -256,14 +258,20 @@ class Matching(Generic[T]):
         return self.matches_among(rows, self._rql_parts)
 
     def documents_by_id(
-        self, ids: Sequence[str], includes: Sequence[str] = (), collection: str = _ALL_DOCUMENTS
+        self,
+        ids: Sequence[str],
+        includes: Sequence[str] = (),
+        collection: str = _ALL_DOCUMENTS,
+        shard_context: tuple[str, ...] = (),
     ) -> Answer:
         """Read documents in any order. A missing one is left out or null, as one of another collection may be."""
         if self._moment is None or not self._moment.is_kept:
             return read_answer(self._send(Load(tuple(ids), tuple(path.replace("'", "") for path in includes))))
         # Unlike a load, a query can be kept to the moment.
         text = f"from {quoted(collection)} where id() in ($ids){_include_clause(includes)}"
-        return self._answer_to(text, queries.unchecked_request(text, {"ids": ids}, self._options, None, 0))
+        parameters = {"ids": ids}
+        queries.add_shard_context(parameters, shard_context)
+        return self._answer_to(text, queries.unchecked_request(text, parameters, self._options, None, 0))
 
     # ---- the rule
 

@@ -134,9 +134,12 @@ class Selection(Generic[T]):
 
         Args:
             conditions: Field expressions, or RQL conditions as strings.
-            parameters: The values of the `$name` parameters in those strings.
+            parameters: The values of the `$name` parameters in those strings. `shard_context`, a document id or a list
+                of them, limits the selection to the shards of those ids.
         """
-        earlier_conditions, order, limit, offset, includes, skips_invalid = self._query
+        earlier_conditions, order, limit, offset, includes, skips_invalid, shard_context = self._query
+        if "shard_context" in parameters:
+            shard_context = queries.take_shard_context(parameters, conditions) or shard_context
         query = Criteria(
             earlier_conditions + conditions_of(self._documents, conditions, parameters),
             order,
@@ -144,6 +147,7 @@ class Selection(Generic[T]):
             offset,
             includes,
             skips_invalid,
+            shard_context,
         )
         return Selection(self._documents, self._scope, query)
 
@@ -156,15 +160,19 @@ class Selection(Generic[T]):
         for key in keys:
             if shapes.is_a(shapes.sole(key.path.kind), timedelta):
                 raise InvalidArgument(f"queries cannot sort by a timedelta, got '{key.path.title}'. Store seconds.")
-        conditions, _, limit, offset, includes, skips_invalid = self._query
+        conditions, _, limit, offset, includes, skips_invalid, shard_context = self._query
         return Selection(
-            self._documents, self._scope, Criteria(conditions, tuple(keys), limit, offset, includes, skips_invalid)
+            self._documents,
+            self._scope,
+            Criteria(conditions, tuple(keys), limit, offset, includes, skips_invalid, shard_context),
         )
 
     def limit(self, count: int) -> Selection[T]:
         """Keep at most this many documents."""
-        conditions, order, _, offset, includes, skips_invalid = self._query
-        query = Criteria(conditions, order, _validate_count("limit", count), offset, includes, skips_invalid)
+        conditions, order, _, offset, includes, skips_invalid, shard_context = self._query
+        query = Criteria(
+            conditions, order, _validate_count("limit", count), offset, includes, skips_invalid, shard_context
+        )
         return Selection(self._documents, self._scope, query)
 
     def offset(self, count: int) -> Selection[T]:
@@ -198,11 +206,11 @@ class Selection(Generic[T]):
             conditions += tuple(self._scope.begin(documents))
         condition = conditions[0] if len(conditions) == 1 else AllOf.of(*conditions)
         if writes:
-            condition = unambiguous(documents, condition, options)
+            condition = unambiguous(documents, condition, options, self._query.shard_context)
         includes = [include.path.rql for include in self._query.includes] if self._query.includes else ()
         is_for_write = writes or (self._scope is not None and options.cluster_wide)
         guards = documents.database.query_guards() if self._scope is None else self._scope.query_guards
-        matching = Matching(documents, condition, options, includes, is_for_write, guards)
+        matching = Matching(documents, condition, options, includes, is_for_write, guards, self._query.shard_context)
         matching.skips_invalid = self._query.skips_invalid
         return matching
 
@@ -522,7 +530,7 @@ class Selection(Generic[T]):
             and matching.at_one_moment(matching.certain) is ALWAYS
         )
         if is_everything and not database.options.has_strong_writes:
-            request = queries.request(f"from {quoted(self._documents.name)}", {}, database.options)
+            _, request = Lookup(ALWAYS).request(self._documents.name, database.options, True, self._query.shard_context)
             delete_all = partial(database.backend.operations.change_matching, request.body, False)
             return Shield(database.backend.write_order).run(delete_all)
         if edit is not None:

@@ -23,18 +23,22 @@ from pynori.queries.request import QueryRequest
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
+from pynori.sharding.queries.shard_context import queried_shards
 
 HOLD_CALL: Final = "hold moment"
 RELEASE_CALL: Final = "release moment"
 
 
 async def hold(orchestrator: Orchestrator) -> Response:
-    queries_json = msgspec.json.encode(queries_in_body(orchestrator.request))
+    """Hold a moment on each shard that one of the queries reads."""
+    queries = queries_in_body(orchestrator.request)
+    read_shards = {shard.number: shard for query in queries for shard in queried_shards(orchestrator.map, query)}
+    shards = read_shards.values() or orchestrator.map.all_shards()
     if not await _is_supported(orchestrator):
         raise NotSupportedInSharding("a sharded database holds snapshots only when all nodes have been upgraded")
     id = new_moment_id()
     try:
-        await orchestrator.shards.call_each(orchestrator.map.all_shards(), HOLD_CALL, id, queries_json)
+        await orchestrator.shards.call_each(shards, HOLD_CALL, id, msgspec.json.encode(queries))
     except PynoriError:
         await _release(orchestrator, id)
         raise

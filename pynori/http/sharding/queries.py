@@ -13,13 +13,14 @@ import msgspec
 
 from pynori.errors import RequestTimeout
 from pynori.http.core.request import Request
-from pynori.http.core.response import JSON, JSON_LINES, Answer, Response, etag_field, json_response, settle
+from pynori.http.core.response import JSON, JSON_LINES, Answer, Reply, Response, etag_field, json_response, settle
 from pynori.http.handlers import queries
+from pynori.http.handlers.columnar import offers_columns
 from pynori.http.handlers.queries import CSV, CSV_FIELDS, NO_CACHE
 from pynori.http.handlers.spooled_tables import SpooledTable
 from pynori.http.sharding import aggregates, by_query, columnar, exploring, held_moments, listings
 from pynori.http.sharding import query_responses as responses
-from pynori.http.sharding.orchestrator import Orchestrator
+from pynori.http.sharding.orchestrator import Orchestrator, Rule, ShardedHandler
 from pynori.http.sharding.query_parts import QueryParts
 from pynori.http.sharding.query_responses import closing_query, open_query, respond
 from pynori.http.sharding.rules import HERE, Rules, by_id, own
@@ -28,6 +29,7 @@ from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import QueryRequest
 from pynori.runtime.scheduling import gil
 from pynori.server.server import Server
+from pynori.sharding.queries.shard_context import sole_shard
 
 QUERY_IDS_PER_SHARD: Final = 10**12  # a running query's id is (shard number + 1) times this, plus its id on the shard
 
@@ -38,6 +40,17 @@ async def _query_of(request: Request, **changes: Any) -> QueryRequest:
     if query.is_long:
         await gil.run(True, partial(parsed, query))  # parse in a thread; later calls find the tree in the cache
     return query
+
+
+def _unless_on_one_shard(merge: ShardedHandler) -> Rule:
+    """Return a rule that forwards a posted query if one shard can run all of it, and otherwise calls `merge`."""
+
+    def handler(orchestrator: Orchestrator) -> Reply:
+        request = orchestrator.request
+        shard = sole_shard(orchestrator.map, request.body)
+        return merge(orchestrator) if shard is None or offers_columns(request) else orchestrator.forward(shard)
+
+    return own(handler, "each shard")
 
 
 async def run_held_query(orchestrator: Orchestrator) -> Answer:
@@ -156,17 +169,14 @@ def register(server: Server) -> None:
     held_moments.register(server)
 
 
-_QUERY = own(run_query, "each shard")
-_STREAM = own(stream, "each shard")
-
 RULES: Rules = {
     "GET /collections/export": own(exploring.export, "each shard"),
     "POST /debug/queries/kill": own(kill, "the shard that runs it"),
     "GET /debug/queries/running": own(running, "each shard"),
     "DELETE /queries": own(by_query.delete, "each shard"),
-    "GET /queries": _QUERY,
+    "GET /queries": own(run_query, "each shard"),
     "PATCH /queries": own(by_query.patch, "each shard"),
-    "POST /queries": own(run_posted_query, "each shard"),
+    "POST /queries": _unless_on_one_shard(run_posted_query),
     "POST /queries/check": HERE,
     "POST /queries/page": own(exploring.page, "each shard"),
     "POST /queries/preview": own(exploring.preview, "each shard"),
@@ -175,6 +185,6 @@ RULES: Rules = {
     "POST /queries/snapshots/release": own(held_moments.release, "each shard"),
     "POST /queries/try": by_id("id"),
     "POST /queries/values": own(exploring.values, "each shard"),
-    "GET /streams/queries": _STREAM,
-    "POST /streams/queries": _STREAM,
+    "GET /streams/queries": own(stream, "each shard"),
+    "POST /streams/queries": _unless_on_one_shard(stream),
 }

@@ -2,23 +2,47 @@
 
 RavenDB's clients send the context as a parameter that the text of the query does not use. It selects whole shards and
 is not a filter. Documents that the query loads or includes still come from any shard.
+
+A query that needs nothing from outside the one shard of its context is sent there whole, and runs as without shards.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import lru_cache
+from typing import Final
 
 import msgspec
 
 from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.documents.wire import SHARD_CONTEXT
 from pynori.errors import InvalidQuery
+from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, QUERY_SHORT_TEXT_SIZE_MAX
+from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.request import QueryRequest
+from pynori.queries.sharding.part import reads_other_shards
+from pynori.rql.ast import is_id, walk
+from pynori.rql.parser import parse
+
+_TEXTS_CACHED: Final = 1_024  # A program has few queries, apart from their parameters.
+_CONTEXT_NAME: Final = SHARD_CONTEXT.encode()
 
 
 class _Context(msgspec.Struct, rename="pascal"):
     document_ids: list[str] | None = None
     prefixes: list[str] | None = None
+
+
+class _Parameters(msgspec.Struct):
+    context: _Context | list[str] | str = msgspec.field(name=SHARD_CONTEXT)
+
+
+class _Body(msgspec.Struct, rename="pascal"):
+    query: str
+    query_parameters: _Parameters
+
+
+_decode_body = msgspec.json.Decoder(_Body).decode
 
 
 def context_ids(request: QueryRequest) -> tuple[str, ...]:
@@ -30,6 +54,10 @@ def context_ids(request: QueryRequest) -> tuple[str, ...]:
         context: _Context | list[str] | str = msgspec.convert(sent, _Context | list[str] | str)
     except msgspec.ValidationError as error:
         raise InvalidQuery(f"{SHARD_CONTEXT} must name document ids: {error}") from None
+    return _ids_in(context)
+
+
+def _ids_in(context: _Context | list[str] | str) -> tuple[str, ...]:
     if isinstance(context, str):
         return (context,)
     if isinstance(context, list):
@@ -46,3 +74,32 @@ def queried_shards(shard_map: ShardMap, request: QueryRequest) -> Sequence[Shard
         return shard_map.all_shards()
     numbers = {shard_map.shard_of(id).number for id in ids}
     return [shard for shard in shard_map.shards if shard.number in numbers]
+
+
+def sole_shard(shard_map: ShardMap, body: bytes) -> Shard | None:
+    """Return the shard that can run the query in a request's body by itself, if any. Raises ShardUnavailable."""
+    if len(body) > LOOP_BODY_SIZE_BYTES_MAX or _CONTEXT_NAME not in body:
+        return None
+    try:
+        members = _decode_body(body)
+    except (msgspec.DecodeError, UnicodeError, RecursionError):  # The orchestrator words the error.
+        return None
+    ids = _ids_in(members.query_parameters.context)
+    if not ids or len(members.query) > QUERY_SHORT_TEXT_SIZE_MAX or not _stays_in_shard(members.query):
+        return None
+    shard = shard_map.shard_of(ids[0])
+    for id in ids[1:]:
+        if shard_map.shard_of(id) is not shard:
+            return None
+    return shard
+
+
+@lru_cache(_TEXTS_CACHED)
+def _stays_in_shard(text: str) -> bool:
+    """Return whether a query is valid, and looks up no id, which might belong to another shard."""
+    try:
+        query = parse(text)
+    except InvalidQuery:
+        return False
+    names_ids = query.where is not None and any(map(is_id, walk(query.where)))
+    return not (names_ids or query.includes or reads_other_shards(query) or reads_cluster_state(text))
