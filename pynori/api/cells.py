@@ -47,6 +47,9 @@ class ColumnTypes(Protocol):
 
     def has_integers(self, path: Path) -> bool: ...
 
+    def find_copied(self, id: str, column: str, cell: Any) -> msgspec.Raw | None:
+        """Return the stored JSON behind the cell of the original that a document's new cell is a copy of, or None."""
+
 
 def is_same_cell(cell: Any, read: Any, is_in_list: bool = False) -> bool:
     """Return whether a cell is the one that was read, or what a data frame library has made of it."""
@@ -107,7 +110,7 @@ class StoredLeaves:
         leaves = self._find(value, path)
         in_column = {(place, text) for place, text in leaves if place[0] == path[0]}
         if not in_column and not self._crosses_columns:
-            if any(_is_shown_inexactly(text) for _, text in leaves):
+            if any(is_shown_inexactly(text) for _, text in leaves):
                 warn_caller(
                     f"the column '{path[0]}' is stored as the table shows it. If it is a copy of another column, "
                     "pass original= to keep the digits and offsets of that one.",
@@ -148,7 +151,7 @@ class StoredLeaves:
         return leaves
 
 
-def _is_shown_inexactly(text: bytes) -> bool:
+def is_shown_inexactly(text: bytes) -> bool:
     """Return whether a table loses the offset of a stored timestamp, or a float the digits of a number."""
     if text.startswith(b'"'):
         return bool(datetime.fromisoformat(msgspec.json.decode(text)).utcoffset())
@@ -217,8 +220,8 @@ def _merge_list(text: msgspec.Raw | None, cell: list[Any], path: Path, types: Co
     item_path = (*path, None)
     is_in_place = is_in_place and len(items) == len(cell)
     are_json = any(map(is_json, cell)) and types.may_have_json_text(item_path)
-    outlines = [_outline(decode(item.encode()) if are_json and is_json(item) else item) for item in cell]
-    positions = pair_items([_outline(decode(item)) for item in items], outlines)
+    outlines = [outline_of(decode(item.encode()) if are_json and is_json(item) else item) for item in cell]
+    positions = pair_items([outline_of(decode(item)) for item in items], outlines)
     merged = [
         merge_cell(None if position is None else items[position], inner, item_path, types, is_in_place)
         for position, inner in zip(positions, cell, strict=True)
@@ -227,14 +230,14 @@ def _merge_list(text: msgspec.Raw | None, cell: list[Any], path: Path, types: Co
     return text if text is not None and is_unchanged else merged
 
 
-def _outline(value: Any) -> Hashable:
+def outline_of(value: Any) -> Hashable:
     """Return what a decoded value has in common with the cell that shows it."""
     if _is_null(value):
         return None
     if isinstance(value, dict):
-        return frozenset((name, _outline(inner)) for name, inner in value.items() if not _is_null(inner))
+        return frozenset((name, outline_of(inner)) for name, inner in value.items() if not _is_null(inner))
     if isinstance(value, list):
-        return tuple(map(_outline, value))
+        return tuple(map(outline_of, value))
     if type(value) in (int, float, Decimal):
         return float(str(value))
     return _instant(value) if isinstance(value, str | date) else repr(value)
@@ -288,6 +291,15 @@ def json_of(value: Any) -> msgspec.Raw:
         return msgspec.Raw(to_json(value))
     except (TypeError, ValueError, RecursionError) as error:
         raise unwritable(error) from error
+
+
+def exact_value(text: msgspec.Raw | None) -> bytes:
+    """Return JSON in a form that does not depend on the order of properties. A missing value counts as null."""
+    return _encode_sorted(None if text is None else _decode_exactly(text))
+
+
+_decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
+_encode_sorted = msgspec.json.Encoder(decimal_format="number", order="sorted").encode
 
 
 def values_at(rows: Iterable[Any], path: Path) -> list[Any]:

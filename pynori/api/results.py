@@ -117,7 +117,7 @@ class Results(Generic[T]):
         timings: The output of `include timings()`.
     """
 
-    rql = ""  # for the pickles that lack it
+    _rql = ""  # for the pickles that lack it
     _selected_kinds: dict[str, Any] | None = None  # of each column of a `select` that has decimals
 
     def __init__(self, answer: Answer, read: Callable[[Stored], T], kind: Any = Any, rql: str = "") -> None:
@@ -128,7 +128,7 @@ class Results(Generic[T]):
         self._answer = answer
         self._rows = _Rows(answer.results, read)
         self._kind = kind
-        self.rql = rql
+        self._rql = rql
         self._count: Callable[[], int] = partial(int, answer.total_results)
         # Computes `total` in advance, for the asyncio API.
         self.count_ahead: Callable[[], object] | None = None
@@ -161,7 +161,7 @@ class Results(Generic[T]):
         """Adopt objects that the caller has already built from the results, so that they are not built again."""
         self._rows.objects = objects
 
-    def keep_decimals(self, kinds: dict[str, Any]) -> None:
+    def _keep_decimals(self, kinds: dict[str, Any]) -> None:
         """Read the decimals of a projection exactly. `kinds` has the annotation of each of its columns."""
         if exact_kinds := {name: kind for name, kind in kinds.items() if has_decimals(kind)}:
             self._rows.read_part = partial(read_exactly, exact_kinds)
@@ -242,7 +242,7 @@ class Results(Generic[T]):
     def of(self, model: type[Other]) -> Results[Other]:
         """Return the same results as instances of a class."""
         target_model = model_of(model)
-        results = Results(self._answer, target_model.convert, target_model.kind, self.rql)
+        results = Results(self._answer, target_model.convert, target_model.kind, self._rql)
         results._rows.read_part = target_model.convert
         results.read_related = self.read_related
         results._count = partial(getattr, self, "total")

@@ -16,6 +16,7 @@ import msgspec
 from pynori.api.cells import ColumnTypes, Path, Row, StoredLeaves, is_same_cell, json_of, merge_cell, values_at
 from pynori.api.column_notes import labelled_paths
 from pynori.api.column_paths import Names, current_names, refuse_overlaps, text_at, with_value_at
+from pynori.api.copied_cells import has_kept_parts
 from pynori.api.document import ID_COLUMNS, METADATA, Members, body_of, decode, members_of, stored_members
 from pynori.api.documents import Documents
 from pynori.api.mapping import codec, shapes
@@ -100,8 +101,16 @@ class RowTarget:
             if (text := self.text_of(name)) is not stored_text:
                 value = self._merge(name, text, cell)
             if value is not text:
-                changes[name] = value if self._is_vector(name) else self._leaves.restore(value, self._path_of(name))
+                changes[name] = value if self._is_vector(name) else self._restore(name, cell, value)
         return changes
+
+    def _restore(self, column: str, cell: Any, merged: Any) -> Any:
+        """Return the result of merging a changed cell, with the stored JSON of whatever was copied into it."""
+        value = self._leaves.restore(merged, self._path_of(column))
+        if isinstance(value, msgspec.Raw):
+            return value
+        copied = self._types.find_copied(self.stored.id, column, cell)
+        return copied if copied is not None and has_kept_parts(copied, merged) else value
 
     def _is_vector(self, column: str) -> bool:
         field = self._fields.get(self._path_of(column)[0])
@@ -204,6 +213,9 @@ class CollectionTypes:
 
     def has_integers(self, path: Path) -> bool:
         return False
+
+    def find_copied(self, id: str, column: str, cell: Any) -> msgspec.Raw | None:
+        return None
 
     def _query_is_mixed(self, path: Path) -> bool:
         from pynori.api.arrow import shows_as_json

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from contextlib import closing
-from decimal import Decimal
 from functools import cache, cached_property
 from typing import TYPE_CHECKING, Any
 
@@ -21,9 +20,10 @@ from pynori import limits
 from pynori.api.arrow import rows_of
 from pynori.api.backend import Command, Transaction
 from pynori.api.bulk import BulkPut, Chunk, key_in
-from pynori.api.cells import ColumnTypes, Path, Row, is_json, is_same_cell, merge_cell, values_at
+from pynori.api.cells import ColumnTypes, Path, Row, exact_value, is_json, is_same_cell, merge_cell, values_at
 from pynori.api.column_paths import Names, current_names, with_value_at
 from pynori.api.columns import json_text
+from pynori.api.copied_cells import CopiedCells
 from pynori.api.document import ID_COLUMNS, decode
 from pynori.api.documents import Documents
 from pynori.api.mapping import shapes
@@ -105,7 +105,7 @@ class Original:
         self._keys = [key_in(column, row, None) for row in rows]
         for key, row in zip(self._keys, rows, strict=True):
             check_own_id(documents, column, key, row)
-        self.aliases = aliased_columns(table.rql) if isinstance(table, Results) and table.rql else set()
+        self.aliases = aliased_columns(table._rql) if isinstance(table, Results) and table._rql else set()
         self.written = written_from(table)
         names = list(map(_name_of, self._keys))
         self._rows = dict(zip(names, rows, strict=True))
@@ -113,6 +113,7 @@ class Original:
         self.shared_columns = _shared_columns(table, edited_table)
         self._columns = list(rows[0]) if rows else []
         self._copied: dict[str | None, str] = {}  # for a new column, the one that it is a copy of
+        self._copied_cells = CopiedCells(self._read_texts, self)
         self._is_mixed = cache(self._find_is_mixed)
         self._types_at = cache(lambda path: set(map(type, values_at(rows, path))))
 
@@ -142,8 +143,23 @@ class Original:
             if metadata.change_vector == target.stored.change_vector:
                 return True
             read = target.for_version(ReceivedDocument.of(text, metadata))
-            return _exact_value(read.text_of(name)) == _exact_value(target.text_of(name))
+            return exact_value(read.text_of(name)) == exact_value(target.text_of(name))
         return not target.changes_for({name: (self.row_of(key) or {}).get(name)})
+
+    def find_copied(self, id: str, column: str, cell: Any) -> msgspec.Raw | None:
+        return self._copied_cells.find(folded(id), column, cell)
+
+    def _read_texts(self) -> Iterator[tuple[str, Row, bytes]]:
+        """Yield each row with its folded id and its JSON. A data frame has no JSON, so that is read as it is now."""
+        if self._texts:
+            for name, text in self._texts.items():
+                yield folded(metadata_of(text).id or name), self._rows[name], text
+            return
+        for start in range(0, len(self._keys), limits.PUT_MANY_DOCUMENTS):
+            keys = self._keys[start : start + limits.PUT_MANY_DOCUMENTS]
+            for key, stored in zip(keys, self._documents.find_many(keys), strict=True):
+                if stored is not None:
+                    yield folded(stored.id), self._rows[_name_of(key)], stored.json
 
     def has_integers(self, path: Path) -> bool:
         return self._types_at(path) == {int}
@@ -169,18 +185,7 @@ class Original:
         if self._texts:
             columns = self._table.columns()
             return [dict(zip(columns, values, strict=True)) for values in zip(*columns.values(), strict=True)]
-        step = limits.PUT_MANY_DOCUMENTS
-        parts = (self._keys[start : start + step] for start in range(0, len(self._keys), step))
-        return [decode(stored.json) for keys in parts for stored in self._documents.find_many(keys) if stored]
-
-
-def _exact_value(text: msgspec.Raw | None) -> bytes:
-    """Return JSON in a form that does not depend on the order of properties. A missing value counts as null."""
-    return _encode_sorted(None if text is None else _decode_exactly(text))
-
-
-_decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
-_encode_sorted = msgspec.json.Encoder(decimal_format="number", order="sorted").encode
+        return [decode(text) for _, _, text in self._read_texts()]
 
 
 def _shared_columns(first: Any, second: Any) -> set[str]:
@@ -302,7 +307,7 @@ class WriteBack(BulkPut):
         values: Row = {}
         for name, cell in row.items():
             root, *inner = self._resolve(name)
-            value = merge_cell(None, cell, (name,), self._types)
+            value = self._types.find_copied(id, name, cell) or merge_cell(None, cell, (name,), self._types)
             if value is not None or inner or root not in values:
                 values[root] = with_value_at(values.get(root), inner, value, name)
         members = dict(self._documents.model.members(self._new_rows.restore(values)))
@@ -326,6 +331,12 @@ class WriteBack(BulkPut):
         changes = target.changes_for(cells)
         self._planned_columns.setdefault(folded(stored.id), set()).update(changes)
         if original is not None and not self._overwrite:
+            if changes and not written and original.row_of(key) is None:
+                raise ConcurrencyError(
+                    f"document '{stored.id}' exists, but the original has no row for it. Read it first, or pass "
+                    "overwrite=True to write the row's cells into it.",
+                    document_id=stored.id,
+                )
             for name in changes:
                 if not original.is_unchanged(key, name, target):
                     state = "was already written with this original" if name in written else "is edited"

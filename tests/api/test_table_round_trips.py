@@ -3,10 +3,12 @@
 import random
 import warnings
 from dataclasses import fields, is_dataclass, make_dataclass, replace
+from datetime import datetime
 from decimal import Decimal
 from typing import Annotated, Any, Literal, get_args, get_origin
 
 import duckdb
+import msgspec
 import pandas as pd
 import polars as pl
 import pyarrow as pa
@@ -253,3 +255,77 @@ def test_an_original_from_elsewhere_may_have_a_field_named_id(memory):
     rows.put_many(frame, id="sku")
     rows.put_many(frame.with_columns(n=2), id="sku", original=frame)
     assert rows["a"]["n"] == 2
+
+
+def exact_documents(db, ids):
+    decode = msgspec.json.Decoder(float_hook=Decimal).decode
+    return [{name: value for name, value in decode(db.get_json(id)).items() if name != "@metadata"} for id in ids]
+
+
+def random_stored_value(rng, form, number):
+    """Return a value that a table shows inexactly, and unlike that for any other number."""
+    digits = LONG + number
+    time = f"202{number}-01-01T00:00:00+0{rng.randint(1, 9)}:00"
+    sparse = {rng.choice("ab"): digits, rng.choice("cd"): time}
+    return [digits, time, sparse, [sparse, {"e": None}], [digits, LONG], {rng.choice("xy"): sparse}][form]
+
+
+@pytest.mark.parametrize("is_original_a_table", [False, True])
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_a_copied_cell_stands_for_its_stored_value(memory, library, is_original_a_table):
+    for seed in range(18):
+        rng = random.Random(seed)
+        values = [random_stored_value(rng, seed % 6, number) for number in range(rng.randint(2, 5))]
+        rows = memory.collection(f"Rows{seed}")
+        ids = rows.put_many([{"v": value} for value in values])
+        results = rows.query()
+        table = LIBRARIES[library](results)
+        edited = with_reversed_column(table)
+        if library == "arrow":
+            edited = edited.append_column("w", table["v"])
+        else:
+            edited = (edited.assign if library == "pandas" else edited.with_columns)(w=table["v"])
+        rows.put_many(edited, id="id", original=table if is_original_a_table else results)
+        expected = [{"v": moved, "w": value} for moved, value in zip(values[::-1], values, strict=True)]
+        assert exact_documents(memory, ids) == expected, seed
+
+
+@pytest.mark.parametrize("make", [make_dataclass, lambda name, parts: pydantic.create_model(name, **dict(parts))])
+def test_a_row_that_is_copied_to_a_new_id_keeps_its_values(memory, make):
+    kind = make("Event", [("at", datetime), ("tags", dict[str, int]), ("sizes", list[float])])
+    at = datetime.fromisoformat("2020-01-01T00:00:00+02:00")
+    rows = memory.collection(kind)
+    id = rows.put(kind(at=at, tags={"a": 1}, sizes=[0.5]))
+    results = rows.query()
+    ids = rows.put_many(results.to_pandas().assign(id="events/copy"), id="id", original=results)
+    assert exact_documents(memory, ids) == exact_documents(memory, [id])
+
+
+def test_a_new_row_is_not_merged_with_a_concurrent_insert(memory):
+    rows = memory.collection("Rows")
+    results = rows.query()
+    rows.put({"b": 5}, id="rows/9")
+    with pytest.raises(errors.ConcurrencyError, match="no row for it"):
+        rows.put_many(pl.DataFrame({"id": ["rows/9"], "a": 2}), id="id", original=results)
+    assert rows["rows/9"] == {"b": 5}
+
+
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_an_edited_item_keeps_its_undeclared_properties(memory, library):
+    line = make_dataclass("Line", [("sku", str), ("n", int)])
+    rows = memory.collection(make_dataclass("Row", [("v", list[line])]))
+    id = memory.collection("Rows").put({"v": [{"sku": sku, "n": 1, "note": sku} for sku in "ab"]})
+    results = rows.query()
+    [row] = pa.table(LIBRARIES[library](results)).to_pylist()
+    row["v"].reverse()
+    row["v"][0]["n"] = 2
+    rows.put_many(pa.Table.from_pylist([row]), id="id", original=results)
+    assert memory.get(id)["v"] == [{"sku": "b", "n": 2, "note": "b"}, {"sku": "a", "n": 1, "note": "a"}]
+
+
+def test_an_edit_that_makes_two_cells_equal_keeps_the_unchanged_parts(memory):
+    rows = memory.collection("Rows")
+    ids = rows.put_many([{"v": {"p": LONG, "n": 1}}, {"v": {"p": float(LONG), "n": 2}}])
+    results = rows.query()
+    rows.put_many(pl.DataFrame(results).with_columns(pl.col("v").struct.with_fields(n=2)), id="id", original=results)
+    assert exact_documents(memory, ids[:1]) == [{"v": {"p": LONG, "n": 2}}]

@@ -375,7 +375,7 @@ class Selection(Generic[T]):
             database.note_read(*(row.stored for row in rows))
         results = Results(answer, Document.of)
         if model.shapes:
-            results.keep_decimals(
+            results._keep_decimals(
                 {path.title: GenericAlias(list, path.kind) if path.is_fanned_out else path.kind for path in paths}
             )
         total.set_in(results, matching)
