@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from types import NoneType
 from typing import Any
 
 import msgspec
 
-from pynori.api.document import METADATA, members_of
+from pynori.api.document import METADATA, Members, members_of
 from pynori.api.increments import decode_exactly
 from pynori.api.mapping import shapes
 from pynori.api.models import Model
@@ -54,13 +55,37 @@ def project(model: Model[Any], row: Row[Any], paths: Sequence[FieldPath]) -> msg
     if is_as_written and is_as_written(row.stored.json) and all(map(_is_declared_at_top, paths)):
         members = members_of(row.text)
         texts = {path.title: row.stored.id if path.is_id else members[path.steps[0].name] for path in paths}
-        texts[METADATA] = msgspec.Raw(bytes(members[METADATA])[:-1] + b',"@projection":true}')
-        return msgspec.Raw(to_json(texts))
+        return _projection_of(texts, members)
     record = require_fields(row, paths)
+    if row.fits and (scalars := _scalars_as_stored(row, record, paths)) is not None:
+        return scalars
     text = model.shown(row.stored, record) if row.fits else to_json(model.current(members_of(row.text)))
     shown = decode_exactly(text)
     values = {path.title: path.stored_value_in(shown, record) for path in paths}
     return msgspec.Raw(to_json(values | {METADATA: shown[METADATA] | {"@projection": True}}))
+
+
+def _scalars_as_stored(row: Row[Any], record: Any, paths: Sequence[FieldPath]) -> msgspec.Raw | None:
+    """The fast path of `project`, for top-level scalars that the class has read unchanged and writes plainly."""
+    shape = shapes.shape_of(type(record))
+    members = members_of(row.text)
+    texts = {}
+    for path in paths:
+        field = shape.by_attribute.get(path.steps[0].attribute) if shape and len(path.steps) == 1 else None
+        if field is None or field.is_custom or field.is_constrained:
+            return None
+        value = getattr(record, field.attribute, msgspec.UNSET)
+        if type(value) not in (str, int, float, bool, NoneType):
+            return None
+        texts[path.title] = msgspec.Raw(to_json(value))
+        if texts[path.title] != members.get(field.name):
+            return None
+    return _projection_of(texts, members)
+
+
+def _projection_of(texts: Members, document: Members) -> msgspec.Raw:
+    metadata = msgspec.Raw(bytes(document[METADATA])[:-1] + b',"@projection":true}')
+    return msgspec.Raw(to_json(texts | {METADATA: metadata}))
 
 
 def _is_declared_at_top(path: FieldPath) -> bool:
