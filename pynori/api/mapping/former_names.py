@@ -20,6 +20,8 @@ from pynori.api.mapping.origins import is_list, is_object, texts_of_items
 from pynori.api.mapping.relatives import tag_of
 from pynori.api.mapping.shapes import Shape, shape_of
 from pynori.api.values import registered, to_json
+from pynori.errors import InvalidQuery
+from pynori.runtime.reporting.callers import warn_caller
 
 
 class CurrentForm:
@@ -128,6 +130,17 @@ class CurrentForm:
             if (tag := tag_of(shape)) and tag[0] in members and decode(members[tag[0]]) == tag[1]:
                 return shape.of
         return next((option for option in options if self._fits(option, bytes(text))), Any)
+
+
+def report_missed_name(kind: Any, message: str) -> None:
+    """Report a query that misses a value under another name, by raising InvalidQuery if the class uses `Formerly`.
+
+    A class that has only aliases gets a warning, since version 0.3.0 runs its queries.
+    """
+    family = (shape for base in _shapes_within(kind, set()) for shape in base.family())
+    if any(field.former_names for shape in family for field in shape.fields):
+        raise InvalidQuery(message)
+    warn_caller(message)
 
 
 def _move(members: Members, source: str, target: str) -> None:

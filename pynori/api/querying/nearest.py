@@ -12,6 +12,7 @@ from binascii import a2b_base64
 from typing import Any, TypeVar
 
 from pynori.api.mapping import shapes
+from pynori.api.mapping.former_names import report_missed_name
 from pynori.api.mapping.vector import vector_text
 from pynori.api.querying.lookups import EVERYTHING
 from pynori.api.querying.matching import Matching
@@ -19,7 +20,7 @@ from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rows import Row
 from pynori.api.querying.rql import Clause, all_of, negated
 from pynori.api.querying.spellings import read_from_former_name
-from pynori.errors import InvalidArgument, InvalidQuery
+from pynori.errors import InvalidArgument
 
 T = TypeVar("T")
 _SAMPLE_SIZE = 16  # This many documents are read to find out whether an untyped field holds words or vectors.
@@ -56,13 +57,14 @@ def nearest_rows(matching: Matching[T], path: FieldPath, to: Any, k: int) -> lis
 
 
 def require_current_name(matching: Matching[Any], path: FieldPath, operation: str) -> None:
-    """Raise InvalidQuery if a search that reads only the current name of a field would miss a candidate's value."""
+    """Raise InvalidQuery, or warn, if a search that reads only the current name of a field would miss a value."""
     if not path.has_history:
         return
     if rows := matching.rows_in(all_of(matching.upper, read_from_former_name(path)), take=1):
-        raise InvalidQuery(
+        report_missed_name(
+            matching.documents.model.kind,
             f"{operation} needs '{path.title}' under its current name, but document '{rows[0].stored.id}' has a former "
-            "one. Migrate the collection."
+            "one. Migrate the collection.",
         )
 
 
