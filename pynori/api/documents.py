@@ -25,7 +25,9 @@ from pynori.api.computed import are_plain
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA, Document, Members, body_of, members_of, stored_members
 from pynori.api.edit_types import NeedsClient
-from pynori.api.mapping.merging import Baseline, merged_members
+from pynori.api.mapping.former_names import report_missed_name
+from pynori.api.mapping.identities import Baseline
+from pynori.api.mapping.merging import merged_members
 from pynori.api.mapping.shapes import shape_of
 from pynori.api.models import DICTS, Key, Model
 from pynori.api.names import folded
@@ -35,7 +37,7 @@ from pynori.api.values import to_json
 from pynori.api.write_order import stop_if_cancelled
 from pynori.documents.edits import Plan
 from pynori.documents.numbers import id_prefix
-from pynori.errors import DocumentDoesNotExist, InvalidArgument, InvalidJson, InvalidQuery
+from pynori.errors import DocumentDoesNotExist, InvalidArgument, InvalidJson
 
 if TYPE_CHECKING:
     from pynori.api.expiries import Expiries
@@ -253,7 +255,7 @@ class Documents(Generic[T]):
         return translated(self.model, text, parameters)
 
     def require_current_names(self, text: str) -> None:
-        """Raise InvalidQuery if an RQL query would miss a value that a document has under a former name."""
+        """Raise InvalidQuery, or warn, if an RQL query would miss a value that a document has under a former name."""
         if not self.model.shapes:
             return
         from pynori.api.querying.translation import former_names_probe
@@ -261,9 +263,10 @@ class Documents(Generic[T]):
         if not (probe := former_names_probe(self.model, text)):
             return
         if ids := Documents(self.database, self.name, DICTS).query(probe, {}, 1).ids:
-            raise InvalidQuery(
+            report_missed_name(
+                self.model.kind,
                 f"document '{ids[0]}' has a field of the query under a former name, which RQL follows only in the "
-                "tests of `where`. Use field expressions, or migrate the collection."
+                "tests of `where`. Use field expressions, or migrate the collection.",
             )
 
     def query(self, text: str, parameters: Mapping[str, Any], page_size: int | None = None) -> Results[T]:
@@ -385,7 +388,8 @@ class Documents(Generic[T]):
                 metadata |= members_of(members.pop(METADATA, b"{}"))
                 stored = ReceivedDocument.written(stored, body_of(members | {METADATA: metadata}, stored.collection))
             value = model.read(stored)
-            baseline = Baseline(members, model.dump(value))
+            before = model.dump(value)
+            baseline = Baseline(members, before, model.layout(value, members, before))
             metadata_before = _metadata_of(value)
             result = _result_of(change, value, model)
             members = model.with_changes(baseline, result, stored.id, is_new=result is not value)

@@ -41,7 +41,9 @@ from pynori.api.document import (
 from pynori.api.mapping import codec, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.history import marks_of
-from pynori.api.mapping.merging import Baseline, with_renewed
+from pynori.api.mapping.identities import Baseline
+from pynori.api.mapping.layouts import Layout, layout_of
+from pynori.api.mapping.merging import with_renewed
 from pynori.api.mapping.microseconds import without_nanoseconds
 from pynori.api.mapping.reading_back import Reading, read_back, shown_text, with_omitted_defaults
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
@@ -182,6 +184,16 @@ class Model(Generic[T]):
                 raise InvalidArgument(f"{METADATA} must be an object, got {members[METADATA]!r:.60}")
         return members
 
+    def layout(self, value: T, stored: Members | bytes, written: Members) -> Layout | None:
+        """Return the layout of a value if its nested objects are not stored as `written`, which is its `dump`."""
+        if not self.shapes:
+            return None
+        if isinstance(stored, bytes) and stored.count(b"{") <= 2:  # the document and its metadata
+            return None
+        members = members_of(stored) if isinstance(stored, bytes) else stored
+        differing = (text for name, text in written.items() if members.get(name) != text and name != METADATA)
+        return layout_of(value) if any(b"{" in bytes(text) for text in differing) else None
+
     def with_changes(self, baseline: Baseline, value: T, id: str, is_new: bool = False) -> Members:
         """Return the stored properties, merged with whatever has changed in a value since it was read.
 
@@ -190,8 +202,8 @@ class Model(Generic[T]):
         after = self.dump(value)
 
         def merge(stored: Members) -> Members:
-            current = Baseline(stored, baseline.before)
-            return self.checked(current, current.merged(after), after, value, id, is_new)
+            current = Baseline(stored, baseline.before, baseline.layout)
+            return self.checked(current, current.merged(after, value), after, value, id, is_new)
 
         return self.rewrite(baseline.stored, merge)
 
@@ -336,7 +348,12 @@ class ClassModel(Model[T]):
     def shown(self, stored: Stored, value: T) -> bytes:
         current = self._form.of_text(stored.json)
         try:
-            written = members_of(with_omitted_defaults(value, msgspec.Raw(self._text_of(value))))
+            whole = self._text_of(value)
+            if type(value) is not self.kind or self.shapes[0].library != "pydantic":  # which omits no default
+                whole = bytes(with_omitted_defaults(value, msgspec.Raw(whole)))
+            if current.startswith(whole[:-1] + b',"@metadata"'):
+                return current
+            written = members_of(whole)
         except (InvalidArgument, *codec.MISFITS):  # A class may read what it cannot write, such as a secret.
             return current
         members = members_of(current)

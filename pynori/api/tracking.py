@@ -1,7 +1,7 @@
 """What a session remembers about each of its objects, to tell later whether and how the object has changed.
 
 Changes are detected by comparing JSON: the object is dumped when it is read or sent, and again when the session looks
-for changes. A save then merges only those changes into the stored JSON (`mapping/merging.py`), so that unknown
+for changes. A save then merges only those changes into the stored JSON (`mapping/identities.py`), so that unknown
 properties survive.
 """
 
@@ -20,7 +20,9 @@ from pynori.api.document import METADATA, Document, Members, body_of, decode, me
 from pynori.api.documents import Documents
 from pynori.api.hooks import DocumentEvent
 from pynori.api.increments import add_amounts, decode_exactly, has_long_number
-from pynori.api.mapping.merging import Baseline, merged_members
+from pynori.api.mapping.identities import Baseline
+from pynori.api.mapping.layouts import Layout
+from pynori.api.mapping.merging import merged_members
 from pynori.api.mapping.shapes import set_field
 from pynori.api.records import Stored, Written
 from pynori.api.values import to_json
@@ -38,6 +40,7 @@ class Put(NamedTuple):
 
     command: Command
     state: Members
+    layout: Layout | None
 
 
 class Tracked:
@@ -62,16 +65,19 @@ class Tracked:
         self._saved: Members | None = None  # The `_state` when it was last read or saved. None if it never was.
         self._unparsed: bytes | None = None  # the stored version, until `_baseline` is needed
         self._parsed: Baseline | None = None
+        self._layout: Layout | None = None  # of the object at the time of `_saved`
         self._baseline_value = value
         self._stored_metadata: Members = {}  # It is set when the stored version is parsed.
         self._is_assigned = False  # an update by fields has changed the text, though perhaps not the object
         if stored is not None:
-            self._note_version(stored.json, self._state())
+            state = self._state()
+            self._note_version(stored.json, state, collection.model.layout(value, stored.json, state))
 
-    def _note_version(self, text: bytes, state: Members) -> None:
+    def _note_version(self, text: bytes, state: Members, layout: Layout | None) -> None:
         """Record that a state of the object corresponds to this stored JSON."""
         self._unparsed = text
         self._saved = state
+        self._layout = layout
         self._is_assigned = False
         self._baseline_value = self.value
 
@@ -82,13 +88,13 @@ class Tracked:
             members, self._stored_metadata = stored_members(self._unparsed)
             before = self._saved.copy()
             del before[METADATA]
-            self._parsed = Baseline(members, before)
+            self._parsed = Baseline(members, before, self._layout)
             self._unparsed = None
         return self._parsed
 
     def _note_baseline(self, stored: Members, before: Members) -> None:
         """Replace the baseline, which must have been read."""
-        self._parsed = Baseline(stored, before)
+        self._parsed = Baseline(stored, before, self.collection.model.layout(self.value, stored, before))
         self._baseline_value = self.value
 
     def _state(self) -> Members:
@@ -119,15 +125,20 @@ class Tracked:
         for _ in range(_ENCODINGS_MAX - 1):
             state = self._state()
             try:
-                command = self._command()
+                put = self._put(state)
             except DocumentDoesNotFit:
                 if self._state() == state:
                     raise
                 continue
             if self._state() == state:
-                return Put(command, state)
+                return put
         state = self._state()  # It is taken first, so that a further edit still counts as a change.
-        return Put(self._command(), state)
+        return self._put(state)
+
+    def _put(self, state: Members) -> Put:
+        command = self._command()
+        assert command.body is not None
+        return Put(command, state, self.collection.model.layout(self.value, command.body, state))
 
     def _command(self) -> Command:
         model = self.collection.model
@@ -153,7 +164,7 @@ class Tracked:
         try:
             return self._members()
         except DocumentDoesNotFit:
-            return after if self._baseline is None else self._baseline.merged(after)
+            return after if self._baseline is None else self._baseline.merged(after, self.value)
 
     def check(self, assignments: Assignments) -> None:
         """Raise whatever `assign` would raise, without changing the object."""
@@ -204,7 +215,7 @@ class Tracked:
     def note_saved(self, written: Written, put: Put) -> None:
         assert put.command.body is not None
         self.expected = written.change_vector
-        self._note_version(put.command.body, put.state)
+        self._note_version(put.command.body, put.state, put.layout)
         if isinstance(self.value, Document):
             self.value.note(written)
 

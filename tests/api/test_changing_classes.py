@@ -364,3 +364,16 @@ def test_an_invalid_document_does_not_use_up_the_offset_of_a_delete(memory):
     with pytest.raises(pynori.errors.DocumentDoesNotFit):
         versions.where().order_by(-versions.fields.number).offset(1).delete()
     assert len(versions) == 3
+
+
+def test_a_query_that_misses_an_alias_runs_with_a_warning(memory):
+    class Note(pydantic.BaseModel):
+        rank: int = pydantic.Field(validation_alias=pydantic.AliasChoices("rank", "n"))
+        at: pynori.Vector[2] = pydantic.Field(validation_alias=pydantic.AliasChoices("at", "v"))
+
+    old, _ = memory.collection("Notes").put_many([{"n": 1, "v": [1.0, 0.0]}, {"rank": 2, "at": [1.0, 0.0]}])
+    notes = memory.collection(Note)
+    with pytest.warns(RuntimeWarning, match=old):
+        assert len(notes.query("order by rank")) == 2
+    with pytest.warns(RuntimeWarning, match=old):
+        assert len(notes.nearest([1, 0])) == 1

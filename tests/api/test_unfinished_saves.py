@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import pytest
 
 from pynori.api.aio import AsyncDatabase
-from pynori.api.mapping.merging import Baseline
+from pynori.api.mapping.identities import Baseline
 from pynori.errors import ConcurrencyError, InvalidArgument, OutcomeNotKnown, Overloaded
 
 
@@ -52,9 +52,9 @@ def test_an_edit_while_the_object_is_encoded_is_stored(memory, monkeypatch):
     part.stock = 1
     merged = Baseline.merged
 
-    def edit_and_merge(baseline, after):
+    def edit_and_merge(baseline, after, value):
         part.stock = 2
-        return merged(baseline, after)
+        return merged(baseline, after, value)
 
     monkeypatch.setattr(Baseline, "merged", edit_and_merge)
     session.save()

@@ -7,8 +7,8 @@ This is a three-way merge of JSON texts:
 - `after` is the object as its class writes it now.
 
 `stored` may hold more than `before`: properties that the class does not know, and digits that a float lacks. Wherever
-`after` equals `before`, the stored text is kept. Only texts are compared, never the identities of objects, so data that
-the class cannot see never moves to another field.
+`after` equals `before`, the stored text is kept. Only texts are compared here. `identities.py` follows the nested
+objects that a program may have moved.
 
 For example, a class that knows only `name` reads `{"name": "Al", "age": 7}`. `before` is then `{"name": "Al"}`. If the
 program renames the object, `after` is `{"name": "Bo"}`, and the merge is `{"name": "Bo", "age": 7}`.
@@ -17,7 +17,7 @@ program renames the object, `after` is `{"name": "Bo"}`, and the merge is `{"nam
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
@@ -25,17 +25,6 @@ from pynori.api.document import Members, members_of
 from pynori.api.mapping.codec import CLASS
 from pynori.api.mapping.origins import Origin, corresponds, is_list, is_object, texts_of_items
 from pynori.api.values import to_json
-
-
-class Baseline(NamedTuple):
-    """The properties of an object as they are stored, and as its class wrote them just after reading it."""
-
-    stored: Members
-    before: Members
-
-    def merged(self, after: Members) -> Members:
-        """Return the properties to store for the object, which its class now writes as `after`."""
-        return merged_members(self.stored, self.before, after)
 
 
 def merged_text(origin: Origin, after: msgspec.Raw) -> msgspec.Raw:

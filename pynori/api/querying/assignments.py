@@ -22,7 +22,8 @@ from pynori.api.computed import Computed, computed, source_of, value_under
 from pynori.api.document import METADATA, Members, members_of
 from pynori.api.mapping import codec
 from pynori.api.mapping.converters import converted_field
-from pynori.api.mapping.merging import Baseline, merged_text
+from pynori.api.mapping.identities import Baseline
+from pynori.api.mapping.merging import merged_text
 from pynori.api.mapping.origins import Origin, Source, corresponds, is_list, is_object, texts_of_items
 from pynori.api.mapping.shapes import FieldShape, Shape, set_field, shape_of, types_within
 from pynori.api.mapping.survival import loss_of
@@ -88,7 +89,7 @@ class Assignments:
         baseline = Baseline(stored, model.dump(record))
         placed = self._assign(record, Origin.of_document(stored, baseline.before, type(record)))
         after = model.dump(record)
-        merged = baseline.merged(after)
+        merged = baseline.merged(after, record)
 
         def checked(values: list[_AssignedValue]) -> Members:
             members = _with_values(merged, after, values)
