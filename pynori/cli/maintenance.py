@@ -20,7 +20,7 @@ from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, da
 from pynori.errors import DatabaseDoesNotExist
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.scheduling import threads
-from pynori.runtime.sharding.shard_names import describe_group, split_name
+from pynori.runtime.sharding.shard_names import SEPARATOR, describe_group, split_name
 from pynori.runtime.time.clock import SystemClock
 
 CALL_WAIT_MS = 3_600_000  # the server changes every database before it responds
@@ -89,11 +89,19 @@ def spread(url: str, without: str | None, dry_run: bool, wait: bool) -> None:
         path = with_query("/admin/cluster/spread", without=without, **{"dry-run": str(dry_run).lower()})
         response = client.call("POST", path)
         _show_moves(moves := response["Moves"])
+        leads = response.get("Leads", [])
         blocked = response["Blocked"]
         if wait and not dry_run:
             blocked |= _wait_for_copies(client, lambda name: name not in blocked)
             left = [name for name, nodes in groups_of(client).items() if without in nodes["Status"]]
             blocked = dict.fromkeys(left, f"no other node can take it from node {without}") | blocked
+            if not blocked and any(SEPARATOR in move["Database"] for move in moves):  # The new instances can lead now.
+                leads += client.call("POST", path).get("Leads", [])
+        for lead in leads:
+            show(
+                f"{describe_group(lead['Database']):24} the lead from {name_of(lead['From'])} to {name_of(lead['To'])}"
+            )
+        moves += leads
     _end_if_blocked(blocked)
     count = "1 move" if len(moves) == 1 else f"{len(moves)} moves"
     say(f"{count} {'needed' if dry_run else 'done' if wait else 'begun'}")

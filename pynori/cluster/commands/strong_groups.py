@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from pynori.cluster.commands import levels
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.model import database_topology, strong, timeline, topology
+from pynori.cluster.model import database_topology, sharding, strong, timeline, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 from pynori.errors import LimitExceeded, OperationFailed, RaftConcurrency
@@ -33,9 +33,12 @@ def begin_sequence(view: View, record: Record, sources: Sequence[str], index: in
 
 
 def _with_fixed_order(record: Record, index: int) -> Record:
-    """Have the supervisor restore the order of the members, or each restart would move the leads to fewer nodes."""
+    """Have the supervisor restore the order of the members, or each restart would move the leads to fewer nodes.
+
+    The balancer does that for shards. It would take a fixed order for an operator's, and leave the shard alone.
+    """
     group = Topology.of_record(record)
-    if group.priority_order or len(group.members) < 2:
+    if group.priority_order or len(group.members) < 2 or sharding.is_shard(record):
         return record
     fixed = database_topology.reorder(group, group.members, is_fixed=True)
     return database_topology.in_record(record, database_topology.stamped(fixed, index))

@@ -75,7 +75,8 @@ async def spread(request: Request) -> Response:
     without = request.tag_of(request.text("without"))
     request.note(without=without)
     plan = await relocation.spread(server.state, server.databases, without, request.flag("dry-run"))
-    return json_response(_report_plan(request, plan))
+    leads = [{"Database": lead.database, "From": lead.source, "To": lead.target} for lead in plan.leads]
+    return json_response(_report_plan(request, plan) | ({"Leads": leads} if leads else {}))
 
 
 def _report_plan(request: Request, plan: relocation.Plan) -> dict[str, Any]:

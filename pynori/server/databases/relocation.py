@@ -25,13 +25,14 @@ from pynori.cluster.model import database_topology as groups
 from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
-from pynori.cluster.model.sharding import SHARDED_DATABASE
+from pynori.cluster.model.sharding import SHARDED_DATABASE, ShardMap, State
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.nodes import SEED_OPERATION, Nodes, ask_node
 from pynori.cluster.state.sharding import EMPTIED
-from pynori.errors import InvalidArgument, NodesNotReachable, OperationFailed, PynoriError
+from pynori.errors import InvalidArgument, NodesNotReachable, OperationFailed, PynoriError, RaftConcurrency
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.removal import for_databases
+from pynori.sharding.leads import plan_leads
 
 
 class Move(NamedTuple):
@@ -51,6 +52,7 @@ class Plan(NamedTuple):
     losses: Sequence[str] = ()  # Descriptions of the data that databases and shards lose.
     # Those empty shards that were being moved, so another node may have a complete copy.
     moving_shards: Sequence[int] = ()
+    leads: Sequence[Move] = ()  # The shards of databases that get another first Member, which copies nothing.
 
 
 def plan_spread(
@@ -126,7 +128,35 @@ async def spread(state: ClusterState, databases: Databases, emptied: str, is_dry
     if not is_dry_run:
         for move in moves:
             await databases.add_instance(move.database, move.target, _mentor(state, move.database), move.source)
-    return Plan(moves, blocked)
+    leads = []
+    for shard_map in state.sharded.all():
+        leads += await spread_leads(state, shard_map, targets, is_dry_run)
+    return Plan(moves, blocked, leads=leads)
+
+
+async def spread_leads(
+    state: ClusterState, shard_map: ShardMap, targets: Sequence[str], is_dry_run: bool = False
+) -> list[Move]:
+    """Even out the first Members of a database's shards over the `targets`, and return the changes.
+
+    A shard that is being moved or has a fixed order keeps its first Member, and all do during a resharding.
+    """
+    if shard_map.is_disabled or any(group.state is State.FILLING for group in shard_map.groups):
+        return []
+    topologies = {shard.name: shard.topology for shard in shard_map.shards}
+    candidates = {}
+    for name, group in topologies.items():
+        others = [] if group.priority_order or group.moves or group.paused else group.members[1:]
+        candidates[name] = [group.members[0], *(tag for tag in others if tag in targets and tag not in group.silent)]
+    leads = []
+    for name, first in plan_leads(candidates).items():
+        group = topologies[name]
+        order = [first, *(tag for tag in group.members if tag != first)]
+        with contextlib.suppress(RaftConcurrency):  # The plan does not hold for a group that has changed since.
+            if not is_dry_run:
+                await state.records.replace_topology(name, group, groups.reorder(group, order))
+            leads.append(Move(name, group.members[0], first))
+    return leads
 
 
 async def _note_emptied(state: ClusterState, tag: str) -> None:

@@ -1,9 +1,9 @@
 """Splits shards that have grown too large, and moves shards to new or emptier nodes.
 
 The balancer runs on every node, but acts only on the cluster's leader. In each round, it starts at most one change in
-each sharded database: a move if one evens out the instances, and otherwise a split. It does so only while all nodes
-respond and the database is *at rest*, which means that all its shards are serving and none is being filled, moved or
-repaired.
+each sharded database: a move if one evens out the instances, or else new first Members if that evens out the
+leads, and otherwise a split. It does so only while all nodes respond and the database is *at rest*, which means that
+all its shards are serving and none is being filled, moved or repaired.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class Balancer:
         if shard_map is None or not self._may_change(shard_map):
             return
         balancing = balancing_of(self._state.records.shared(shard_map.record_name)["Settings"])
-        if not await self._move(shard_map, balancing):
+        if not await self._move(shard_map, balancing) and not await self._spread_leads(shard_map, balancing):
             await self._split(shard_map, balancing, problems)
 
     def _may_change(self, shard_map: ShardMap) -> bool:
@@ -111,6 +111,16 @@ class Balancer:
                 await self._databases.add_instance(move.database, move.target, None, move.source)
                 return True
         return False
+
+    async def _spread_leads(self, shard_map: ShardMap, balancing: Balancing) -> bool:
+        """Even out the first Members of the database's shards. Return whether any has changed."""
+        if not balancing.moves_shards:
+            return False
+        leads = await relocation.spread_leads(self._state, shard_map, self._state.sharded.open_nodes(shard_map.name))
+        for lead in leads:
+            text = f"the lead of {describe_group(lead.database)} goes from {lead.source} to {lead.target}"
+            log.info("sharding", text, db=shard_map.name)
+        return bool(leads)
 
     async def _fits(self, shard_map: ShardMap, name: str, node: str) -> bool:
         """Return whether a node has room for a copy of the shard with this name."""
