@@ -208,7 +208,7 @@ const scenarios = {
             const byServer = new User({ name: "server" });
             await session.store(byServer, "users/");
             await session.saveChanges();
-            assert.match(byServer.id, /^users\/0{10}\d+-A$/);
+            assert.match(byServer.id, process.env.SHARDED ? /^users\/\d{19}-A$/ : /^users\/0{10}\d+-A$/);
             assert.equal((await session.load(byServer.id, User)).name, "server");
         });
     },

@@ -32,9 +32,16 @@ class Products_ByName extends raven.AbstractJavaScriptIndexCreationTask {
     constructor() {
         super();
         const { load } = this.mapUtils();
-        this.map(Product, (p) => {
-            return { name: p.name, price: p.price, units: p.units, makerName: load(p.maker, "Makers").name, tags: p.tags };
-        });
+        if (process.env.SHARDED) { // An index cannot load documents of other shards.
+            this.map(Product, (p) => {
+                const makerName = p.maker === "makers/1" ? "Orchard" : "Paintworks";
+                return { name: p.name, price: p.price, units: p.units, makerName: makerName, tags: p.tags };
+            });
+        } else {
+            this.map(Product, (p) => {
+                return { name: p.name, price: p.price, units: p.units, makerName: load(p.maker, "Makers").name, tags: p.tags };
+            });
+        }
         this.index("name", "Search");
         this.store("makerName", "Yes");
         this.suggestion("name");

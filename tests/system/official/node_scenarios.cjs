@@ -1,5 +1,5 @@
 // Runs the scenarios that the lines of standard input name, each against a database of its own.
-// For each it prints `passed` or the error, and then `end`.
+// For each it prints `passed` or the error, and then `end`. With the variable SHARDED, the databases have three shards.
 const { randomUUID } = require("node:crypto");
 const readline = require("node:readline");
 
@@ -7,7 +7,9 @@ async function perform(raven, url, scenario) {
     const database = `node-${randomUUID()}`;
     const store = new raven.DocumentStore(url, database);
     store.initialize();
-    await store.maintenance.server.send(new raven.CreateDatabaseOperation({ databaseName: database }));
+    const record = { databaseName: database };
+    if (process.env.SHARDED) record.sharding = { shards: { 0: {}, 1: {}, 2: {} } };
+    await store.maintenance.server.send(new raven.CreateDatabaseOperation(record));
     try {
         await scenario(store);
     } finally {

@@ -79,7 +79,10 @@ static class Program
         var certificate = file == null ? null : X509CertificateLoader.LoadPkcs12FromFile(file, null);
         var database = $"dotnet-{Guid.NewGuid():N}";
         using var store = new DocumentStore { Urls = urls, Database = database, Certificate = certificate }.Initialize();
-        store.Maintenance.Server.Send(new CreateDatabaseOperation(new DatabaseRecord(store.Database), urls.Length));
+        var record = new DatabaseRecord(store.Database);
+        if (Environment.GetEnvironmentVariable("SHARDED") != null)
+            record.Sharding = new() { Shards = new() { [0] = new(), [1] = new(), [2] = new() } };
+        store.Maintenance.Server.Send(new CreateDatabaseOperation(record, urls.Length));
         try
         {
             (scenario.Invoke(null, [store]) as Task)?.Wait();
