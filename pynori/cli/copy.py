@@ -10,13 +10,14 @@ from pynori.api.backend import Backend
 from pynori.api.options import Options
 from pynori.cli import exit_codes
 from pynori.cli.copy_configuration import copy_configurations, describe_omissions
+from pynori.cli.copy_items import copy_items
 from pynori.cli.keys import given_key, key_of, key_option, with_keys
 from pynori.cli.named_database import database_at, ending_on_errors
 from pynori.cli.server import tls_keywords, with_tls
 from pynori.cli.terminal import end, say
 from pynori.client.backend import ServerBackend
 from pynori.client.tls import token_of, variable_of
-from pynori.documents.transfer import Parcel, chunk_names, read_parcel
+from pynori.documents.transfer import read_parcel
 from pynori.errors import AlreadyExists, BadRequest, OperationFailed, PynoriError
 from pynori.indexes.definition import REPLACEMENT_PREFIX
 from pynori.runtime.net.address import host_and_path, is_secure
@@ -66,7 +67,7 @@ def command(source: str, target: str, in_the_clear: bool, target_token: str | No
         if read_parcel(copy.backend.parcel_after(0)).last_etag:
             raise AlreadyExists(f"{target} has already been written to. Copy to a new database.")
         try:
-            _copy_items(origin.backend, copy.backend)
+            copy_items(origin.backend, copy.backend)
             index_count, refusals = _copy_indexes(origin.backend, copy.backend)
         except PynoriError as error:
             error.add_note(f"{target} is not complete. Delete it, and copy again.")
@@ -90,27 +91,6 @@ def _refuse_shared_token(source: str, target: str) -> None:
     with ending_on_errors():
         if token_of(Options(**tls_keywords())):
             raise click.UsageError("the token is sent only to the server of SOURCE. Give --target-token for TARGET.")
-
-
-def _copy_items(source: Backend, target: Backend) -> None:
-    etag, source_id, target_id = 0, source.database_id(), target.database_id()
-
-    def store(data: bytes) -> Parcel:
-        parcel = read_parcel(data)
-        if parcel.source != source_id:
-            raise OperationFailed(f"the node of {source.location} has changed during the copy")
-        target.put_parcel(data)
-        if target.database_id() != target_id:
-            raise OperationFailed(f"the node of {target.location} has changed during the copy")
-        return parcel
-
-    is_whole = False
-    while not is_whole:
-        items = store(source.parcel_after(etag))
-        etag, is_whole = items.last_etag, items.is_last
-        for names in chunk_names(items):
-            # A chunk is missing when its attachment was just deleted. That deletion has to come too.
-            is_whole &= len(store(source.parcel_of_chunks(b"".join(names))).chunks) == len(names)
 
 
 def _copy_indexes(source: Backend, target: Backend) -> tuple[int, list[str]]:

@@ -63,7 +63,7 @@ def command(
         task = remote.task(name)
         node = task["ResponsibleNode"]
         is_here = node["NodeTag"] in (None, remote.client.get_json("/cluster/topology")["NodeTag"])
-        url = remote.client.url if is_here else node["NodeUrl"]
+        url = remote.client.url if is_here or task.get("Shards") else node["NodeUrl"]
     with server_at(url) as client:
         path = database_path(remote.name, "/admin/etl/verify", {"configurationName": task["TaskName"]})
         paths = database_path(remote.name, "/operations/state"), database_path(remote.name, "/operations/kill")

@@ -333,6 +333,10 @@ class ServerBackend(Backend):
     def parcel_after(self, etag: int) -> bytes:
         return self._send("GET", "/admin/items", after=etag).body
 
+    def parcel_of_shards(self, position: str) -> bytes:
+        """Return the items of a sharded database after the position in an earlier parcel."""
+        return self._send("GET", "/admin/items", position=position).body
+
     def parcel_of_chunks(self, names: bytes) -> bytes:
         return self._send("POST", "/admin/items/chunks", names).body
 

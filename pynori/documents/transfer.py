@@ -3,6 +3,9 @@
 The source is read in *parcels*, each of which wraps a replication frame. The client that drives the copy fetches a
 parcel from the source and stores it in the target. It then does the same for the chunks of the attachment contents that
 the parcel refers to. The contents come second because the target would delete a content that nothing refers to yet.
+
+A sharded target gets the contents first, after an *announcement* that makes it hold them. Its copy goes on after a
+failover, and must not leave the failed instance with attachments that lack their contents.
 """
 
 from __future__ import annotations
@@ -51,16 +54,24 @@ class Parcel(msgspec.Struct):
     # Only in the last parcel: the source's change vector, and the highest number handed out for each HiLo tag.
     vector: str = ""
     numbers: dict[str, Annotated[int, msgspec.Meta(ge=0)]] = {}
+    # Only from a sharded database: the parcel of each shard, and where to go on (`http/sharding/parcels.py`).
+    parts: list[Parcel] = []
+    position: str = ""
+    instances: list[str] = []  # The ids of those that serve a sharded database. No other stores the parcel.
+    is_announcement: bool = False  # Its items are not to be stored yet, but their contents are to be expected.
 
 
 @with_our_errors
-def parcel_after(store: DocumentStore, etag: int) -> bytes:
-    """Return the encoded parcel with the items after an etag. Blocks."""
-    found = outgoing(store, etag, "", limits.REPLICATION_BATCH_ITEMS_MAX, limits.REPLICATION_BATCH_SIZE_BYTES_MAX)
+def parcel_after(
+    store: DocumentStore, etag: int, size_bytes: int | None = None, collections: Iterable[str] = ()
+) -> bytes:
+    """Return the encoded parcel with the items after an etag. `collections` is for `given_numbers`. Blocks."""
+    size_bytes = size_bytes or limits.REPLICATION_BATCH_SIZE_BYTES_MAX
+    found = outgoing(store, etag, "", limits.REPLICATION_BATCH_ITEMS_MAX, size_bytes)
     parcel = Parcel(format_database_id(store.database_id), found.frame, found.last_etag, found.ended, found.contents)
     if found.ended:
         parcel.vector = found.vector
-        parcel.numbers = given_numbers(store)
+        parcel.numbers = given_numbers(store, collections)
     return msgspec.msgpack.encode(parcel)
 
 
@@ -74,11 +85,18 @@ def given_numbers(store: DocumentStore, collections: Iterable[str] = ()) -> dict
     return {tag: store.position(POSITION_PREFIX + tag) for tag in fitting}
 
 
+def contents_of(parcel: Parcel) -> list[Content]:
+    """Return the contents that a parcel's items need, each once. Raises: InvalidArgument."""
+    if len(parcel.contents) % CONTENT_NAME.size:
+        raise InvalidArgument(f"the contents of a batch of items have an invalid size, {len(parcel.contents)} bytes")
+    return list(map(Content._make, dict.fromkeys(CONTENT_NAME.iter_unpack(parcel.contents))))
+
+
 def chunk_names(parcel: Parcel) -> Iterator[list[bytes]]:
     """Yield the names of the chunks that a parcel's items need, in lists that each fit into one parcel."""
     names: list[bytes] = []
     size_bytes = 0
-    for content in map(Content._make, dict.fromkeys(CONTENT_NAME.iter_unpack(parcel.contents))):
+    for content in contents_of(parcel):
         for number in range(content.chunk_count):
             names.append(content.digest + CHUNK_NUMBER.pack(number))
             size_bytes += min(content.size_bytes, CHUNK_SIZE_BYTES)

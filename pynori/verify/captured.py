@@ -21,16 +21,14 @@ from pynori_core.documents import DocumentSnapshot
 
 from pynori import limits
 from pynori.cdc.assembly import attachment_prefix, normal_key
+from pynori.cdc.holdings import Holdings
 from pynori.cdc.loading import among, valid_keys
 from pynori.cdc.mapping import Body, Key, Keys, MappedTable, RowFailed, Values, decode, document_id, sql_names
 from pynori.cdc.slots import parse_lsn
 from pynori.cdc.state import State
 from pynori.cdc.stored import key_in_id, key_of_document, may_have_former_key
 from pynori.cdc.validity import SHARED
-from pynori.documents.attachments import find_attachment
-from pynori.documents.contents import read_content
-from pynori.documents.database import Database
-from pynori.etl.source import etag_of, is_possible_id
+from pynori.etl.source import is_possible_id
 from pynori.js_syntax.facts import facts_of
 from pynori.runtime.scheduling import jobs, threads
 from pynori.sql.postgresql import Session
@@ -38,6 +36,7 @@ from pynori.text.filters import lower
 from pynori.verify.report import IN_CONFLICT, Finding, Kind, Options, combined, unverified
 from pynori.verify.values import ABSENT, is_same_value
 from pynori.verify.verification import Comparison, Findings, Page, WatchedTask
+from pynori.verify.versions import find_newest
 
 Rows = dict[MappedTable, dict[Keys, dict[Key, Values]]]  # by table, by the place of their parent, by their own key
 
@@ -69,10 +68,11 @@ class CapturedComparison(Comparison):
     """The comparison for one collection of a CDC sink. `Comparison` describes its public methods."""
 
     def __init__(
-        self, database: Database, session: Session, root: MappedTable, task: CapturingTask, options: Options
+        self, holdings: Holdings, session: Session, root: MappedTable, task: CapturingTask, options: Options
     ) -> None:
         super().__init__(root.collection, task)
-        self._database = database
+        self._holdings = holdings
+        self._database = holdings.database
         self._session = session
         self._root = root
         self._capturing = task
@@ -160,7 +160,7 @@ class CapturedComparison(Comparison):
                 count = max(1, count // 8)
                 continue
             roots = rows[root][()]
-            with closing(self._database.snapshot()) as snapshot:
+            with closing(self._database.wide_snapshot()) as snapshot:
                 findings = dict(self._findings(snapshot, rows))
             self._add_to_balances(findings, 1)
             suspects = failed | {id: finding for id, finding in findings.items() if finding}
@@ -187,15 +187,9 @@ class CapturedComparison(Comparison):
             balances[id_hash % BUCKETS] += sign * id_hash
 
     def _document_ids(self) -> Iterator[list[str]]:
-        after = ""
-        while True:
-            with closing(self._database.snapshot()) as snapshot:
-                scan = snapshot.by_prefix(f"{self.name}/", start_after=after, count=limits.CDC_REFRESH_DOCUMENTS_MAX)
-                ids = [document.id for document in scan]
-            if not ids:
-                return
-            after = ids[-1]
-            yield ids
+        for page in self._holdings.pages(f"{self.name}/", None):
+            for start in range(0, len(page), limits.CDC_REFRESH_DOCUMENTS_MAX):
+                yield [id for id, _ in page[start : start + limits.CDC_REFRESH_DOCUMENTS_MAX]]
 
     def _scan_documents(self) -> Iterator[Page]:
         """Look for documents without a row."""
@@ -268,8 +262,8 @@ class CapturedComparison(Comparison):
         """
         jobs.check()
         root = self._root
-        with closing(self._database.snapshot()) as snapshot:
-            etags = {id: etag_of(snapshot, id) for id in ids}
+        with closing(self._database.wide_snapshot()) as snapshot:
+            etags = {id: self._etag_of(snapshot, id) for id in ids}
         keys = self._keys_of(ids)
         try:
             rows, failed = self._read(among(self._session, root, keys) if keys else "false", is_bounded=len(ids) > 1)
@@ -277,7 +271,7 @@ class CapturedComparison(Comparison):
             return self._compare_in_halves(ids[: len(ids) // 2]) | self._compare_in_halves(ids[len(ids) // 2 :])
         versions = _versions(root, rows)
         findings: Findings = {}
-        with closing(self._database.snapshot()) as snapshot:
+        with closing(self._database.wide_snapshot()) as snapshot:
             row_findings = dict(self._findings(snapshot, rows)) | failed
             ids_with_rows = {lower(id) for id in row_findings}
             possible_keys = set(keys)
@@ -286,8 +280,12 @@ class CapturedComparison(Comparison):
                 if lower(id) not in ids_with_rows:
                     finding = self._extra(snapshot, id, key_in_id(root, id) in possible_keys)
                 if finding is not None:
-                    findings[id] = finding._replace(version=(etags[id], versions.get(id), etag_of(snapshot, id)))
+                    findings[id] = finding._replace(version=(etags[id], versions.get(id), self._etag_of(snapshot, id)))
         return findings
+
+    def _etag_of(self, snapshot: DocumentSnapshot, id: str) -> int:
+        item = find_newest(self._database, snapshot, id)
+        return 0 if item is None else item.etag
 
     def _findings(self, snapshot: DocumentSnapshot, rows: Rows) -> Iterator[tuple[str, Finding | None]]:
         for key, values in rows[self._root][()].items():
@@ -303,14 +301,14 @@ class CapturedComparison(Comparison):
             raise RowFailed("its id is too long")
         document = snapshot.get(id)
         if document is None:
-            item = snapshot.newest(id)
+            item = find_newest(self._database, snapshot, id)
             is_conflict = item is not None and item.kind == "CONFLICT"
             return IN_CONFLICT if is_conflict else Finding(Kind.MISSING, "the document")
         if document.collection != root.collection and lower(document.collection) != lower(root.collection):
             raise RowFailed(f"a document of the collection '{document.collection}' has its id")
         if document.id != id and normal_key(root, key_in_id(root, document.id)) != normal_key(root, key):
             raise RowFailed(f"the document '{document.id}' has its id, since ids are case-insensitive")
-        differences = self._differences(snapshot, id, root, (key,), values, decode(document.json), rows)
+        differences = self._differences(id, root, (key,), values, decode(document.json), rows)
         findings = list(islice(differences, 10))
         if not findings:
             return None
@@ -320,7 +318,6 @@ class CapturedComparison(Comparison):
 
     def _differences(
         self,
-        snapshot: DocumentSnapshot,
         id: str,
         table: MappedTable,
         keys: Keys,
@@ -336,8 +333,7 @@ class CapturedComparison(Comparison):
                 yield Finding(Kind.DIFFERENT, attachment_prefix(table, keys) + name)
         for column in table.attachments:
             name, text = attachment_prefix(table, keys) + column.name, values[column.column]
-            attachment = find_attachment(snapshot, id, name)
-            content = None if attachment is None else read_content(snapshot, attachment.content)
+            content, _ = self._holdings.attachment(id, name) or (None, "")
             expected = None if text is None else table.content(column.column, text)[0]
             if content != expected and not self._is_ignored(column.name):
                 yield Finding(Kind.DIFFERENT, f"attachment {name}")
@@ -356,7 +352,7 @@ class CapturedComparison(Comparison):
                 if (stored := items.pop(normal_key(child, key), None)) is None:
                     yield Finding(Kind.MISSING, f"item {attachment_prefix(child, (*keys, key))[:-1]}")
                 else:
-                    yield from self._differences(snapshot, id, child, (*keys, key), row, stored, rows)
+                    yield from self._differences(id, child, (*keys, key), row, stored, rows)
             if not child.definition.on_delete.ignore_deletes:
                 for key in items:  # What is left has no row.
                     yield Finding(Kind.EXTRA, f"item {attachment_prefix(child, (*keys, key))[:-1]}")

@@ -31,6 +31,7 @@ from pynori.verify.outgoing import OutgoingComparison, Sides
 from pynori.verify.report import Finding, Kind, combined
 from pynori.verify.values import ABSENT, is_same_value
 from pynori.verify.verification import Findings
+from pynori.verify.versions import find_newest
 
 Fields = dict[str, msgspec.Raw]
 
@@ -113,7 +114,7 @@ class DocumentComparison(OutgoingComparison):
     def compare_entries(self, entries: Sequence[Entry]) -> Findings:
         copies: dict[str, _Copy] = {}
         filtered: dict[str, str] = {}  # the collections of the documents that must have no copy under their own id
-        with closing(self.database.snapshot()) as snapshot:
+        with closing(self.database.wide_snapshot()) as snapshot:
             for entry in entries:
                 change = entry[0]
                 for command in self._target.commands(snapshot, entry):
@@ -141,7 +142,7 @@ class DocumentComparison(OutgoingComparison):
 
     def compare_strays(self, ids: Sequence[str]) -> Findings:
         """Return the strays that are extra: those that the task would delete and not write again."""
-        with closing(self.database.snapshot()) as snapshot:
+        with closing(self.database.wide_snapshot()) as snapshot:
             owners = {id: self.owner_of(snapshot, id) for id in ids}
             documents = filter(None, (snapshot.get(owner) for owner in set(owners.values())))
             entries, _ = self.expected(snapshot, [stored for stored in documents if self.source.has(stored.collection)])
@@ -151,9 +152,9 @@ class DocumentComparison(OutgoingComparison):
         }
         findings: Findings = {}
         collections = self._collections_of([id for id in ids if lower(id) not in written])
-        with closing(self.database.snapshot()) as snapshot:
+        with closing(self.database.wide_snapshot()) as snapshot:
             for id, collection in collections.items():
-                item = snapshot.newest(owners[id])
+                item = find_newest(self.database, snapshot, owners[id])
                 is_of_this_script = item is not None and self.source.has(item.collection)
                 if self.is_exempt(item):
                     continue
@@ -176,7 +177,7 @@ class DocumentComparison(OutgoingComparison):
         reasons: dict[str, str] = {}
         for entry in entries:
             jobs.check()
-            with closing(self.database.snapshot()) as snapshot:
+            with closing(self.database.wide_snapshot()) as snapshot:
                 commands = self._deletions_and_puts(snapshot, entry)
             if (id := next(self._unlisted_ids(entry[0], commands), None)) is not None:
                 reasons[entry[0].id] = f"the task would also delete the document {id}"
@@ -189,12 +190,20 @@ class DocumentComparison(OutgoingComparison):
         departures = (self._departure(snapshot, id, collection) for collection in self._collections_of([id]).values())
         return [departure for departure in departures if departure is not None]
 
+    def is_responsible(self, snapshot: DocumentSnapshot, id: str) -> bool:
+        """Ask another shard about an id only if this one holds one of its possible owners."""
+        if self.database.neighbours is None:
+            return True
+        match = self._derived.fullmatch(id) if is_possible_id(id) else None
+        is_foreign = match is not None and not any(map(self.database.holds, (id, match[1])))
+        return not is_foreign and super().is_responsible(snapshot, id)
+
     def owner_of(self, snapshot: DocumentSnapshot, id: str) -> str:
         """Return the id of the source document from which the script would make the target's document with this id."""
         match = self._derived.fullmatch(id) if self._loaded else None
         if match is None or not is_possible_id(id):
             return id
-        item = snapshot.newest(id)
+        item = find_newest(self.database, snapshot, id)
         return id if item is not None and self.source.has(item.collection) else match[1]
 
     def notes(self) -> list[str]:
@@ -213,7 +222,7 @@ class DocumentComparison(OutgoingComparison):
                 continue
             for heads in self._target.head_pages(command["Id"]):
                 ids = [head.id for head in heads if lower(head.id) not in written]
-                with closing(self.database.snapshot()) as snapshot:
+                with closing(self.database.wide_snapshot()) as snapshot:
                     ids = list(self._target.deleted_among(snapshot, command["Id"], ids))
                 findings = self.compare_strays(self.strays_among(ids)) if ids else {}
                 yield from (id for id in ids if id not in findings or findings[id].obstacle)
@@ -229,7 +238,7 @@ class DocumentComparison(OutgoingComparison):
         one. If the source does not know the owner, a collection that fits this rule is assumed for it.
         """
         owner = self.owner_of(snapshot, id)
-        item = snapshot.newest(owner)
+        item = find_newest(self.database, snapshot, owner)
         if item is not None and self.source.has(item.collection):
             is_fitting = (owner == id) == (lower(item.collection) == lower(collection))
             return Departure(0, owner, item.collection, "") if is_fitting else None

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple, Protocol
 from pynori_core.documents import DocumentSnapshot, StoredDocument, StreamItem
 
 from pynori import limits
+from pynori.documents.foreign_rows import ForeignRow
 from pynori.etl.script import Entry, Failed
 from pynori.etl.source import Change, Position, Source, etag_of, is_possible_id
 from pynori.etl.targets.base import Refused, Setting, Target
@@ -25,6 +26,7 @@ from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
 from pynori.verify.report import IN_CONFLICT, Finding, Kind, Options
 from pynori.verify.verification import Comparison, Findings, Page, WatchedTask
+from pynori.verify.versions import find_newest
 from pynori.verify.volatile import variants_of
 
 PAGE_ITEMS: Final = 4_096
@@ -48,6 +50,8 @@ class Sides(NamedTuple):
     neighbours: Sequence[Source]  # of the other scripts that load to the same tables or collections
     others: Sequence[Source]  # of all other scripts with this kind of target, since addresses have many spellings
     options: Options
+    # By script, a reason once an id column turns out to store ids in another form. Then no row is surely a stray.
+    respellings: dict[str, str]
 
 
 class OutgoingComparison(Comparison):
@@ -97,8 +101,12 @@ class OutgoingComparison(Comparison):
         return {}
 
     def strays_among(self, ids: Sequence[str]) -> list[str]:
-        with closing(self.database.snapshot()) as snapshot:
-            return [id for id in ids if not self._is_document(snapshot, id)]
+        with closing(self.database.wide_snapshot()) as snapshot:
+            return [id for id in ids if self.is_responsible(snapshot, id) and not self._is_document(snapshot, id)]
+
+    def is_responsible(self, snapshot: DocumentSnapshot, id: str) -> bool:
+        """Return whether this shard verifies an id of the target. Exactly one does, also for an impossible id."""
+        return self.database.holds(self.owner_of(snapshot, id) if is_possible_id(id) else "any")
 
     def is_ignored(self, id: str, load_name: str, field: str) -> bool:
         return field.lower() in self._ignored or field in self.volatile_by_id.get(id, {}).get(load_name.lower(), ())
@@ -107,7 +115,7 @@ class OutgoingComparison(Comparison):
         """Return whether a collection is read by another script that loads to the same tables or collections."""
         return any(neighbour.has(collection) for neighbour in self._sides.neighbours)
 
-    def is_exempt(self, item: StreamItem | None) -> bool:
+    def is_exempt(self, item: StreamItem | ForeignRow | None) -> bool:
         """Return whether an id is not to be checked in the target. `item` is its newest item in the source.
 
         That is so if the document is in conflict, or if another script is responsible for its data.
@@ -122,7 +130,7 @@ class OutgoingComparison(Comparison):
         if not self._sides.others:
             return ""
         for id in ids:
-            item = snapshot.newest(id) if is_possible_id(id) else None
+            item = find_newest(self.database, snapshot, id)
             if item is not None and any(other.has(item.collection) for other in self._sides.others):
                 return f"another script may have written it, since it reads {item.id} in {item.collection}"
         return ""
@@ -165,7 +173,7 @@ class OutgoingComparison(Comparison):
         for _ in range(_SCAN_PASSES):
             last_etag = self.database.last_etag
             while position.etag < last_etag:
-                with closing(self.database.snapshot()) as snapshot:
+                with closing(self.database.wide_snapshot()) as snapshot:
                     changes, etag = self.source.read(snapshot, position, self._count, limits.ETL_BATCH_SIZE_BYTES)
                     documents = [change for change in changes if isinstance(change, StoredDocument)]
                     entries, findings = self.expected(snapshot, documents)
@@ -173,7 +181,7 @@ class OutgoingComparison(Comparison):
                 yield Page(len(documents), [*findings, *self._compare_in_halves(entries)])
         for strays in self.stray_pages():
             while strays:
-                with closing(self.database.snapshot()) as snapshot:
+                with closing(self.database.wide_snapshot()) as snapshot:
                     part, _, _ = self._read(snapshot, strays)
                 yield Page(0, list(self.compare_strays(part)))
                 strays = strays[len(part) :]
@@ -185,7 +193,7 @@ class OutgoingComparison(Comparison):
         start = 0
         while start < len(ids):
             jobs.check()
-            with closing(self.database.snapshot()) as snapshot:
+            with closing(self.database.wide_snapshot()) as snapshot:
                 part, documents, strays = self._read(snapshot, ids[start : start + self._count])
                 versions_before = {id: self._version(snapshot, id) for id in part}
                 entries, differing = self.expected(snapshot, documents)
@@ -193,7 +201,7 @@ class OutgoingComparison(Comparison):
             differing |= self._compare_in_halves(entries)
             differing |= self.compare_strays(strays) if strays else {}
             shared = {document.id for document in documents if self.is_neighbours(document.collection)}
-            with closing(self.database.snapshot()) as snapshot:
+            with closing(self.database.wide_snapshot()) as snapshot:
                 for id, finding in differing.items():
                     obstacle = "another script writes the same id there" if id in shared else finding.obstacle
                     findings[id] = finding._replace(
@@ -211,7 +219,7 @@ class OutgoingComparison(Comparison):
         start = 0
         refusals: dict[str, str] = {}
         while start < len(ids):
-            with closing(self.database.snapshot()) as snapshot:
+            with closing(self.database.wide_snapshot()) as snapshot:
                 part, _, _ = self._read(snapshot, ids[start : start + self._count])
                 changes: dict[str, Change] = {}
                 for id in part:
@@ -299,13 +307,13 @@ class OutgoingComparison(Comparison):
             yield Page(0, ids)
 
     def _is_in_conflict(self, snapshot: DocumentSnapshot, id: str) -> bool:
-        item = snapshot.newest(id) if is_possible_id(id) else None
+        item = find_newest(self.database, snapshot, id)
         return item is not None and item.kind == "CONFLICT" and self.source.has(item.collection)
 
     def _has_changes(self, source: Source, position: Position, last_etag: int) -> bool:
         """Return whether there is a change for the script after a position, up to an etag."""
         while position.etag < last_etag:
-            with closing(self.database.snapshot()) as snapshot:
+            with closing(self.database.wide_snapshot()) as snapshot:
                 changes, etag = source.read(snapshot, position, 1, 1)
             if changes:
                 # A change beyond the etag may have replaced one before it, but its document has another version then.

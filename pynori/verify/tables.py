@@ -84,8 +84,7 @@ class TableComparison(OutgoingComparison):
         super().__init__(sides, self._target)
         # The tables whose rows the task keeps up to date.
         self._replaced = [table for table in self._target.tables if not table.is_insert_only]
-        # Set to a reason once an id column turns out to store ids in another form. Then no row is surely a stray.
-        self._respelling = ""
+        self._respellings = sides.respellings
         self._defaults: dict[Table, dict[str, str]] = {}  # see `Reader.constant_defaults`; read once for each page
         self._uncompared: dict[str, set[str]] = defaultdict(set)  # omitted columns as table.column, by the reason
 
@@ -134,8 +133,8 @@ class TableComparison(OutgoingComparison):
             is_repeated = id in spellings and self._replaced != self._target.tables
             obstacle = "the rows of an insert-only table would be repeated" if is_repeated else finding.obstacle
             findings[id] = finding._replace(detail=f"rows in {', '.join(names)}", obstacle=obstacle)
-            if self._respelling:
-                findings[id] = unverified(findings[id], self._respelling)._replace(is_unknown=finding.is_unknown)
+            if respelling := self._respellings.get(self.name):
+                findings[id] = unverified(findings[id], respelling)._replace(is_unknown=finding.is_unknown)
         return findings
 
     def changes_for_stray(self, snapshot: DocumentSnapshot, id: str) -> list[Change]:
@@ -206,7 +205,7 @@ class TableComparison(OutgoingComparison):
         converted = reader.converted(relation, columns, groups) if groups else []
         if not table.is_insert_only and _is_respelled(converted, ids):
             column = f"the column {relation.id_column.name} of {table.name}"
-            self._respelling = f"{column} changes ids, so the rows may belong to a document with another id"
+            self._respellings[self.name] = f"{column} changes ids, so the rows may belong to a document with another id"
         count_max = sum(map(len, converted)) + SURPLUS_ROWS_MAX if len(ids) > 1 else _ALL_ROWS
         stored = reader.stored(relation, columns, ids, count_max)
         if len(stored) > count_max:

@@ -28,6 +28,7 @@ SUSPECTS_MAX: Final = 16_384  # how many suspects share one wait for the task
 ROUNDS: Final = 3  # how often a document that keeps changing is compared
 RETRY_WAIT_MS: Final = 5_000  # how long to wait for documents that the task retries by itself
 PASSES_MAX: Final = 3  # how often everything is compared while repairs may cascade
+MAY_HAVE_CASCADED: Final = "the last repairs may have cascaded to other rows, so verify again"
 _POLL_MS: Final = 50
 
 
@@ -93,6 +94,7 @@ class Verification:
 
     def __init__(self, options: Options, clock: Clock, on_progress: Callable[[int], None]) -> None:
         self.report = Report()
+        self.has_repeated = False  # because repairs may have cascaded
         self._options = options
         self._clock = clock
         self._on_progress = on_progress
@@ -113,7 +115,8 @@ class Verification:
                     self._run_comparison(comparison)
             if not self._may_have_cascaded:
                 return
-        self.report.obstacles.append("the last repairs may have cascaded to other rows, so verify again")
+            self.has_repeated = True
+        self.report.obstacles.append(MAY_HAVE_CASCADED)
 
     def _run_comparison(self, comparison: Comparison) -> None:
         """Scan both sides, and settle the suspects whenever SUSPECTS_MAX have gathered and at the end."""

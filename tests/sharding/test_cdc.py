@@ -16,6 +16,30 @@ def documents_of(source) -> dict:
     return orders
 
 
+def spoil_and_repair(db) -> int:
+    """Spoil 17 documents, and return how many a verification repairs."""
+    db.store({f"Orders/{n}": {"id": n, "total": -1, "lines": []} for n in range(25, 37)}, "Orders")
+    db.save(*({"Type": "DELETE", "Id": f"Orders/{n}"} for n in range(1, 6)))
+    options = {"Repair": True, "Unknown": "delete"}
+    report = db.finish(db.ask("POST", "/admin/etl/verify", options, configurationName="legacy"))
+    assert (report["Outcome"], report["Checked"]) == ("Equal", 30)
+    return report["Repaired"]
+
+
+@pytest.mark.parametrize("factor", [1, 2])
+def test_a_verification_repairs_the_documents_of_all_shards(cluster, postgresql, factor):
+    with cluster.database(3, factor) as db:
+        target = Target(db.url, db.name, postgresql)
+        target.sql("create table orders (id int primary key, total int)")
+        target.sql("create table lines (id int primary key, order_id int, amount int)")
+        target.sql("insert into orders select n, n from generate_series(1, 30) n")
+        target.define(ORDERS)
+        assert db.finish(db.ask("POST", "/admin/etl/verify", configurationName="legacy"))["Outcome"] == "Equal"
+        assert spoil_and_repair(db) == 17
+        target.holds("Orders/", documents_of(postgresql))
+    wait_until(lambda: not target.slots())
+
+
 @pytest.mark.parametrize("factor", [1, 2])
 def test_a_sink_goes_on_after_a_conversion_and_a_split(cluster, postgresql, factor):
     with cluster.database(factor=factor) as db:
@@ -36,6 +60,9 @@ def test_a_sink_goes_on_after_a_conversion_and_a_split(cluster, postgresql, fact
         assert [name for name, _ in target.slots()] == slots
         (task,) = db.ask("GET", "/tasks")["OngoingTasks"]
         assert len(task["Shards"]) == 1
+
+        spoil_and_repair(db)  # The sink repairs some of it by itself, as it reads its last commit again after a split.
+        target.holds("Orders/", documents_of(postgresql))
 
         # A reload finds the documents without a row in all shards.
         target.switch(False)

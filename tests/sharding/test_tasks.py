@@ -56,8 +56,8 @@ def test_etl_loads_from_other_shards_and_adds_up_its_failures(cluster, db, plain
         db.ask("POST", "/admin/etl/retry", configurationName="etl", documentId=id)
     tested = db.ask("POST", "/admin/etl/raven/test", {"DocumentId": db.id_in(2), "Configuration": task})
     assert tested["Commands"][-1]["Document"]["Name"] == "Ada"
-    with pytest.raises(Refused, match="cannot verify an ETL task"):
-        db.ask("POST", "/admin/etl/verification", {}, configurationName="etl")
+    report = db.finish(db.ask("POST", "/admin/etl/verification", {}, configurationName="etl"))
+    assert sorted(difference["Id"] for difference in report["Differences"]) == sorted(broken)
     db.ask("DELETE", "/admin/tasks", type="RavenEtl", id=listed["TaskId"])
     assert db.ask("GET", "/tasks")["OngoingTasks"] == []
 

@@ -149,11 +149,6 @@ def test_versions_come_from_each_shard(filled):
     assert sharded[1][1] == filled[1].load("things/5")["@metadata"]["@change-vector"]
 
 
-def test_a_copy_item_by_item_is_refused_by_name(filled):
-    with pytest.raises(Refused, match="cannot be copied item by item"):
-        filled[1].ask("GET", "/admin/items")
-
-
 # ---------------------------------------------------------------- bulk inserts
 
 

@@ -10,11 +10,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
+import msgspec
+
 from pynori import limits
-from pynori.documents.transfer import batch_of, parcel_after, parcel_of_chunks
+from pynori.documents.contents import HASH_SIZE_BYTES
+from pynori.documents.database import Database
+from pynori.documents.transfer import Parcel, batch_of, contents_of, parcel_after, parcel_of_chunks, read_parcel
 from pynori.documents.watching import changes_after
 from pynori.documents.wire import ChangePage
-from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.errors import Conflict, InvalidArgument, LimitExceeded
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 
@@ -107,5 +111,26 @@ async def get_chunks(request: Request) -> Response:
 async def post_parcel(request: Request) -> Response:
     """Store items of another database with their versions."""
     database = request.open_database().database
-    await database.apply_batch(await asyncio.to_thread(batch_of, database.store, request.body))
+    if database.neighbours is not None and (parcel := read_parcel(request.body)).instances:
+        await _store_in_shard(database, parcel)
+    else:
+        await database.apply_batch(await asyncio.to_thread(batch_of, database.store, request.body))
     return Response(204)
+
+
+async def _store_in_shard(database: Database, parcel: Parcel) -> None:
+    """Store a shard's part of a parcel. Raises Conflict if this instance may lack something that came before it."""
+    if database.id not in parcel.instances:
+        raise Conflict("another instance has received the earlier items of this copy")
+    contents = contents_of(parcel)
+    if parcel.is_announcement:
+        database.contents.expect(contents)
+        return
+    expected = database.contents.held_digests()  # All shards are offered each chunk.
+    parcel.chunks = [chunk for chunk in parcel.chunks if chunk[:HASH_SIZE_BYTES] in expected]
+    with database.contents.held(contents):
+        if await database.contents.missing(contents):
+            raise Conflict("this instance lacks the contents of some attachments of this copy")
+        await database.apply_batch(await asyncio.to_thread(batch_of, database.store, msgspec.msgpack.encode(parcel)))
+    if parcel.frame:
+        database.contents.expect(())

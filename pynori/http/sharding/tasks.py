@@ -11,22 +11,19 @@ from pynori import limits
 from pynori.cluster.model.sharding import Shard
 from pynori.errors import InvalidArgument
 from pynori.http.core.response import Answer, Reply, Response, json_response, settle
-from pynori.http.sharding import task_statuses
+from pynori.http.sharding import task_statuses, verifications
 from pynori.http.sharding.forwarding import shard_request
 from pynori.http.sharding.orchestrator import Orchestrator
-from pynori.http.sharding.rules import ANY_SHARD, DEFINITION, Rules, change_definition, own, refused, until_followed
+from pynori.http.sharding.rules import ANY_SHARD, DEFINITION, Rules, change_definition, own, until_followed
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
 from pynori.server.tasks.etl.kinds import CDC_SINK, etl_task_named
 
-_NO_VERIFICATION: Final = refused(
-    "cannot verify an ETL task or a CDC sink, because each shard can compare only its own documents"
-)
-
 
 def register(server: Server) -> None:
     """Add the calls that these routes make on the shards."""
+    verifications.register(server)
     server.sharding.calls.register(task_statuses.CONNECTIONS, task_statuses.serve_connections, Needs.CURRENT)
     server.sharding.calls.register(task_statuses.STATISTICS, task_statuses.serve_statistics, Needs.CURRENT)
     server.sharding.calls.register("cdc read", _serve_cdc_read)
@@ -125,10 +122,10 @@ RULES: Rules = {
     "POST /admin/etl/raven/test": _TEST,
     "POST /admin/etl/retry": own(_retry, "definition"),
     "POST /admin/etl/sql/test": _TEST,
-    "DELETE /admin/etl/verification": ANY_SHARD,
-    "GET /admin/etl/verification": ANY_SHARD,
-    "POST /admin/etl/verification": _NO_VERIFICATION,
-    "POST /admin/etl/verify": _NO_VERIFICATION,
+    "DELETE /admin/etl/verification": own(verifications.cancel, "each shard"),
+    "GET /admin/etl/verification": own(verifications.state, "each shard"),
+    "POST /admin/etl/verification": own(verifications.start, "each shard"),
+    "POST /admin/etl/verify": own(verifications.start, "each shard"),
     "POST /admin/replication/pause": own(_pause_replication, "each shard"),
     "DELETE /admin/tasks": DEFINITION,
     "POST /admin/tasks/external-replication": DEFINITION,

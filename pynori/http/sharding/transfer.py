@@ -15,10 +15,10 @@ import msgspec
 
 from pynori.http.core.response import Answer, Response, json_response, settle
 from pynori.http.handlers.items import ids_of
-from pynori.http.sharding import exports
+from pynori.http.sharding import exports, parcels
 from pynori.http.sharding.forwarding import run_here, shard_request
 from pynori.http.sharding.orchestrator import Orchestrator
-from pynori.http.sharding.rules import ANY_SHARD, DEFINITION, Rules, own, refused
+from pynori.http.sharding.rules import ANY_SHARD, DEFINITION, Rules, own
 from pynori.server.server import Server
 from pynori.server.transfer.sharding import restores as shard_restores
 from pynori.sharding.shards import together
@@ -49,6 +49,7 @@ async def back_up(orchestrator: Orchestrator) -> Answer:
 
 def register(server: Server) -> None:
     """Add the calls that these routes make on the shards."""
+    parcels.register(server)
     calls = server.sharding.calls
     calls.register(exports.CALL, partial(exports.serve_export, server), takes_input=True)
     calls.register("dump", partial(_imported(_DUMPS, "serve_dump"), server), takes_input=True)
@@ -63,18 +64,14 @@ def _imported(module: str, name: str) -> Callable[..., Any]:
 
 
 _BACKUP = own(back_up, "any shard")
-_NO_COPY = refused(
-    "cannot be copied item by item, because each shard has its own etags. Use 'pynori export' and 'pynori import'. "
-    "To get a sharded copy, you can also copy to an unsharded database and convert that."
-)
 
 RULES: Rules = {
     "POST /admin/backup": _BACKUP,
     "POST /admin/backup/database": _BACKUP,
     "POST /admin/backup/test": _BACKUP,
-    "GET /admin/items": _NO_COPY,
-    "POST /admin/items": _NO_COPY,
-    "POST /admin/items/chunks": _NO_COPY,
+    "GET /admin/items": own(parcels.get_parcel, "each shard"),
+    "POST /admin/items": own(parcels.post_parcel, "by id"),
+    "POST /admin/items/chunks": own(parcels.get_chunks, "each shard"),
     "POST /admin/periodic-backup": DEFINITION,
     "POST /bulk_insert": ANY_SHARD,
     "POST /docs/versions": own(versions, "by id"),

@@ -233,9 +233,9 @@ class CdcSink(Pipeline):
         """Return the address of the PostgreSQL source. Blocks. Raises: BadRequest."""
         return source_address(self._string, self.site.folders)
 
-    def read_state(self) -> State | None:
+    def read_state(self, holdings: Holdings) -> State | None:
         """Return the state of this generation, if the instance has one. Raises: OperationFailed."""
-        state, _ = read_state(Holdings(self.site.database), self._state_name)
+        state, _ = read_state(holdings, self._state_name)
         return state if state is not None and state.generation == self.generation else None
 
     async def refresh(self, documents: list[tuple[str, Key]]) -> None:

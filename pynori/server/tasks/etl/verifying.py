@@ -29,6 +29,7 @@ from pynori.etl.targets.sql import SqlTarget
 from pynori.runtime.scheduling import threads
 from pynori.runtime.scheduling.jobs import Job
 from pynori.server.base.operations import Operation
+from pynori.server.tasks.etl.cdc_shards import holdings_of
 from pynori.server.tasks.etl.cdc_sinks import CdcSink
 from pynori.server.tasks.etl.part import DatabaseEtl
 from pynori.server.tasks.etl.pipeline import Pipeline
@@ -60,6 +61,10 @@ class Verifying:
         self._loop = asyncio.get_running_loop()
         self._job = Job(part.site.database.id)
         self._interrupt = Interrupt()
+        self.holdings = holdings_of(part.site.database)
+        self._operation: Operation | None = None
+        self.verification = Verification(options, part.site.clock, self._show_progress)
+        self.respellings: dict[str, str] = {}  # see `Sides`
         self._scripts = [pipeline for pipeline in part.pipelines() if isinstance(pipeline, ScriptPipeline)]
         if not pipelines:
             raise InvalidArgument("the definition of the task is invalid, so it cannot be verified")
@@ -72,11 +77,8 @@ class Verifying:
 
     async def run(self, operation: Operation) -> dict[str, Any]:
         """Run the verification and return its report, unless the operation is killed first. Raises: PynoriError."""
-
-        def show_progress(checked: int) -> None:
-            self._loop.call_soon_threadsafe(setattr, operation, "progress", {"Checked": checked})
-
-        verification = Verification(self._options, self._part.site.clock, show_progress)
+        self._operation = operation
+        verification = self.verification
         ended: Future[None] = Future()
         threads.start("verify", threads.run_once, ended, [partial(self._job.step, partial(self._work, verification))])
         work = asyncio.wrap_future(ended)
@@ -93,6 +95,9 @@ class Verifying:
             self._interrupt.set()
         report = verification.report
         return {"Outcome": report.outcome, **msgspec.to_builtins(report)}
+
+    def _show_progress(self, checked: int) -> None:
+        self._loop.call_soon_threadsafe(setattr, self._operation, "progress", {"Checked": checked})
 
     def on_loop(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
         """Run a coroutine on the event loop, and wait for its result."""
@@ -129,13 +134,15 @@ class Verifying:
             setting = replace(script.setting, identity=identity, tls=self._part.site.state.tls)
             others = self._scripts_of_same_kind(script)
             neighbours = [_source_of(other) for other in others if _loads_together(script, other)]
-            sides = Sides(setting, _Sending(self, script), neighbours, [*map(_source_of, others)], self._options)
+            sides = Sides(
+                setting, _Sending(self, script), neighbours, [*map(_source_of, others)], self._options, self.respellings
+            )
             yield _COMPARISONS[script.target_class](sides)
 
     def _sink_comparisons(self, sink: CdcSink, session: Session) -> Iterator[Comparison]:
         """Yield a comparison of the rows and the documents for each enabled root table of a CDC sink."""
         for root in bind(session, parse_sink(sink.task).enabled_tables):
-            yield CapturedComparison(sink.site.database, session, root, _Capturing(self, sink), self._options)
+            yield CapturedComparison(self.holdings, session, root, _Capturing(self, sink), self._options)
 
     def _scripts_of_same_kind(self, script: ScriptPipeline) -> list[ScriptPipeline]:
         """Return the other scripts of the database that have the same kind of target."""
@@ -210,7 +217,7 @@ class _Capturing(_Watching[CdcSink]):
     """The access to a CDC sink, whose state a comparison reads and which reads documents again for a repair."""
 
     def state(self) -> State | None:
-        return self._pipeline.read_state()
+        return self._pipeline.read_state(self._verifying.holdings)
 
     def shared_collections(self) -> frozenset[str]:
         return self._verifying.on_loop(self._pipeline.shared_collections())
