@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 from pynori_core.documents import Batch, add_frame
-from pynori_core.writer import STRONG_COMMIT_ID, Offer
+from pynori_core.writer import STRONG_COMMIT_ID, Offer, write_agreed_note
 
 from pynori.documents.contents import CHUNK_NUMBER
 from pynori.documents.kinds import Kind
@@ -23,6 +23,7 @@ from pynori.strong.messages import Entry
 
 _EFFECT: Final = struct.Struct("<HHI")  # kind, size of the key, size of the body; see `writer/effects.pyx`
 _POSITION_EFFECT: Final = 2
+_NOTE_EFFECT: Final = 3
 _FRAME_HEADER_SIZE_BYTES: Final = 16
 
 
@@ -87,6 +88,9 @@ def _add_effects(batch: Batch, effects: bytes) -> None:
         offset = body_offset + body_size
         if kind == _POSITION_EFFECT:
             batch.set_position(key.decode(), int.from_bytes(body, "little"))
+        elif kind == _NOTE_EFFECT:
+            notes_id, _, name = key.partition(b"\0")
+            write_agreed_note(batch, notes_id.decode(), name, body)
         else:
             content_id = key[: -CHUNK_NUMBER.size].decode()
             payload = bytes.fromhex(content_id) + key[-CHUNK_NUMBER.size :] + body

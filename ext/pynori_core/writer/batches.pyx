@@ -69,6 +69,8 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             code = known_merge(writer, &command, results, failure)
         elif command.header.kind == COMMAND_RESOLVE:
             code = version_resolve(writer, &command, results, failure)
+        elif is_agreed_note(&command):
+            code = agreed_note_execute(writer, &command, results, failure)
         elif command.header.kind == COMMAND_EXTEND:
             code = extension_execute(writer, &command, results, failure)
         elif command.header.kind == COMMAND_RECEIPT:

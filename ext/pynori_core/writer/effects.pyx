@@ -15,6 +15,7 @@ from pynori_core.documents cimport Command
 cdef enum EffectKind:
     EFFECT_CHUNK = 1                   # The key is a content's id and a chunk's name. Without a body, it is erased.
     EFFECT_POSITION = 2
+    EFFECT_NOTE = 3                    # The key is an agreed note's id, a zero and its name (`agreed_notes.pyx`).
 
 cdef struct EffectHeader:              # followed by the key and the body
     uint16_t kind

@@ -119,7 +119,7 @@ cdef bint is_local_command(const Command* command) noexcept nogil:
         return not is_shared_position(command)
     if command.header.kind != COMMAND_EXTEND:
         return command.header.kind == COMMAND_PURGE
-    return order.kind == ITEM_NOTE or is_rules_command(command)
+    return (order.kind == ITEM_NOTE and not is_agreed_note(command)) or is_rules_command(command)
 
 
 cdef bint is_local(const UserTxn* user) noexcept nogil:
@@ -154,6 +154,24 @@ cdef bint lacks_validation(Writer* writer, const UserTxn* user) noexcept nogil:
     return False
 
 
+cdef void describe_large_changes(ErrorDetail* error) noexcept nogil:
+    error_set(error, E_TOO_LARGE, b"in a strong database, a transaction must change at most 127 MB and 1,310,720 "
+              b"items, including revisions and deleted extensions")
+
+
+cdef int refuse_large_changes(Writer* writer, uint64_t since, CommandFailure* failure) noexcept nogil:
+    """Fail with E_TOO_LARGE if no offer could have the rows after an etag. An intent must not fail for that later."""
+    cdef Output frame
+    output_init(&frame, FRAME_BYTES_MAX)
+    cdef int code = writer_flush(writer) or frame_of_changes(&writer.tables, since, &frame)
+    output_release(&frame)
+    if code == E_TOO_LARGE:
+        failure.code = code
+        error_clear(&failure.detail)
+        describe_large_changes(&failure.detail)
+    return code
+
+
 cdef int gate_pass(GateState* gate, Writer* writer, const UserTxn* users, uint64_t since,
                    ErrorDetail* error) noexcept nogil:
     """Offer the rows after the etag `since`, and return OK if the transaction may commit and its callers be told."""
@@ -162,8 +180,7 @@ cdef int gate_pass(GateState* gate, Writer* writer, const UserTxn* users, uint64
     if code == E_TOO_LARGE and users.next != NULL:
         return RUN_SINGLY
     if code == E_TOO_LARGE:
-        error_set(error, code, b"in a strong database, a transaction must change at most 127 MB and 1,310,720 items, "
-                  b"including revisions and deleted extensions")
+        describe_large_changes(error)
     if code != OK:
         error_set(error, code, b"the changes of the transaction cannot be read")
         return code

@@ -235,10 +235,14 @@ cdef int execute_for_offer(Writer* writer, UserTxn* user) noexcept nogil:
         return E_BUSY
     cdef size_t receipts_size = writer.new_receipts.size
     cdef size_t effects_size = writer.new_effects.size
-    cdef int code = writes_execute(writer, user.commands, user.commands_size, &user.results, &user.failure)
+    cdef uint64_t etag_before = writer.state.last_etag
+    cdef int code = refuse_locked(writer, user.commands, user.commands_size, &user.failure)
+    code = code or writes_execute(writer, user.commands, user.commands_size, &user.results, &user.failure)
     if code != OK:
         writer.new_receipts.size = receipts_size
         writer.new_effects.size = effects_size
+    if code == E_INVALID and releases_lock(user.commands, user.commands_size):  # as the trial of an intent ends
+        return refuse_large_changes(writer, etag_before, &user.failure) or code
     return code
 
 
