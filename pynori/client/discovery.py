@@ -51,6 +51,7 @@ class Topology(msgspec.Struct, rename="pascal"):
     etag: int
     shards: list[ListedShard] = []
     consistency: str = ""
+    has_strong_shards: bool = False
     may_be_outdated: bool = False  # The node may run on an old image, and has not caught up.
 
     @property
@@ -149,7 +150,8 @@ class Discovery:
         topology = self._ask_within(node, timeout_ms)
         if self._options.consistency == "strong" and topology.may_be_outdated:
             raise NoAnswer(f"{node.url} may have old files, and has yet to catch up with its cluster", False)
-        if self._options.consistency == "strong" and len(topology.nodes) > 1 and not topology.is_strong:
+        is_strong = topology.is_strong or topology.has_strong_shards
+        if self._options.consistency == "strong" and len(topology.nodes) > 1 and not is_strong:
             raise InvalidArgument(
                 f"consistency='strong' needs a strong database, but '{self._name}' is eventually consistent on "
                 f"{len(topology.nodes)} nodes. Convert it with `pynori database consistency`."

@@ -567,7 +567,7 @@ OPTIONS: tuple[Option, ...] = (
         "consistency",
         _one_of("Eventual", "Strong"),
         ("consistency",),
-        "The consistency of a new unsharded database whose record does not have this setting.",
+        "The consistency of a new database whose record has none. Replicated shards on three nodes default to Strong.",
     ),
     Option(
         "Cluster.TimeBeforeMovingToRehabInSec",

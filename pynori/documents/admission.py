@@ -168,12 +168,16 @@ class WriteAdmission:
 
     async def validate(self, batch: Batch) -> None:
         """Raise SchemaViolation if a document of the batch does not fit its schema. Nothing is written."""
-        if self._schemas is None:
-            return
-        if self._schemas.is_quick(batch):
-            self._schemas.validate(batch)
-        else:
+        if self._schemas is not None and not self.validate_if_quick(batch):
             await self._schemas.validate_in_background(batch)
+
+    def validate_if_quick(self, batch: Batch) -> bool:
+        """As `validate`, but return False without a check if that would take long."""
+        if self._schemas is None:
+            return True
+        if is_quick := self._schemas.is_quick(batch):
+            self._schemas.validate(batch)
+        return is_quick
 
     def admits_native_patches(self, batch: Batch) -> bool:
         """Return whether the writer should apply the patches of a batch itself, instead of `prepare.py`.
@@ -420,11 +424,11 @@ class WriteAdmission:
         return await submitted
 
     @with_our_errors
-    def submit_alone(self, batch: Batch, ticket: int) -> asyncio.Future[list[CommandResult]]:
+    def submit_alone(self, batch: Batch, ticket: int, timestamp: int) -> asyncio.Future[list[CommandResult]]:
         """Submit a validated batch that becomes an offer of its own. It waits for no lock and no precedence."""
         self.check_writable()
         future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
-        self._writer.submit_alone(batch, future, self._dispatcher, ticket)
+        self._writer.submit_alone(batch, future, self._dispatcher, ticket, timestamp)
         return future
 
     @with_our_errors

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from pynori.cluster.model.sharding import Shard
 from pynori.errors import ShardMoved
@@ -27,6 +27,13 @@ from pynori.runtime.net.calls import Streamed, close_items
 from pynori.sharding.shards import Instance, Shards
 
 HOLD_S_MAX: Final = 10.0  # A shard gives the cut up after it has held batches back for this long.
+
+
+class Pause(NamedTuple):
+    """The time for which one shard takes no new parts of batches."""
+
+    finish_parts: Callable[[], Awaitable[None]]  # returns when it has none left
+    confirm: Callable[[], None]  # raises ShardMoved unless the pause has lasted until now, and the shard still serves
 
 
 class Cut:

@@ -23,7 +23,7 @@ from pynori.documents.export.frames import add_items, id_of_item
 from pynori.documents.foreign_rows import ForeignRow, read_rows
 from pynori.documents.kinds import Flag
 from pynori.errors import with_our_errors
-from pynori.sharding.held_parts import copy_contents
+from pynori.sharding.contents import copy_contents
 from pynori.sharding.shards import Instance, Shards, together
 
 

@@ -3,7 +3,7 @@
 Any instance can thus serve a request for the whole database. `Database.submit` hands `ShardInstance` the batches that
 cannot go straight to the writer, so batches, bulk inserts, imports and patches need no code of their own for shards. A
 batch for one other shard is forwarded. A batch for several is split into *parts*, one for each shard, and written by a
-two-phase commit (`commit.py`). The `serve_` methods respond to the calls of other shards.
+two-phase commit, which `strong/` and `eventual/` each have. The `serve_` methods respond to the calls of other shards.
 
 `ShardInstance` also decides whether the instance may serve at all (`admit`). One reason why it may not is a *fence*:
 just before a resharding replaces a shard, the shard holds requests back, so that its successors can get its last
@@ -13,11 +13,12 @@ writes. A write that meets a fence waits, and then goes to the shards that have 
 from __future__ import annotations
 
 import asyncio
+from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractAsyncContextManager, closing, suppress
+from contextlib import AbstractAsyncContextManager, closing
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, ClassVar, Final, TypeVar
 
 import msgspec
 from pynori_core.documents import Batch, CommandResult, id_bucket, stays_within
@@ -26,59 +27,44 @@ from pynori import limits
 from pynori.cluster.model.sharding import Buckets, Shard, State, bitmap
 from pynori.documents.contents import Content, read_chunk
 from pynori.documents.database import Database
-from pynori.documents.locks import Holder, Lock
+from pynori.documents.locks import Lock
 from pynori.documents.numbers import has_prefix
 from pynori.documents.other_shards import Fetched, Holds, read_for_neighbour
 from pynori.documents.script_extensions import answer
-from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, ShardMoved, with_our_errors
+from pynori.errors import DatabaseClosed, DatabaseNotRelevant, ShardMoved, with_our_errors
 from pynori.runtime.net.calls import Streamed
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling import gil
 from pynori.runtime.system.rand import Rand
 from pynori.sharding import departures
-from pynori.sharding.catch_up import CatchUp
-from pynori.sharding.commit import Coordinator
+from pynori.sharding.contents import copy_contents
 from pynori.sharding.copy_guard import CopyGuard
-from pynori.sharding.decisions import (
-    FORMAT_VERSION,
-    Outcome,
-    PartState,
-    Transaction,
-    has_receipt,
-    receipt_timestamp,
-)
-from pynori.sharding.held_parts import StoredPart, copy_contents, problems_of
+from pynori.sharding.cuts import Pause
 from pynori.sharding.imports import Imports
-from pynori.sharding.intents import Intents, LateResults
 from pynori.sharding.parts import Part, Split, has_many_new_ids, records_of
 from pynori.sharding.shards import Instance, Shards, together
-from pynori.sharding.standby import Copies, Progress
-from pynori.sharding.succession import Succession
 
 Result = TypeVar("Result")
 
-# An instance lifts a fence by itself after this long, so that a shard can serve without the cluster's majority. A shard
-# with one copy never does, because its successors may already be serving.
-FENCE_S_MAX: Final = 10.0
 # The result of a fetch ends once it exceeds this size, and the caller then asks for the rest.
 FETCH_SIZE_BYTES: Final = 8 * limits.MIB
 FETCH_IDS_MAX: Final = 1_024
 READERS_MAX: Final = 4
 CLOSE_S_MAX: Final = 5.0  # for which the running batches may finish when the database closes
+LOOK_S: Final = 0.25  # between two looks at the batches that a failure has interrupted
+COORDINATE_CALL: Final = "coordinate"
 
 
-class ShardInstance:
+class Replaced(Exception):
+    """A batch has commands for this very instance, such as a receipt, which can no longer be written with the rest."""
+
+
+class ShardInstance(ABC):
     """The `Neighbours` of a shard's database, and what the other shards call on it. Belongs to its event loop."""
 
-    def __init__(
-        self,
-        database: Database,
-        shard: Shard,
-        shards: Shards,
-        rand: Rand,
-        copy_guard: CopyGuard,
-        late_results: LateResults,
-    ) -> None:
+    is_strong: ClassVar[bool]
+
+    def __init__(self, database: Database, shard: Shard, shards: Shards, rand: Rand, copy_guard: CopyGuard) -> None:
         self.shards = shards
         self.shard = shard
         self.is_leaving = False  # the instance is being removed from its group, and takes no new batches
@@ -91,19 +77,9 @@ class ShardInstance:
         self._readers = ThreadPoolExecutor(READERS_MAX, "pynori-shard-fetch")
         self._locks = database.locks
         self._departures = departures.Departures(database, shards)
-        self._succession = Succession(database, shards, self._departures)
-        self.catch_up = CatchUp(database, shard, shards.network)
-        self.intents = Intents(database, self._own, self._locks, shards, late_results)
-        self.copies = Copies(database, self._own, shards)
-        self.coordinator = Coordinator(database, self._own, self._locks, shards, rand, self._admit_part)
         self.imports = Imports(database, self._own, shards, lambda batch: self._write_here(batch, False))
-        # The number of cuts (`cuts.py`) in progress. During one, the instance takes no part of a batch over several
-        # shards.
-        self.cut_count = 0
         self._buckets = bitmap(shard.buckets) if shard.buckets else None  # of the ids that are read and written here
-        self._fence: int | None = None  # the raft index of the last fence
-        self._is_fenced = False  # Whether that fence is still in force.
-        self._fence_timer: asyncio.TimerHandle | None = None
+        self._is_fenced = False
         self._work: set[asyncio.Task[Any]] = set()
         self._served_write_count = 0  # of the parts that other shards have sent, and that are not written yet
         self._is_sharded = True
@@ -112,21 +88,11 @@ class ShardInstance:
     # ---- the state of the group
 
     def follow(self, shard: Shard, since: int) -> None:
-        """Adopt the shard's present state, and raise or lift the fence. `since` is the raft index of that state."""
+        """Adopt the shard's present state. `since` is the raft index of that state."""
         self.shard = shard
-        self._succession.follow(shard)
-        self.catch_up.follow(shard)
         self._copy_guard.follow(shard)
         if shard.state is State.RETIRED:
             self._buckets = None
-        if shard.state is not State.FENCED:
-            self._lift_fence()
-        elif since != self._fence:
-            self._lift_fence()
-            self._fence = since
-            self._is_fenced = True
-            if not shard.has_one_copy:
-                self._fence_timer = self._loop.call_later(FENCE_S_MAX, self._lift_fence)
 
     def end_sharding(self) -> None:
         """Stop routing writes, because the conversion of this database to shards was cancelled.
@@ -134,35 +100,22 @@ class ShardInstance:
         The writes that wait at the fence are then written here.
         """
         self._is_sharded = False
-        self._lift_fence()
-
-    def _lift_fence(self) -> None:
         self._is_fenced = False
-        if self._fence_timer is not None:
-            self._fence_timer.cancel()
-            self._fence_timer = None
 
     @property
-    def fence(self) -> int | None:
-        """The raft index of the present fence once no document of this instance can change any more, or else None."""
-        has_parts = self.intents or self.coordinator.own_part_count or self.copies
-        is_quiet = self._is_fenced and not has_parts
-        return self._fence if is_quiet and not self._succession.awaited else None
-
-    @property
-    def has_left(self) -> bool:
-        """Whether this instance is being removed from its group, and no request can change its documents any more."""
-        return self.is_leaving and not self.intents and not self.coordinator.own_part_count
+    @abstractmethod
+    def intent_count(self) -> int:
+        """The number of parts that are prepared and not yet applied."""
 
     @property
     def is_writing(self) -> bool:
         """Whether this instance has taken a batch, or a part of one, that it has yet to write."""
-        return bool(self._work or self._served_write_count or self.intents or self.coordinator.own_part_count)
+        return bool(self._work or self._served_write_count)
 
     @property
     def is_settled(self) -> bool:
-        """Whether this instance has no part in any batch over several shards."""
-        return not (self.intents or self.copies or self._work) and self.coordinator.is_settled
+        """Whether no batch over several shards needs this instance."""
+        return not self._work
 
     def admit(self) -> None:
         """Raise ShardMoved unless this instance serves its buckets now."""
@@ -170,51 +123,26 @@ class ShardInstance:
             raise ShardMoved(f"{self.shard.title} is being replaced by other shards")
         if not self.shard.is_current:
             raise ShardMoved(f"{self.shard.title} is {self.shard.state.lower()}, and serves no requests")
-        if self._succession.awaited:
-            raise ShardMoved(
-                f"{self.shard.title} has moved, and lacks the last writes of node {self._succession.awaited}"
-            )
-        if self.is_leaving or not (self._succession.is_due or self.catch_up.stand_in.deferring_nodes):
+        if self.is_leaving:
             raise ShardMoved(f"{self.shard.title} is moving to another node")
 
-    @property
-    def is_preferred(self) -> bool:
-        """Whether the nodes give the requests for this shard to this instance, as far as it knows."""
-        node = self.shards.preferred_node(self.shard)
-        if node != self._own.node and (deferring := self.catch_up.stand_in.deferring_nodes):
-            node = next((other for other in self.shards.nodes_of(self.shard) if other not in deferring), node)
-        return node == self._own.node and not self.catch_up.defers
-
+    @abstractmethod
     def admit_as_preferred(self) -> None:
-        """Raise ShardMoved unless this instance is the preferred one, and has caught up."""
-        if not self.is_preferred:
-            raise ShardMoved(f"another node than {self._own.node} serves {self.shard.title}")
-        self.catch_up.admit()
+        """Raise ShardMoved if another instance has to serve a caller that has chosen this one by an old topology."""
 
-    def _admit_part(self) -> None:
-        """Raise ShardMoved unless this instance takes a part of a batch over several shards now."""
-        self.admit()
-        if self.cut_count:
-            raise ShardMoved(f"{self.shard.title} is taking a snapshot together with the other shards")
+    @abstractmethod
+    def pause_batches(self) -> AbstractAsyncContextManager[Pause]:
+        """Return a context in which the shard takes no new part of a batch over several shards."""
 
-    async def look(self) -> None:
-        """Finish the batches that a failure has interrupted. Call it a few times per second."""
-        self.catch_up.look()
-        await asyncio.gather(self.intents.resolve_old(), self.copies.resolve_old())
-        with suppress(PynoriError):
-            await self.coordinator.deliver_old()
+    @abstractmethod
+    async def run(self, on_look: Callable[[], None]) -> None:
+        """Finish the batches that failures interrupt, until cancelled. `on_look` is called a few times per second."""
 
     def problems(self) -> list[Problem]:
-        locked = problems_of([*self.intents.stuck(), *self.copies.stuck()])
-        return locked + self.catch_up.problems() + self._copy_guard.problems()
+        return self._copy_guard.problems()
 
     async def close(self) -> None:
         self._is_closed = True
-        self._succession.close()
-        self.catch_up.close()
-        self._locks.abandon(Holder.SHARDED_BATCH)  # a closing instance takes no calls, so its intents do not end
-        self.copies.close()
-        self._lift_fence()
         if self._work:
             _, running = await asyncio.wait(self._work, timeout=CLOSE_S_MAX)
             for task in running:
@@ -239,12 +167,14 @@ class ShardInstance:
 
     # ---- writes
 
+    @abstractmethod
     def lets_pass(self, batch: Batch, is_accepted: bool) -> bool:
-        """Return whether a batch may go straight to the writer, because it needs no routing and meets no lock."""
+        """Return whether a batch may go straight to the writer."""
+
+    def _can_go_to_writer(self, batch: Batch, is_accepted: bool) -> bool:
+        """Return whether a batch needs no routing, and meets no lock in this instance's memory."""
         buckets = self._buckets if not self._is_fenced and not self.is_leaving else None
         if not stays_within(batch, buckets) or has_many_new_ids(batch):
-            return False
-        if self.copies and not stays_within(batch, None) and self.copies.is_locked(batch):
             return False
         return not self._locks or self._locks.blocker_of(Lock(batch), is_accepted) is None
 
@@ -254,33 +184,22 @@ class ShardInstance:
     async def _write(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> list[CommandResult]:
         if not skips_validation:
             await self._database.admission.validate(batch)
-        return await self.shards.retrying(partial(self._route, batch, is_accepted))
+        return await self._retrying(partial(self._route, batch, is_accepted))
 
+    async def _retrying(self, write: Callable[[], Awaitable[Result]]) -> Result:
+        """Repeat a write while shards move. Raises ShardMoved if its whole request has to start again elsewhere."""
+        try:
+            return await self.shards.retrying(write)
+        except Replaced:
+            raise ShardMoved(f"{self.shard.title} has been replaced, or is moving to another node") from None
+
+    @abstractmethod
     async def _route(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
         """Write a batch here, on one other shard, or on several, depending on the shards that own its ids."""
-        # With None, `stays_within` is true if all commands are local, as in a batch from replication or from the
-        # cluster. Such a batch is never routed, and only has to wait for locks.
-        if stays_within(batch, None) or not self._is_sharded:
-            await self.wait_for_locks(batch, is_accepted)
-            return await self._database.submit_here(batch, is_accepted)
-        if self._is_closed:
-            # The instance that replaces this one serves only after this one has closed, which waits for this write.
-            self._refuse_if_leaving()
-        split = Split(batch, self.shards.map, "" if self.is_leaving else self.shard.group_id, self._rand)
-        if not split.foreign:
-            return await self._write_here(batch, is_accepted)
-        if not split.own and len(split.foreign) == 1:
-            return await self._write_elsewhere(batch, split)
-        await self.copies.wait_until_free(batch, self._lock_deadline())
-        self._refuse_if_leaving()
-        return await self.coordinator.write(batch, split, is_accepted, self._lock_deadline())
 
+    @abstractmethod
     async def _write_here(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
-        """Write a batch of this shard's documents as soon as no part or copy locks them. Raises ShardMoved."""
-        await self.copies.wait_until_free(batch, self._lock_deadline())
-        await self.wait_for_locks(batch, is_accepted)
-        self.admit()
-        return await self._database.submit_here(batch, is_accepted)
+        """Write a batch of this shard's documents as soon as nothing locks them. Raises ShardMoved."""
 
     async def _write_elsewhere(self, batch: Batch, split: Split) -> list[CommandResult]:
         """Forward a batch whose commands all belong to one other shard."""
@@ -289,14 +208,22 @@ class ShardInstance:
         records = await self.shards.call(shard, "write", self._own, part, writes=True)
         return split.joined((), {shard.number: records})
 
+    async def _hand_on(self, batch: Batch, split: Split) -> list[CommandResult]:
+        """Have one of a batch's shards coordinate it, because this instance cannot."""
+        if split.own:
+            raise Replaced
+        shard, _ = split.foreign[min(split.foreign)]
+        part = await gil.run(batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX, partial(Part.of_documents, batch))
+        records = await self.shards.call(shard, COORDINATE_CALL, self._own, part, writes=True)
+        return list(map(CommandResult, records))
+
     async def wait_for_locks(self, batch: Batch, is_accepted: bool) -> None:
         if self._locks:
             await self._locks.wait_until_free(Lock(batch), self._lock_deadline(), is_accepted)
 
+    @abstractmethod
     async def wait_for_parts(self, timestamp: int, id: str | None = None) -> None:
-        deadline = self._lock_deadline()
-        await self.copies.wait_for_earlier(timestamp, id, deadline)
-        await self._locks.wait_for_earlier(timestamp, id, deadline)
+        """Return when the batches have ended that lock a document, or any, and may be dated up to `timestamp`."""
 
     def claim_room(self, size_bytes: int) -> AbstractAsyncContextManager[bool]:
         return self._copy_guard.claim_room(size_bytes)
@@ -330,74 +257,27 @@ class ShardInstance:
 
     # ---- the calls of other shards, which PROTOCOL.md lists
 
-    async def serve_write(self, sender: Sequence[str], sent_part: Any) -> list[bytes]:
+    def serve_write(self, sender: Sequence[str], sent_part: Any) -> Awaitable[list[bytes]]:
         """Write a batch that another shard has forwarded, and return the records of its results."""
+        return self._write_sent(sender, sent_part, lambda batch: self._write_here(batch, False))
+
+    def serve_coordinate(self, sender: Sequence[str], sent_part: Any) -> Awaitable[list[bytes]]:
+        """Do the same for a batch that may also have documents of other shards."""
+        return self._write_sent(sender, sent_part, lambda batch: self.submit(batch, False, skips_validation=True))
+
+    async def _write_sent(
+        self, sender: Sequence[str], sent_part: Any, write: Callable[[Batch], Awaitable[list[CommandResult]]]
+    ) -> list[bytes]:
         part = msgspec.convert(sent_part, Part)
         self._served_write_count += 1
         try:
-            batch = await _batch_of(part)
+            batch = await gil.run(part.is_large, part.batch)
             contents = part.contents()
             with self._database.contents.held(contents):
                 await copy_contents(self._database, self.shards, Instance(*sender), contents)
-                return records_of(await self._write_here(batch, False))
+                return records_of(await write(batch))
         finally:
             self._served_write_count -= 1
-
-    async def serve_prepare(self, sent_transaction: Any, sent_part: Any, wait_s: float) -> Sequence[str | int]:
-        """Lock and store a part as a participant.
-
-        Return this instance's id and change vector, followed by a proposed timestamp if the coordinator wants one.
-        """
-        part = msgspec.convert(sent_part, Part)
-        batch = await _batch_of(part)
-        stored = StoredPart(FORMAT_VERSION, msgspec.convert(sent_transaction, Transaction), part)
-        lock = stored.lock(batch)
-        await self.copies.wait_until_free(batch, self._lock_deadline())
-
-        async def prepare() -> None:
-            if wait_s:
-                await self._locks.wait_until_free(lock, self._loop.time() + wait_s)
-            self._admit_part()
-            self._refuse_if_leaving()
-            await self.intents.prepare(stored, batch, lock)
-
-        await self._run_uninterrupted(prepare())
-        progress = Progress.of(self._database)
-        return (*progress, self._database.next_timestamp()) if stored.transaction.wants_timestamp else progress
-
-    async def serve_stand_by(self, sent_copy: Any) -> None:
-        """Keep a copy of a part as the standby of this shard (`standby.py`)."""
-        copy = msgspec.convert(sent_copy, StoredPart)
-        await self.copies.take(copy, await _batch_of(copy.part))
-
-    def serve_apply(self, id: bytes, timestamp: int = 0) -> Awaitable[list[bytes] | None]:
-        return self._run_uninterrupted(self.intents.apply(id, timestamp))
-
-    def serve_abort(self, id: bytes) -> Awaitable[None]:
-        return self._run_uninterrupted(self.copies.drop(id) if id in self.copies else self.intents.drop(id))
-
-    def serve_decision(self, id: bytes, coordinator_id: str) -> Outcome:
-        """Tell a participant what has become of a transaction that this instance has coordinated."""
-        decision = self.coordinator.decision(id)
-        if decision is not Outcome.ABORTED:
-            return decision
-        if has_receipt(self._database, id):
-            return Outcome.COMMITTED
-        # An instance that has replaced a lost one has none of its notes.
-        return Outcome.ABORTED if coordinator_id == self._database.id else Outcome.UNKNOWN
-
-    def serve_part_state(self, id: bytes) -> PartState:
-        """Return what this instance knows about its shard's part of a transaction."""
-        # Read the vector before the receipt. Otherwise it could count a part that was written after the receipt was
-        # looked for.
-        vector = self._database.change_vector
-        if (timestamp := receipt_timestamp(self._database, id)) is not None:
-            return PartState(Outcome.APPLIED, *Progress.of(self._database), timestamp)
-        if id in self.intents or self.coordinator.decision(id) is Outcome.PENDING:
-            return PartState(Outcome.PENDING, self._database.id, vector)
-        if (timestamp := self.copies.committed_at(id)) is not None:
-            return PartState(Outcome.COMMITTED, self._database.id, vector, timestamp)
-        return PartState(Outcome.UNKNOWN, self._database.id, vector, self.coordinator.timestamp_of(id))
 
     @with_our_errors
     def serve_chunk(self, digest: bytes, size_bytes: int, number: int) -> bytes:
@@ -480,10 +360,6 @@ async def _fetch_from(
         documents.update(zip(positions, msgspec.convert(result, list[Fetched]), strict=False))
 
     await together(map(fetch, by_shard.values()))
-
-
-async def _batch_of(part: Part) -> Batch:
-    return await gil.run(part.is_large, part.batch)
 
 
 def _is_in_bitmap(buckets: bytes | None, id: str) -> bool:

@@ -27,7 +27,7 @@ from pynori.documents import attachments
 from pynori.documents.contents import Content
 from pynori.documents.kinds import Kind
 from pynori.documents.series import commands as series_commands
-from pynori.errors import with_our_errors
+from pynori.errors import PartLocked, ShardMoved, with_our_errors
 from pynori.runtime.system.rand import Rand
 
 # What `command_buckets` gives for a command without a bucket. A LOCAL command stays on this instance, ANY_SHARD is a
@@ -154,3 +154,16 @@ def random_bucket(rand: Rand) -> int:
 def records_of(results: Sequence[CommandResult]) -> list[bytes]:
     """Return results as they go to another node."""
     return [result.record_bytes for result in results]
+
+
+@with_our_errors
+def split_batch(batch: Batch, split: Split) -> tuple[Batch, dict[int, Part]]:
+    """Return the batch of this instance's commands, and the parts of the other shards by their numbers."""
+    parts = {number: Part.of(batch, positions) for number, (_, positions) in split.foreign.items()}
+    return select_commands(batch, split.own), parts
+
+
+def raise_first(errors: Sequence[BaseException]) -> None:
+    """Raise the first error, preferring one that a second attempt would meet again."""
+    if errors:
+        raise min(errors, key=lambda error: isinstance(error, PartLocked | ShardMoved))

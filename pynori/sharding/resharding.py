@@ -109,6 +109,8 @@ async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
     for source in shard_map.sources:
         if silent := [node for node in source.members if not shards.network.is_reachable(node)]:
             raise NotReady(f"node {', '.join(silent)} is a member of {source.title}, and does not respond")
+        if shard_map.becomes_strong and (others := sorted(set(source.topology.instances) - set(source.members))):
+            raise NotReady(f"node {', '.join(others)} is not a member of {source.title}, and might take writes for it")
         report = await report_of(shards, source, source.members[0])
         _check_feeds(shard_map, source, report, NEARLY_CURRENT_ETAGS)
         if report.is_throttled:
@@ -167,7 +169,7 @@ async def _pass_departures(shards: Shards, shard_map: ShardMap, target: Shard) -
 
 async def _wait_for_members(shards: Shards, target: Shard, wait_s: float) -> None:
     """Return when the other members of a target have all that the first one has now. Raises NotReady."""
-    if len(target.members) == 1:
+    if len(target.members) == 1 or target.is_strong:
         return
     first = await report_of(shards, target, target.members[0])
     deadline = asyncio.get_running_loop().time() + wait_s
@@ -342,9 +344,10 @@ class Resharding:
         """Return the reports of a source's Members, once all of their writes have reached the targets."""
         others = await together(report_of(self._shards, source, node) for node in source.members[1:])
         feeder = await report_of(self._shards, source, source.members[0])
-        if any(report.fence != fence for report in (feeder, *others)):
+        writers = [] if source.is_strong else others  # that may have writes of their own
+        if any(report.fence != fence for report in (feeder, *writers)):
             raise NotReady(f"{source.title} is finishing its writes")
-        if not all(_has_writes_of(feeder, report) for report in others):
+        if not all(_has_writes_of(feeder, report) for report in writers):
             raise NotReady(f"the members of {source.title} are exchanging their last writes")
         _check_feeds(shard_map, source, feeder, 0)
         return [feeder, *others]

@@ -78,6 +78,9 @@ class Network(Protocol):
     async def next_change(self) -> None:
         """Return when the cluster's state has changed, or after a short time."""
 
+    async def catch_up(self) -> None:
+        """Return when this node has all that the cluster has decided before the call."""
+
     async def is_gone(self, instance: Instance) -> bool:
         """Return whether the cluster has certainly removed an instance."""
 

@@ -126,14 +126,16 @@ class Member:
         """Write a batch. Raise Overloaded if it is withdrawn by the time that it has run on its parent commit."""
         await self._write_alone(batch, _Terms(is_withdrawn=is_withdrawn))
 
-    async def write_if(self, batch: Batch, condition: bytes) -> tuple[Decision, list[CommandResult]]:
+    async def write_if(
+        self, batch: Batch, condition: bytes, timestamp: int = 0
+    ) -> tuple[Decision, list[CommandResult]]:
         """Write a validated batch if `MemberHost.decide` finds that a condition holds. No commit comes between them.
 
         The condition is not decided for a batch that is refused. If it does not hold, there are no results.
         """
         terms = _Terms(condition)
         try:
-            results = await self._write_alone(batch, terms)
+            results = await self._write_alone(batch, terms, timestamp)
         except Overloaded:
             if terms.decision is None or terms.decision.holds:
                 raise
@@ -141,11 +143,11 @@ class Member:
         assert terms.decision is not None
         return terms.decision, results
 
-    async def _write_alone(self, batch: Batch, terms: _Terms) -> list[CommandResult]:
+    async def _write_alone(self, batch: Batch, terms: _Terms, timestamp: int = 0) -> list[CommandResult]:
         ticket = next(self._tickets)
         self._terms[ticket] = terms
         try:
-            return await self._database.admission.submit_alone(batch, ticket)
+            return await self._database.admission.submit_alone(batch, ticket, timestamp)
         finally:
             del self._terms[ticket]
 

@@ -6,9 +6,9 @@ import msgspec
 import pytest
 from pynori_core.documents import batch_keys
 
-from pynori.sharding.commit import Decision
-from pynori.sharding.decisions import Transaction
-from pynori.sharding.held_parts import Primary, StoredPart
+from pynori.sharding.eventual.commit import Decision
+from pynori.sharding.eventual.decisions import Transaction
+from pynori.sharding.eventual.held_parts import Primary, StoredPart
 from pynori.sharding.parts import Part
 from pynori.sharding.shards import Instance
 

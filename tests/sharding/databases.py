@@ -19,6 +19,7 @@ from tests.waiting import wait_until
 VOLATILE = frozenset(
     ("@change-vector", "@last-modified", "ChangeVector", "LastModified", "DatabaseChangeVector", "Etag", "NodeTag")
 )
+EVENTUAL = {"Replication.Consistency": "Eventual"}  # Replicated shards on three nodes are otherwise strong.
 _numbers = itertools.count(1)
 
 
@@ -139,6 +140,8 @@ class Cluster:
         if shard_count:
             shards = {str(number): {"Members": self._tags_from(number, factor)} for number in range(shard_count)}
             record["Sharding"] = {"Shards": shards}
+            if factor > 1:
+                record["Settings"] = {**EVENTUAL, **record.get("Settings", {})}
         else:
             record.setdefault("Topology", {"Members": self._tags_from(0, factor)})
         database = Db(self.nodes[0].url, name)

@@ -16,8 +16,8 @@ STANDBY = "tests/robustness/simulation/test_standby.py"
 
 
 def coordinator(old: str, new: str, test: str, file: str = RULES) -> Mutant:
-    """Return a bug in `pynori.sharding.commit`, with the name of the test in `file` that must find it."""
-    return Mutant("pynori.sharding.commit", ((old, new),), test=f"{file}::{test}")
+    """Return a bug in `pynori.sharding.eventual.commit`, with the name of the test in `file` that must find it."""
+    return Mutant("pynori.sharding.eventual.commit", ((old, new),), test=f"{file}::{test}")
 
 
 MUTANTS = {

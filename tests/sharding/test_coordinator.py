@@ -10,9 +10,9 @@ from unittest import mock
 import pytest
 
 from pynori.documents.kinds import Kind
-from pynori.sharding.commit import NOTES, Coordinator
-from pynori.sharding.decisions import has_receipt
-from pynori.sharding.held_parts import DOUBT_S
+from pynori.sharding.eventual.commit import NOTES, Coordinator
+from pynori.sharding.eventual.decisions import has_receipt
+from pynori.sharding.eventual.held_parts import DOUBT_S
 from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
 from tests.robustness.simulation.sharded_batches import create, remove, save_while_node_c_fails
 from tests.sharding.databases import Refused, put

@@ -35,23 +35,33 @@ def test_another_value_is_refused(cluster, settings):
         cluster.create(Settings=settings)
 
 
-def test_the_setting_of_the_server_is_the_default_of_unsharded_databases(tmp_path):
+def test_the_setting_of_the_server_is_the_default_of_new_databases(tmp_path):
     with running_cluster(tmp_path, 1, "--consistency", "strong") as cluster:
         format_file = cluster.nodes[0].directory / "PYNORI"
         assert "StrongSequence" not in record_of(cluster.create(Settings={SETTING: "eventual"}))
         assert format_file.read_text().startswith("format 1\n")
         assert "StrongSequence" in record_of(cluster.create())
         assert format_file.read_text().startswith("format 2\n"), "version 0.3.0 would start on these files"
-        assert record_of(cluster.create(2))["Settings"] == {}
+        assert record_of(cluster.create(2))["Settings"] == STRONG
 
 
-def test_no_database_is_both_sharded_and_strong(cluster, db):
-    with pytest.raises(Refused, match="both sharded and strong"):
-        cluster.create(2, Settings=STRONG)
-    with pytest.raises(Refused, match="both sharded and strong"):
-        db.reshard("divide", shards=2)
-    with cluster.database(2) as sharded, pytest.raises(Refused, match="both sharded and strong"):
-        sharded.ask("PUT", "/admin/configuration/settings", STRONG)
+@pytest.mark.parametrize(
+    ("factor", "settings", "is_strong"),
+    [(3, {}, True), (2, {}, True), (1, {}, False), (1, STRONG, True), (3, {SETTING: "Eventual"}, False)],
+)
+def test_replicated_shards_are_strong_unless_the_record_says_otherwise(cluster, db, factor, settings, is_strong):
+    name = f"{db.name}-sharded"
+    record = {"Sharding": {"Shards": {"0": {}, "1": {}}}, "Settings": settings}
+    db.server.ask("PUT", "/admin/databases", record, name=name, replicationFactor=factor)
+    assert db.server.ask("GET", "/topology", name=name).get("HasStrongShards", False) is is_strong
+    db.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [name], "HardDelete": True})
+
+
+def test_a_strong_database_is_divided_into_strong_shards(db):
+    db.store({"things/1": {"n": 1}})
+    db.reshard("divide", shards=2)
+    assert db.server.ask("GET", "/topology", name=db.name)["HasStrongShards"]
+    assert db.load("things/1")["n"] == 1
 
 
 def test_records_and_settings_that_do_not_name_the_mode_keep_it(cluster, db):

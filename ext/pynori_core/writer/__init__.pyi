@@ -78,7 +78,12 @@ class DocumentWriter:
     def open_gate(self) -> Gate: ...
     def remove_gate(self) -> None: ...
     def submit_alone(
-        self, batch: Batch, future: asyncio.Future[list[CommandResult]], dispatcher: Dispatcher, ticket: int
+        self,
+        batch: Batch,
+        future: asyncio.Future[list[CommandResult]],
+        dispatcher: Dispatcher,
+        ticket: int,
+        timestamp: int = 0,
     ) -> None: ...
     def submit_agreed(
         self,

@@ -315,11 +315,12 @@ cdef class DocumentWriter:
         self.gate = None
         atomic_add32(&self.inside, <uint32_t>-1)
 
-    def submit_alone(self, Batch batch not None, future not None, Dispatcher dispatcher not None, uint64_t ticket):
+    def submit_alone(self, Batch batch not None, future not None, Dispatcher dispatcher not None, uint64_t ticket,
+                     uint64_t timestamp=0):
         """Queue a validated batch. Unless it is refused, it becomes an offer of its own that has this ticket."""
         if self.gate is None or ticket == 0 or batch.count == 0:
             raise ValueError("a batch that is offered alone needs a gate, a ticket and a command")
-        self.submit_for(batch, future, dispatcher, ANSWER_LIST, True, 0, 0, 0, ticket)
+        self.submit_for(batch, future, dispatcher, ANSWER_LIST, True, timestamp, 0, 0, ticket)
 
     def submit_agreed(self, Batch batch not None, future not None, Dispatcher dispatcher not None, uint64_t sequence,
                       uint64_t etag_floor, uint64_t parent_id):

@@ -10,8 +10,8 @@ some shards, the *sources*, with new ones, the *targets*, in these steps:
 
 `cancel` ends a resharding before the switch. A *conversion* is the resharding of an unsharded database.
 
-A new group is given as {Buckets, Members, Id}, where Id is that of its topology. The proposer chooses the nodes,
-because an encrypted database needs its key on them first.
+A new group is given as {Buckets, Members, Id}, where Id is that of its topology, and perhaps IsStrong. The proposer
+chooses the nodes, because an encrypted database needs its key on them first.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.commands import backups, databases, inheritance, instance_files, levels
+from pynori.cluster.commands import backups, databases, inheritance, instance_files, levels, strong_groups
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, sharding
@@ -28,7 +28,7 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.model.shardable import CORRECTIONS, Corrections, index_refusals
 from pynori.cluster.model.sharding import KEPT_SHARDS, ORIGINAL, SHARD, SHARDED_DATABASE, Shard, ShardMap, State
-from pynori.cluster.model.strong import refuse_sharding
+from pynori.cluster.model.strong import refuse_converting
 from pynori.errors import InvalidArgument, LimitExceeded, NotSupportedInSharding, OperationFailed, RaftConcurrency
 from pynori.runtime.reporting.commands import format_command
 
@@ -65,6 +65,7 @@ def add_shard(view: View, fields: Fields, index: int) -> int:
         raise busy_error(shard_map)
     if sharding.difference(sharding.union([fields["group"]["Buckets"]]), shard_map.lost):
         raise RaftConcurrency(f"the shards of database '{shard_map.name}' have changed")
+    _check_same_consistency(shard_map, [fields["group"]])
     _check_room(view, 1, len(shard_map.shards) + 1)
     number: int = shard_map.settings["NextNumber"]
     record = _change_settings(view, shard_map.record_name, {"NextNumber": number + 1}, index)
@@ -85,7 +86,7 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
     if not view.groups(fields["database"]):
         record = view.record(fields["database"])
         if (view.get("cluster", levels.KEY) or 0) >= Feature.STRONG_DATABASES:  # An older node would not refuse.
-            refuse_sharding(record)
+            refuse_converting(record)
         _convert(view, record, fields.get(CORRECTIONS, {}), index)
     shard_map = _map(view, fields["database"])
     if shard_map.resharding is not None:
@@ -95,6 +96,8 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
         raise RaftConcurrency(f"the shards of database '{shard_map.name}' have changed")
     targets = fields["targets"]
     _check_same_buckets(sources, targets)
+    if len(sources) < len(shard_map.shards):
+        _check_same_consistency(shard_map, targets)
     _check_room(view, len(targets), len(shard_map.shards) - len(sources) + len(targets))
 
     first_number: int = shard_map.settings["NextNumber"]
@@ -239,13 +242,14 @@ def _convert(view: View, record: Record, corrections: Corrections, index: int) -
 
 
 def _add_group(view: View, like: Record, number: int, group: Mapping[str, Any], state: State, index: int) -> None:
-    """Add a group with the definitions of the record `like`. A target starts with only one Member."""
+    """Add a group with the definitions of the record `like`. A target that is not strong starts with one Member."""
     name = sharding.group_name(like[SHARDED_DATABASE]["Name"], number)
     nodes: list[str] = group["Members"]
     databases.check_nodes(view, nodes)
+    strong_groups.refuse_reserved_name(view, name)
     like_topology = Topology.of_record(like)
     ids = (group["Id"], like_topology.transactions_id)
-    members = nodes[:1] if state is State.FILLING else nodes
+    members = nodes[:1] if state is State.FILLING and not group.get("IsStrong") else nodes
     topology = database_topology.new(members, ids, like_topology.is_dynamic)
     for tag in nodes[len(members) :]:
         topology = database_topology.add(topology, tag)
@@ -255,6 +259,8 @@ def _add_group(view: View, like: Record, number: int, group: Mapping[str, Any], 
     record = {**sharding.shared_fields(like), "DatabaseName": name, "RollingIndexes": {}, SHARD: shard_field}
     view.put_record(databases.with_stamped(record, topology, index), index)
     view.put("creating", name.lower(), {"nodes": nodes})
+    if group.get("IsStrong"):
+        strong_groups.begin_sequence(view, view.record(name), (), index)
 
 
 def _hand_down(view: View, shard_map: ShardMap, instance_ids: Mapping[str, list[str]], index: int) -> None:
@@ -300,6 +306,12 @@ def _check_same_buckets(sources: Sequence[Shard], targets: Sequence[Mapping[str,
         or sum(map(sharding.count, new_buckets)) != sharding.count(old_buckets)
     ):
         raise InvalidArgument(f"the new shards must share the buckets {sharding.describe(old_buckets)} among them")
+
+
+def _check_same_consistency(shard_map: ShardMap, groups: Sequence[Mapping[str, Any]]) -> None:
+    """Raise RaftConcurrency unless new groups can take part in batches with the present shards."""
+    if any(group.get("IsStrong", False) != shard_map.is_strong for group in groups):
+        raise RaftConcurrency(f"the consistency of database '{shard_map.name}' has changed")
 
 
 def _map(view: View, database: str) -> ShardMap:

@@ -34,12 +34,13 @@ from pynori.runtime.sharding.shard_names import SEPARATOR as SEPARATOR
 
 SHARD: Final = "Shard"
 SHARDED_DATABASE: Final = "ShardedDatabase"
+SEQUENCE: Final = "StrongSequence"  # the field that makes a group strong (`strong.py`)
 KEPT_SHARDS: Final = "kept_shards/"  # before the name of a database, in the table `cluster`
 REPLACED: Final = "the database has been replaced by new shards"  # why a retired group ends its connections
 ORIGINAL: Final = -1  # the number of the group of a database that is being converted; it keeps the plain name
 
 # The fields in which the records of one database's groups may differ.
-OWN_FIELDS: Final = frozenset(("DatabaseName", "Etag", "Topology", "RollingIndexes", SHARD))
+OWN_FIELDS: Final = frozenset(("DatabaseName", "Etag", "Topology", "RollingIndexes", SHARD, SEQUENCE))
 
 ALL_BUCKETS: Final[Buckets] = ((0, BUCKET_COUNT),)
 
@@ -64,6 +65,7 @@ class Shard:
     state: State
     topology: Topology
     lineage: tuple[str, ...] = ()  # see `lineage.py`
+    is_strong: bool = False
 
     @classmethod
     def of(cls, record: Mapping[str, Any]) -> Shard:
@@ -72,7 +74,9 @@ class Shard:
         buckets = tuple((start, end) for start, end in shard_field["Buckets"])
         lineage = tuple(shard_field.get("Lineage", ()))
         state = State(shard_field["State"])
-        return cls(record["DatabaseName"], shard_field["Number"], topology.group_id, buckets, state, topology, lineage)
+        name = record["DatabaseName"]
+        is_strong = record.get(SEQUENCE) is not None
+        return cls(name, shard_field["Number"], topology.group_id, buckets, state, topology, lineage, is_strong)
 
     @property
     def members(self) -> Sequence[str]:
@@ -157,6 +161,16 @@ class ShardMap:
         self._owners = [owner for _, owner in ranges]
         self._serving = _Ranges(self.shards)
         self._filling = _Ranges(self.targets)
+
+    @property
+    def is_strong(self) -> bool:
+        """Whether the shards are strong groups. All that serve at one time have the same consistency."""
+        return (self.shards or self.groups)[0].is_strong
+
+    @property
+    def becomes_strong(self) -> bool:
+        """Whether a resharding replaces eventually consistent shards by strong ones."""
+        return not self.is_strong and any(target.is_strong for target in self.targets)
 
     @property
     def resharding(self) -> Mapping[str, Any] | None:

@@ -14,12 +14,12 @@ from typing import Any, Final
 
 from pynori.cluster.model import sharding, topology
 from pynori.cluster.model.database_topology import Topology
-from pynori.errors import InvalidArgument, NotSupportedInSharding
+from pynori.errors import InvalidArgument, OperationFailed
 
 SETTING: Final = "Replication.Consistency"
 STRONG: Final = "Strong"
 EVENTUAL: Final = "Eventual"
-FIELD: Final = "StrongSequence"
+FIELD: Final = sharding.SEQUENCE
 CONVERSION: Final = "StrongConversion"
 END: Final = "StrongEnd"
 OWN_FIELDS: Final = (FIELD, CONVERSION, END)  # of a record. They describe one group's files, and no client sets them.
@@ -126,11 +126,11 @@ def normalize_setting(settings: dict[str, Any]) -> dict[str, Any]:
     return with_setting(settings, modes.pop()) if modes else settings
 
 
-def refuse_sharding(record: Mapping[str, Any]) -> None:
-    """Raise NotSupportedInSharding if a database is strong, or is to become so."""
-    if is_wanted(record) or is_strong(record) or CONVERSION in record:
-        raise NotSupportedInSharding(
-            f"a database cannot be both sharded and strong. Its setting {SETTING} must be {EVENTUAL} to have shards."
+def refuse_converting(record: Mapping[str, Any]) -> None:
+    """Raise OperationFailed if an unsharded database has yet to reach its consistency, and so cannot be divided."""
+    if is_converting(record):
+        raise OperationFailed(
+            f"the consistency of database '{record['DatabaseName']}' is being converted. Wait for that."
         )
 
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.model import strong
+from pynori.cluster.model import sharding, strong
 from pynori.cluster.state.replica import Replica
 from pynori.errors import OperationFailed
 
@@ -23,7 +23,8 @@ async def propose_creation(replica: Replica, command: str, fields: dict[str, Any
 
 
 async def _wait_for_name(replica: Replica, name: str) -> None:
+    key = strong.reservation_key(name)
     with suppress(TimeoutError):
         async with asyncio.timeout(limits.STRONG_TIMEOUT_MS / 1_000):
-            while strong.reservation_key(name) in replica.tables["cluster"]:
+            while key in map(sharding.plain_name, replica.tables["cluster"]):
                 await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)

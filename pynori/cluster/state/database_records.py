@@ -185,8 +185,6 @@ class DatabaseRecords:
         if earlier_mode == strong.STRONG and not strong.setting_of(changed):
             changed["Settings"] = strong.with_setting(changed["Settings"], earlier_mode)
         elif earlier_mode != strong.STRONG and strong.is_wanted(changed):
-            if sharding.is_shard(changed):
-                strong.refuse_sharding(changed)
             await self.require_strong_support()
 
     async def require_strong_support(self) -> None:

@@ -133,6 +133,8 @@ class Sharding(Protocol):
 
     @property
     def text(self) -> str: ...
+    @property
+    def is_gated(self) -> bool: ...
 
     def orchestrate(self, request: Request) -> Reply | None:
         """Serve a request for a sharded database, or for one of its shards. None: the ordinary handler does."""

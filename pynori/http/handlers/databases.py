@@ -165,21 +165,23 @@ async def create(request: Request) -> Response:
         updated = {"RaftCommandIndex": index, "Name": name, "Topology": existing["Topology"], "NodesAddedTo": []}
         return json_response(updated, status=201)
     copies = await _choose_replication_factor(request)
-    if not strong.is_wanted(record):
-        record = with_default_shards(record, request.server.settings.default_shard_count)
+    record = with_default_shards(record, request.server.settings.default_shard_count)
     holders: list[str] = []
+    has_kept_shards = False
     if not records.has(name):
         state, network = request.server.state, request.server.sharding.network
         if earlier_shards := await kept_shards(state, network, name):
             record, copies = with_shards(record, earlier_shards), 1
+            has_kept_shards = True
         elif asks_for_shards(record):
             await refuse_unsharded_folder(state, network, name)
+            record = _with_default_mode(record, request.server.settings.consistency)
         elif strong.is_wanted(record := _with_default_mode(record, request.server.settings.consistency)):
             holders = await find_holders(state, network, name, is_patient=True)
         elif max(len(Topology.of_record(record).members), copies) > 1:
             holders = await find_holders(state, network, name)
     if asks_for_shards(record):
-        created = await request.server.sharding.changes.create(record, copies)
+        created = await request.server.sharding.changes.create(record, copies, has_kept_shards)
     else:
         created = await request.server.databases.create(record, copies, holders)
     return json_response(
@@ -194,7 +196,7 @@ async def create(request: Request) -> Response:
 
 
 def _with_default_mode(record: Record, mode: str) -> Record:
-    """Return the record of a new unsharded database with the server's consistency, unless it names its own."""
+    """Return the record of a new database with the server's consistency, unless it names its own."""
     if mode == strong.EVENTUAL or strong.setting_of(record):
         return record
     settings = checked_settings(typed(record, Settings=OBJECT).get("Settings") or {})

@@ -50,8 +50,7 @@ def ticket_field(request: Request, accepted: RequestId | None = None) -> bytes:
         return _TICKET % receipts.ticket(database.node_tag, database.id, database.last_etag).encode("ascii")
     number_min = _read_horizon(database) + shared_ids.HORIZON_MARGIN if accepted is None else accepted.etag
     number = max(number_min, shared_ids.number_at(request.server.clock.now()))
-    issuer = shared_ids.issuer_of(opened.strong.sequence.epoch)
-    return _TICKET % receipts.ticket(database.node_tag, issuer, number).encode("ascii")
+    return _TICKET % receipts.ticket(database.node_tag, opened.strong.issuer, number).encode("ascii")
 
 
 def _read_horizon(database: Database) -> int:
@@ -61,7 +60,7 @@ def _read_horizon(database: Database) -> int:
 
 def _may_apply(request: Request, database: Database, id: RequestId) -> bool:
     if request.listener.strong_groups and (instance := request.open_database().strong) is not None:
-        return shared_ids.is_of_sequence(id, instance.sequence.epoch, partial(_read_horizon, database))
+        return shared_ids.is_of_sequence(id, instance.issuer, partial(_read_horizon, database))
     return id.is_for(database.id) and id.etag < receipts.SHARED_NUMBER_MIN
 
 
@@ -110,8 +109,10 @@ class _Once(msgspec.Struct):
         request = self.request
         id = self.id
         digest = xxh3_64_of(request.body)
-        attempt = partial(write, Receipt(id.name, digest))
+        attempt: Callable[[], Reply] = partial(write, Receipt(id.name, digest))
         if id.etag >= receipts.SHARED_NUMBER_MIN:
+            if self.database.neighbours is not None:
+                attempt = partial(_remembered, request.open_database().shard, (id.name, digest), attempt)
             return self._apply_as_strong(attempt)
         self._check_instance()
         if self.database.neighbours is None:

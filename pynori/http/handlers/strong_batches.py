@@ -46,6 +46,7 @@ from pynori.http.handlers import checked_batches, cluster_batches, request_ids
 from pynori.http.handlers.save_waits import Waits
 from pynori.http.handlers.transactions import ServerCommitter
 from pynori.runtime.scheduling import gil
+from pynori.sharding.strong.instance import StrongShard
 from pynori.strong.member import Member
 
 _GUARDS_AT_ONCE: Final = 256  # far below the number of commands that may wait for the cluster
@@ -168,12 +169,19 @@ class _StrongBatch:
         return instance.member
 
     async def _write(self, batch: Batch, condition: bytes) -> list[CommandResult]:
+        if isinstance(shard := self._opened.shard.instance, StrongShard):
+            if condition:
+                return await shard.submit_with(batch, partial(self._write_if, condition))
+            return await shard.submit(batch, is_accepted=False, skips_validation=False)
         if not condition:
             has_precedence = self._parsed.guards is not None
             return await self._opened.database.admission.submit_checked(batch, has_precedence, self._require_member)
+        return await self._write_if(condition, batch)
+
+    async def _write_if(self, condition: bytes, batch: Batch, timestamp: int = 0) -> list[CommandResult]:
         await self._state.driver.read_barrier()  # A commit that the cluster cannot decide holds up all requests.
         await self._require_member().turns.give_way_to_readers()
-        decision, results = await self._require_member().write_if(batch, condition)
+        decision, results = await self._require_member().write_if(batch, condition, timestamp)
         if not decision.holds:
             raise ClusterTransactionConcurrency(decision.result["message"], decision.result["violations"])
         self._index = decision.result["index"]

@@ -63,7 +63,8 @@ def database(request: Request) -> Response:
     if refusal := state.recovery.refusal(name):
         raise Unavailable(refusal)
     if (shard_map := state.sharded.get(name)) is not None:
-        return json_response(state.shapes.sharded_topology(shard_map, request.node_urls(), request.flag("shards")))
+        topology = state.shapes.sharded_topology(shard_map, request.node_urls(), request.flag("shards"))
+        return json_response({**topology, "HasStrongShards": True} if shard_map.is_strong else topology)
     if not state.records.has(name):
         raise DatabaseDoesNotExist(name)
     topology = state.shapes.database_topology(name, request.base_url(), request.node_urls())

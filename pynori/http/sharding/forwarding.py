@@ -38,6 +38,7 @@ from pynori.limits import MIB
 from pynori.runtime.net.calls import Items, Streamed
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.sharding.calls import Needs
 from pynori.sharding.shards import Instance
 
 CALL: Final = "request"
@@ -276,4 +277,4 @@ class _SentBody(BodyStream):
 
 def register(listener: RequestListener) -> None:
     """Let other nodes send requests to the shards of this listener's server."""
-    listener.server.sharding.calls.register(CALL, partial(serve, listener), takes_input=True)
+    listener.server.sharding.calls.register(CALL, partial(serve, listener), Needs.ADMITTED, takes_input=True)

@@ -34,8 +34,10 @@ from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
 from pynori.server.base.operations import Operations
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.parts.strong.instance import issuer_of
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
+from pynori.sharding.eventual.instance import EventualShard
 from pynori.sharding.parts import random_bucket
 from pynori.sharding.shards import Instance, together
 
@@ -97,10 +99,14 @@ def _batch(orchestrator: Orchestrator) -> Reply:
 def _with_request_id(orchestrator: Orchestrator) -> Reply:
     """Give a batch to the instance that has issued its request id, if that is here, and else to its first shard."""
     request = orchestrator.request
+    if (issuer := _strong_issuer(orchestrator)) is not None:
+        return orchestrator.forward(issuer)
     opened = _instance_of_request_id(request)
     if opened is None:
         return orchestrator.forward(orchestrator.map.shard_of(first_id(request)))
-    if (instance := opened.shard.instance) is not None and instance.shard.is_current:
+    if opened.strong is not None or orchestrator.map.is_strong:  # It is retired, and can coordinate nothing.
+        return _only_repeat(opened, request)
+    if isinstance(instance := opened.shard.instance, EventualShard) and instance.shard.is_current:
         if not instance.is_preferred:
             return _only_repeat(opened, request)
         instance.catch_up.admit()
@@ -112,7 +118,11 @@ async def _only_repeat(opened: OpenDatabase, request: Request) -> Answer:
 
     The request id is voided first. The handler then repeats the stored response, or says that the id has expired.
     """
-    await request_ids.void(opened.database, RequestId.parse(request.text(QUERY_KEY)))
+    id = RequestId.parse(request.text(QUERY_KEY))
+    if opened.strong is None:
+        await request_ids.void(opened.database, id)
+    else:
+        await request_ids.void_name(opened.database, id.name)
     return await settle(run_here(opened, shard_request(request)))
 
 
@@ -136,12 +146,28 @@ def _instance_of_request_id(request: Request) -> OpenDatabase | None:
     """Return the instance on this node that a request id names. Only it has the receipt, even if it is retired."""
     id = RequestId.parse(request.text(QUERY_KEY))
     instances = request.server.sharding.local_instances(request.database_name)
-    return next((opened for opened in instances if id.is_for(opened.database.id)), None)
+    return next((opened for opened in instances if _has_issued(opened, id)), None)
+
+
+def _has_issued(opened: OpenDatabase, id: RequestId) -> bool:
+    return id.is_for(opened.database.id) if opened.strong is None else id.instance == opened.strong.issuer
+
+
+def _strong_issuer(orchestrator: Orchestrator) -> Shard | None:
+    """Return the strong shard that has issued a request id, unless it has been replaced."""
+    if not orchestrator.map.is_strong:
+        return None
+    request = orchestrator.request
+    issuer = RequestId.parse(request.text(QUERY_KEY)).instance
+    records = request.server.state.records
+    return next((shard for shard in orchestrator.map.shards if issuer_of(records.shared(shard.name)) == issuer), None)
 
 
 def outcome(orchestrator: Orchestrator) -> Reply:
     if (opened := _instance_of_request_id(orchestrator.request)) is not None:
         return run_here(opened, shard_request(orchestrator.request))
+    if (issuer := _strong_issuer(orchestrator)) is not None:
+        return orchestrator.forward(issuer)
     return _outcome_on_other_nodes(orchestrator)
 
 

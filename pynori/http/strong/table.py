@@ -8,7 +8,7 @@ from typing import Final
 
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Route, StrongRule
-from pynori.http.strong import rotation, rules, value_reads
+from pynori.http.strong import rotation, rules, shards, value_reads
 
 _DATABASE_PATH: Final = "/databases/{db}"
 
@@ -98,4 +98,4 @@ def with_strong_rule(route: Route) -> Route:
     rule = rules.local if key in LOCAL else RULES.get(key, rules.read if is_read else rules.change)
     if path.startswith(rotation.PATHS):
         rule = partial(rotation.serve, rule)
-    return route if rule is rules.local else replace(route, strong=rule)
+    return route if rule is rules.local else replace(route, strong=partial(shards.serve, rule))

@@ -15,13 +15,17 @@ import inspect
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from enum import Enum
+from functools import partial
 from typing import Any, NamedTuple
 
 from pynori.errors import DatabaseClosed, DatabaseLoadFailure, DatabaseNotRelevant, ShardMoved
 from pynori.runtime.net.calls import Items, Streamed, close_items, decode, encode
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
-from pynori.sharding.instance import ShardInstance
+from pynori.sharding.eventual.instance import EventualShard
+from pynori.sharding.instance import COORDINATE_CALL, ShardInstance
+from pynori.sharding.strong import calls
+from pynori.sharding.strong.instance import StrongShard
 
 Handler = Callable[..., Any]
 
@@ -29,9 +33,13 @@ Handler = Callable[..., Any]
 class Needs(Enum):
     """The state that an instance must be in to accept a call, from the strictest to the most lenient."""
 
-    SERVING = "it serves its buckets now"
+    SERVING = "it serves its buckets now, and has passed a read barrier if it is strong"
+    ADMITTED = "it serves them; the handler or the writer consults the other members"
     CURRENT = "it could serve them, though it may lag behind a sibling; a task runs on one node, and needs no more"
     OPEN = "it is open, whatever the state of its group, and even while it is being removed from the group"
+
+
+_OF_PREFERRED = (Needs.SERVING, Needs.ADMITTED)
 
 
 class _Registered(NamedTuple):
@@ -89,7 +97,7 @@ class ShardCalls:
             raise ShardMoved(f"database '{name}' is not sharded on this node")
         if needs is not Needs.OPEN:
             opened.shard.instance.admit()
-        if needs is Needs.SERVING:
+        if needs in _OF_PREFERRED and isinstance(opened.shard.instance, EventualShard):
             opened.shard.instance.catch_up.admit()
         return opened
 
@@ -111,9 +119,12 @@ class ShardCalls:
             raise ShardMoved("the server is stopping")
         opened = self.find(group_name, group_id, needs)
         instance = opened.shard.instance
-        if needs is Needs.SERVING and instance is not None and stamp not in (None, instance.shard.stamp):
+        if needs in _OF_PREFERRED and instance is not None and stamp not in (None, instance.shard.stamp):
             instance.admit_as_preferred()  # one of the two nodes may have yet to hear of a new order of the Members
-        return handler(opened, input, *arguments) if takes_input else handler(opened, *arguments)
+        given = (input, *arguments) if takes_input else arguments
+        if needs is Needs.SERVING and isinstance(instance, StrongShard):
+            return _run_after_barrier(instance, partial(handler, opened, *given))
+        return handler(opened, *given)
 
     async def serve_here(
         self, group_name: str, group_id: str, name: str, arguments: Sequence[Any], input: Items | None
@@ -125,6 +136,13 @@ class ShardCalls:
         if type(result) is Streamed:
             return Streamed(_as_sent(result.value), _SentItems(result.items))
         return _as_sent(result)
+
+
+async def _run_after_barrier(instance: StrongShard, run: Callable[[], Any]) -> Any:
+    await instance.notes.catch_up()
+    instance.admit()
+    result = run()
+    return await result if inspect.isawaitable(result) else result
 
 
 def _as_sent(value: Any) -> Any:
@@ -151,18 +169,24 @@ def _of_instance(method: Handler) -> Handler:
 
 
 _CALLS_OF_INSTANCES: tuple[tuple[str, Handler, Needs], ...] = (
-    ("write", ShardInstance.serve_write, Needs.SERVING),
-    ("prepare", ShardInstance.serve_prepare, Needs.SERVING),
-    ("stand by", ShardInstance.serve_stand_by, Needs.OPEN),
-    ("part state", ShardInstance.serve_part_state, Needs.OPEN),
+    ("write", ShardInstance.serve_write, Needs.ADMITTED),
+    (COORDINATE_CALL, ShardInstance.serve_coordinate, Needs.ADMITTED),
+    (calls.PREPARE, StrongShard.serve_prepare, Needs.ADMITTED),
+    (calls.APPLY, StrongShard.serve_apply, Needs.OPEN),
+    (calls.DROP, StrongShard.serve_drop, Needs.OPEN),
+    (calls.SETTLE, StrongShard.serve_settle, Needs.OPEN),
+    (calls.IS_RUNNING, StrongShard.serve_is_running, Needs.OPEN),
+    ("prepare", EventualShard.serve_prepare, Needs.SERVING),
+    ("stand by", EventualShard.serve_stand_by, Needs.OPEN),
+    ("part state", EventualShard.serve_part_state, Needs.OPEN),
     ("copy pause", ShardInstance.serve_copy_pause, Needs.OPEN),
-    ("apply", ShardInstance.serve_apply, Needs.OPEN),
-    ("abort", ShardInstance.serve_abort, Needs.OPEN),
-    ("decision", ShardInstance.serve_decision, Needs.OPEN),
+    ("apply", EventualShard.serve_apply, Needs.OPEN),
+    ("abort", EventualShard.serve_abort, Needs.OPEN),
+    ("decision", EventualShard.serve_decision, Needs.OPEN),
     ("chunk", ShardInstance.serve_chunk, Needs.OPEN),
     ("departures", ShardInstance.serve_departures, Needs.OPEN),
     ("adopt departures", ShardInstance.serve_adopt_departures, Needs.OPEN),
-    ("fetch", ShardInstance.serve_fetch, Needs.SERVING),
+    ("fetch", lambda instance, *arguments: instance.serve_fetch(*arguments), Needs.SERVING),
     ("question", ShardInstance.serve_question, Needs.SERVING),
     ("has prefix", ShardInstance.serve_has_prefix, Needs.SERVING),
     ("read rows", lambda instance, *arguments: instance.imports.serve_rows(*arguments), Needs.SERVING),

@@ -20,7 +20,7 @@ from typing import Any, Final
 from pynori import limits
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.sharding import busy_error
-from pynori.cluster.model import database_topology, records, sharding, topology
+from pynori.cluster.model import database_topology, records, sharding, strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import Record
@@ -45,6 +45,7 @@ from pynori.sharding.shards import Network
 
 # The field of `ShardedDatabase` that says when moves were last cancelled. The balancer pauses after that.
 CANCELLED_AT: Final = "MoveCancelledAt"
+STRONG_VOTERS_MIN: Final = 3
 
 Wanted = tuple[Buckets, Sequence[str]]  # the buckets of a new group, and the nodes that a client has named for it
 
@@ -82,8 +83,11 @@ class ShardChanges:
 
     # ------------------------------------------------------------ whole databases
 
-    async def create(self, given: Record, replication_factor: int) -> CreatedDatabase:
-        """Create a database from a record with `Sharding`, as RavenDB takes it. Raises AlreadyExists."""
+    async def create(self, given: Record, replication_factor: int, has_kept_files: bool = False) -> CreatedDatabase:
+        """Create a database from a record with `Sharding`, as RavenDB takes it. Raises AlreadyExists.
+
+        A strong group starts empty, so shards that take over kept files have to be converted afterwards.
+        """
         requested = given["Sharding"]
         record = await self._databases.checked({**given, "Sharding": None, "Topology": None})
         name = record["DatabaseName"]
@@ -98,10 +102,24 @@ class ShardChanges:
         full_record = records.new_record({**record, "Topology": {"DynamicNodesDistribution": is_dynamic}}, [], ids)
         check_shardable(full_record, await self._corrections_for(full_record))
         groups = await self._empty_groups(full_record, max(replication_factor, *factors, 1), wanted, ())
+        if not has_kept_files and await self._is_strong_by_default(full_record, groups):
+            full_record["Settings"] = strong.with_setting(full_record["Settings"], strong.STRONG)
+        if strong.is_wanted(full_record):
+            await self._state.records.require_strong_support()
+            groups = _with_consistency(groups, is_strong=not has_kept_files)
         numbered = [{**group, "Number": number} for number, group in zip(numbers, groups, strict=True)]
         index = await self._state.sharded.create(record=full_record, groups=numbered)
         await self._wait_until_served(name)
         return CreatedDatabase(index, name, self._state.sharded.find(name).shown_topology)
+
+    async def _is_strong_by_default(self, record: Mapping[str, Any], groups: Sequence[Mapping[str, Any]]) -> bool:
+        """Return whether a new database names no consistency, and has replicas of which a majority can fail over."""
+        if strong.setting_of(record) or all(len(group["Members"]) == 1 for group in groups):
+            return False
+        if len(topology.urls(self._state.topology, topology.MEMBER)) < STRONG_VOTERS_MIN:
+            return False
+        level = Feature.STRONG_DATABASES
+        return self._state.were_all_upgraded(level) or await self._state.supports(level)
 
     async def _wait_until_served(self, name: str) -> None:
         """Wait for the instances of a new database. If one on this node cannot be opened, delete the database again."""
@@ -123,7 +141,8 @@ class ShardChanges:
         record = self._state.records.shared(shard_map.record_name)
         wanted = [(shard_map.lost if replaces_lost else (), nodes)]
         factor = replication_factor or Topology.of_record(record).replication_factor
-        (group,) = await self._empty_groups(record, factor, wanted, shard_map.shards)
+        groups = await self._empty_groups(record, factor, wanted, shard_map.shards)
+        (group,) = _with_consistency(groups, shard_map.is_strong)
         _, number = await self._state.sharded.propose("add_shard", database=name, group=group)
         shard = self._state.sharded.find(name).numbered(number)
         await self._databases.until_made(shard.name)
@@ -210,11 +229,14 @@ class ShardChanges:
         change = plan.change
         record = self._state.records.shared(change.sources[0].name)
         corrections = {} if sharding.is_shard(record) else await self._corrections_for(record)
+        targets = await self._groups(record, [buckets for buckets, _ in change.wanted], plan.members)
+        shard_map = self._state.sharded.get(change.name)
+        replaces_all = shard_map is None or len(change.sources) == len(shard_map.shards)
         index, _ = await self._state.sharded.propose(
             "begin",
             database=change.name,
             sources=[source.group_id for source in change.sources],
-            targets=await self._groups(record, [buckets for buckets, _ in change.wanted], plan.members),
+            targets=_with_consistency(targets, strong.is_wanted(record) if replaces_all else strong.is_strong(record)),
             bytes_per_second=bytes_per_second,
             at=wire_time(self._clock.now()),
             reason=change.reason,
@@ -345,6 +367,10 @@ class ShardChanges:
             {"Buckets": buckets, "Members": members, "Id": base64_id(self._rand)}
             for buckets, members in zip(parts, placed, strict=True)
         ]
+
+
+def _with_consistency(groups: list[dict[str, Any]], is_strong: bool) -> list[dict[str, Any]]:
+    return [{**group, "IsStrong": True} for group in groups] if is_strong else groups
 
 
 def _nodes_of(shard: Shard) -> Sequence[str]:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 from pynori.cluster.state import ClusterState
 from pynori.errors import OperationFailed, ShardMoved, ShardUnavailable
@@ -25,8 +25,6 @@ from pynori.sharding.cuts import HOLD_S_MAX
 from pynori.sharding.instance import ShardInstance
 
 Result = TypeVar("Result")
-
-POLL_S: Final = 0.002  # between two looks at the batches that have yet to end
 
 
 async def take_at_cut(
@@ -65,19 +63,20 @@ class _Hold:
         self.abandoned: asyncio.Future[None] = self._loop.create_future()
 
     async def run(self, take: Callable[[int], Result]) -> Result:
-        instance = self._instance
-        instance.cut_count += 1
-        try:
-            await self._wait_for(_until_without_parts(instance))
+        async with self._instance.pause_batches() as pause:
+            await self._wait_for(pause.finish_parts())
             await self._wait_for(anext(self._orders))
             async with self._opened.transactions.standing_still() as apply_until:
                 index = await self._wait_for(anext(self._orders))
                 await self._wait_for(self._state.wait_for_index(index))
                 await apply_until(index)
-                instance.admit()  # otherwise its successors may have written what this snapshot lacks
-                return take(index)
-        finally:
-            instance.cut_count -= 1
+                if (read_barrier := self._opened.database.read_barrier) is not None:
+                    await self._wait_for(read_barrier())
+                pause.confirm()  # otherwise its successors may have written what this snapshot lacks
+                snapshot = take(index)
+                if self._instance.is_strong:  # Its writer may have followed other members meanwhile.
+                    pause.confirm()
+                return snapshot
 
     async def _wait_for(self, step: Awaitable[Result]) -> Result:
         """Return the result of a step, unless the time is up or nobody needs the cut any more."""
@@ -90,12 +89,6 @@ class _Hold:
                 "there is no consistent snapshot. Try again."
             )
         return running.result()
-
-
-async def _until_without_parts(instance: ShardInstance) -> None:
-    """Wait until the instance has no unfinished part of a multi-shard batch, in any role."""
-    while instance.intents or instance.copies or instance.coordinator.own_part_count:
-        await asyncio.sleep(POLL_S)
 
 
 async def latest_index(databases: Databases, state: ClusterState) -> int:

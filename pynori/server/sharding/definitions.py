@@ -13,7 +13,6 @@ from typing import Any, Final
 
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.shardable import Corrections, index_refusals
-from pynori.cluster.model.strong import refuse_sharding
 from pynori.documents.database import Database
 from pynori.errors import NotSupportedInSharding, OperationFailed
 from pynori.indexes.extension_feeder import ExtensionFeeder, owner_of
@@ -27,7 +26,6 @@ INDEX_WAIT_S: Final = 15.0  # How long a conversion waits for an index that load
 
 def check_shardable(record: Mapping[str, Any], corrections: Corrections) -> None:
     """Raise NotSupportedInSharding, which lists all definitions of a record that a sharded database cannot have."""
-    refuse_sharding(record)
     indexes = record["Indexes"].values()
     reasons = [reason for definition in indexes for reason in index_refusals(definition, corrections)]
     _refuse(record, reasons + task_refusals(record))

@@ -31,8 +31,10 @@ from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.sharding.feeds import feeds, successors
 from pynori.server.parts.tenants.size import pages_bytes
 from pynori.server.sharding.renewals import fetch_lost_expiries
-from pynori.sharding.catch_up import STEP_S
+from pynori.sharding.eventual.catch_up import STEP_S
+from pynori.sharding.eventual.instance import EventualShard
 from pynori.sharding.resharding import Report
+from pynori.sharding.strong.instance import StrongShard
 
 HEADS_PER_STEP = 2_000
 LOOK_S = 0.005
@@ -47,22 +49,24 @@ async def report(opened: OpenDatabase) -> Report:
     """
     database = opened.database
     instance = opened.shard.instance
-    assert instance is not None
-    await instance.copies.drop_applied()
-    fence = instance.fence
-    has_left = instance.has_left
-    if fence is not None or (has_left and not opened.is_sealed):
-        await opened.transactions.catch_up()
-        await database.finish_writes()
+    if isinstance(instance, StrongShard):
+        assert opened.strong is not None
+        fence = await instance.agree_on_fence(opened.strong.member.publish_record)
+        has_left = has_copies_in_doubt = has_blocked_copies = False
+    else:
+        assert isinstance(instance, EventualShard)
+        fence, has_left = await _finish_last_writes(opened, instance)
+        has_copies_in_doubt = instance.copies.are_in_doubt
+        has_blocked_copies = instance.copies.has_blocked
     links = [link for link in opened.replication.outgoing if link.destination.successor]
     failures = {link.destination.name: link.failure or link.lasting_failure for link in links}
     vector = database.change_vector  # before the etag, so that it counts nothing beyond that
     return Report(
         instance_id=database.id,
-        fence=fence if instance.fence == fence else None,
+        fence=fence,
         has_left=has_left,
-        has_copies_in_doubt=instance.copies.are_in_doubt,
-        has_blocked_copies=instance.copies.has_blocked,
+        has_copies_in_doubt=has_copies_in_doubt,
+        has_blocked_copies=has_blocked_copies,
         vector=vector,
         last_etag=database.last_etag,
         fed={link.destination.name: link.accepted for link in links if link.confirmed_at is not None},
@@ -77,6 +81,17 @@ async def report(opened: OpenDatabase) -> Report:
     )
 
 
+async def _finish_last_writes(opened: OpenDatabase, instance: EventualShard) -> tuple[int | None, bool]:
+    """Return `Report.fence` and `Report.has_left`, once the writes have ended that came before them."""
+    await instance.copies.drop_applied()
+    fence = instance.fence
+    has_left = instance.has_left
+    if fence is not None or (has_left and not opened.is_sealed):
+        await opened.transactions.catch_up()
+        await opened.database.finish_writes()
+    return fence if instance.fence == fence else None, has_left
+
+
 async def send_missed_writes(opened: OpenDatabase, node: str, stamp: int, vector: str, defers: bool) -> bool:
     """Send writes to the returning Member on `node`, for the duration of one step of its `CatchUp`.
 
@@ -84,7 +99,7 @@ async def send_missed_writes(opened: OpenDatabase, node: str, stamp: int, vector
     lacks writes afterwards.
     """
     instance = opened.shard.instance
-    assert instance is not None
+    assert isinstance(instance, EventualShard)
     if instance.shard.stamp < stamp:  # it may still take itself to be the first
         raise DatabaseClosed(f"'{opened.name}' has yet to follow its topology")
     with instance.catch_up.stand_in.step_of(node, defers):
@@ -154,12 +169,15 @@ async def adopt_vector(opened: OpenDatabase, vector: str) -> None:
     instance = opened.shard.instance
     if instance is None or instance.shard.state is not State.FILLING:
         raise OperationFailed(f"'{opened.name}' is not being filled")
+    if database.read_barrier is not None:
+        await database.read_barrier()
     opened.shard.filled_etag = database.last_etag
     if vector:
         batch = database.batch()
         with_our_errors(add_frame)(batch, EMPTY_FRAME, vector)
         await database.apply_batch(batch)
-        instance.catch_up.note_complete()
+        if isinstance(instance, EventualShard):
+            instance.catch_up.note_complete()
 
 
 async def take_over(opened: OpenDatabase, vector: str, wait_s: float) -> None:
@@ -199,8 +217,9 @@ async def release_if_done(opened: OpenDatabase, shard_map: ShardMap, state: Clus
     last_etag = database.last_etag
     instance = opened.shard.instance
     assert instance is not None
-    for successor in successors(shard_map, instance.shard):
-        await fetch_lost_expiries(database, instance.shards, instance.shard, successor)
+    if not instance.is_strong:
+        for successor in successors(shard_map, instance.shard):
+            await fetch_lost_expiries(database, instance.shards, instance.shard, successor)
     if database.last_etag != last_etag:  # It has written extensions again, which the successors have yet to get.
         return
     fields = {"name": opened.name, "group": opened.group_id, "node": state.node_tag, "instance_id": database.id}

@@ -37,5 +37,5 @@ def families(maps: Sequence[ShardMap], instances: Sequence[OpenDatabase]) -> Ite
                     nodes.add_metric([group.name, tag, role.lower()], 1)
     for opened in instances:
         if opened.shard.instance is not None:
-            intents.add_metric([opened.name], len(opened.shard.instance.intents))
+            intents.add_metric([opened.name], opened.shard.instance.intent_count)
     yield from (buckets, nodes, moves, reshardings, intents)

@@ -113,6 +113,9 @@ class ShardNetwork:
             async with asyncio.timeout(RETRY_S):
                 await self._changed.wait()
 
+    async def catch_up(self) -> None:
+        await self._state.driver.read_barrier()
+
     async def is_gone(self, instance: Instance) -> bool:
         records = self._state.records
 

@@ -47,8 +47,8 @@ from pynori.server.sharding import (
 from pynori.server.sharding.calls import Needs, ShardCalls
 from pynori.server.sharding.changes import ShardChanges
 from pynori.server.sharding.network import RELAY_CALL, ShardNetwork
-from pynori.sharding import catch_up
 from pynori.sharding.copy_guard import CopySpace
+from pynori.sharding.eventual import catch_up
 from pynori.sharding.resharding import Resharding
 from pynori.sharding.shards import Shards
 

@@ -6,16 +6,21 @@ from unittest import mock
 
 import pytest
 
-from pynori.sharding.commit import Coordinator
+from pynori.sharding.eventual.commit import Coordinator
 from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until
-from tests.sharding.databases import Refused, put
+from tests.sharding.databases import EVENTUAL, Refused, put
 
 
 def create(cluster, *members):
     """Create a database whose shards are on these nodes, and return it with the id of a document in each shard."""
     db = SimulatedDb(cluster, 0)
     shards = {str(number): {"Members": list(tags)} for number, tags in enumerate(members)}
-    db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Sharding": {"Shards": shards}}, name=NAME)
+    db.ask(
+        "PUT",
+        "/admin/databases",
+        {"DatabaseName": NAME, "Sharding": {"Shards": shards}, "Settings": EVENTUAL},
+        name=NAME,
+    )
     cluster.wait(2)
     shard_map = cluster.leader.state.sharded.get(NAME)
     ids = (f"things/{number}" for number in itertools.count())

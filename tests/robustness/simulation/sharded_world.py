@@ -25,18 +25,19 @@ from pynori.cluster.model.sharding import SHARD, ShardMap, State
 from pynori.documents.kinds import Kind
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
-from pynori.sharding import commit
 from pynori.sharding.balancing import SPLIT_SIZE
-from pynori.sharding.instance import FENCE_S_MAX
-from pynori.sharding.intents import Intents
+from pynori.sharding.eventual import commit
+from pynori.sharding.eventual.instance import FENCE_S_MAX
+from pynori.sharding.eventual.intents import Intents
+from pynori.sharding.eventual.standby import Copies
 from pynori.sharding.resharding import Resharding
-from pynori.sharding.standby import Copies
 from tests.robustness.simulation import judge, soak, world
 from tests.robustness.simulation.node import Node
 from tests.robustness.simulation.plan import Plan
 from tests.robustness.simulation.transfers import Transfers
 from tests.robustness.simulation.watch import Broken
 from tests.robustness.simulation.world import DB, QUIET_S, SETUP_S, Result, World
+from tests.sharding.databases import EVENTUAL
 
 AIMED_SHARE = 0.3  # of the fences, switches, moves and bursts, during which a fault begins
 FENCE_S = 0.04  # about as long as an undisturbed fence lasts
@@ -177,7 +178,7 @@ class ShardedWorld(World):
 
     async def _create(self, server: Server) -> None:
         plan = self.plan
-        record = plan.record(DB) | {"Settings": {SPLIT_SIZE: "1"} if plan.imbalance == "size" else {}}
+        record = plan.record(DB) | {"Settings": EVENTUAL | ({SPLIT_SIZE: "1"} if plan.imbalance == "size" else {})}
         placed = {"Members": list("BC"[: plan.factor])}  # not on the first leader, which hears of a switch at once
         if not plan.shard_count:
             await server.databases.create(record | {"Topology": placed}, plan.factor)

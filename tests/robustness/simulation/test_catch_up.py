@@ -12,7 +12,7 @@ from pynori.replication.outgoing import OutgoingLink
 from pynori.runtime.net.calls import Peer
 from pynori.server.databases.last_writes import send_last_writes
 from pynori.server.sharding import hand_over
-from pynori.sharding.catch_up import LASTING_S, PATIENCE_S, STEP_S, CatchUp
+from pynori.sharding.eventual.catch_up import LASTING_S, PATIENCE_S, STEP_S, CatchUp
 from tests.robustness.simulation.requests import NAME, SimulatedDb, simulated_cluster
 from tests.robustness.simulation.sharded_batches import create
 from tests.sharding.databases import put

@@ -5,7 +5,7 @@ from unittest import mock
 
 import pytest
 
-from pynori.sharding.commit import Coordinator
+from pynori.sharding.eventual.commit import Coordinator
 from tests.robustness.simulation.requests import SimulatedDb, advance_until, simulated_cluster
 from tests.robustness.simulation.sharded_batches import create, remove, save_while_node_c_fails
 from tests.sharding.databases import Refused

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
-from tests.sharding.databases import Refused, put
+from tests.sharding.databases import EVENTUAL, Refused, put
 
 BALLAST_IDS = [f"ballast/{number}$full" for number in range(16)]
 
@@ -21,7 +21,12 @@ def db(cluster):
     """A database of two shards. The one with the ids that end in `$full` takes no more documents."""
     database = SimulatedDb(cluster, 0)
     shards = {"0": {"Members": ["A"]}, "1": {"Members": ["B"]}}
-    database.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Sharding": {"Shards": shards}}, name=NAME)
+    database.ask(
+        "PUT",
+        "/admin/databases",
+        {"DatabaseName": NAME, "Sharding": {"Shards": shards}, "Settings": EVENTUAL},
+        name=NAME,
+    )
     database.store({id: {"Text": random.Random(id).randbytes(200_000).hex()} for id in BALLAST_IDS})
     database.ask("PUT", "/admin/configuration/settings", {"Limits.MaxSizeInMb": "4"})
     advance_until(cluster, lambda: database.send("PUT", "/docs", {}, id="more$full").status == 507)
@@ -48,7 +53,12 @@ def ids_by_shard(cluster):
     """Create a database with a document in a shard on node A, and in one on node B. The disk of B is then full."""
     db = SimulatedDb(cluster, 0)
     shards = {"0": {"Members": ["A"]}, "1": {"Members": ["B"]}}
-    db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Sharding": {"Shards": shards}}, name=NAME)
+    db.ask(
+        "PUT",
+        "/admin/databases",
+        {"DatabaseName": NAME, "Sharding": {"Shards": shards}, "Settings": EVENTUAL},
+        name=NAME,
+    )
     ids = [db.id_in(shard) for shard in range(2)]
     db.store({id: {"Version": 1} for id in ids})
     cluster.nodes[1].storage.is_full = True

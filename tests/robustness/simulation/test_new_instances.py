@@ -12,6 +12,7 @@ from pynori.sharding.resharding import Resharding
 from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
 from tests.robustness.simulation.sharded_batches import create
 from tests.robustness.simulation.test_catch_up import slow_links
+from tests.sharding.databases import EVENTUAL
 
 
 @pytest.fixture
@@ -108,7 +109,12 @@ def test_a_moved_shard_reports_earlier_deletions_after_a_purge_of_tombstones(tmp
 def check_deletions_after_moves(cluster):
     db = SimulatedDb(cluster, 0)
     shards = {number: {"Members": ["A"]} for number in "012"}
-    db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Sharding": {"Shards": shards}}, name=NAME)
+    db.ask(
+        "PUT",
+        "/admin/databases",
+        {"DatabaseName": NAME, "Sharding": {"Shards": shards}, "Settings": EVENTUAL},
+        name=NAME,
+    )
     position = reuse_ids(db)
     db.save(*({"Type": "DELETE", "Id": f"things/{number}"} for number in range(8, 12)))
     db.store({f"later/{number}": {} for number in range(12)}, "Others")  # a purge leaves the last etag

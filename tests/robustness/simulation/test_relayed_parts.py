@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from pynori.replication.outgoing import OutgoingLink
-from pynori.sharding.standby import Copies
+from pynori.sharding.eventual.standby import Copies
 from tests.robustness.simulation.requests import NAME, advance_until, simulated_cluster
 from tests.robustness.simulation.sharded_batches import create, remove
 from tests.robustness.simulation.test_standby import copy_count, increment, likes

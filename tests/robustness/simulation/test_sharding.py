@@ -7,8 +7,8 @@ from unittest import mock
 import pytest
 from pynori_core.documents import Batch
 
-from pynori.sharding.commit import Coordinator
-from pynori.sharding.intents import Intents
+from pynori.sharding.eventual.commit import Coordinator
+from pynori.sharding.eventual.intents import Intents
 from tests.robustness.simulation.plan import Plan
 from tests.robustness.simulation.sharded_world import run
 

@@ -7,7 +7,7 @@ from unittest import mock
 import pytest
 
 from pynori.replication.outgoing import OutgoingLink
-from pynori.sharding import held_parts
+from pynori.sharding.eventual import held_parts
 from pynori.sharding.resharding import NEARLY_CURRENT_ETAGS, Resharding
 from tests.robustness.simulation.requests import NAME, advance_until, simulated_cluster
 from tests.robustness.simulation.sharded_batches import before_the_decision, create, remove

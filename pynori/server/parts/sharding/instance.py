@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -22,7 +21,7 @@ from pynori.cluster.model.sharding import ORIGINAL, SHARD, Shard, State
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.kinds import BUCKETS_NOTE, note_command
-from pynori.errors import DatabaseLoadFailure, PynoriError
+from pynori.errors import DatabaseLoadFailure
 from pynori.limits import MIB
 from pynori.parts.part import Part
 from pynori.runtime.reporting.problems import Problem
@@ -31,12 +30,13 @@ from pynori.runtime.system.rand import Rand
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.server.base.operations import Operation
 from pynori.sharding.copy_guard import CopyGuard, CopySpace
+from pynori.sharding.eventual.instance import EventualShard
+from pynori.sharding.eventual.intents import RESULTS_KEPT, LateResults
 from pynori.sharding.instance import ShardInstance
-from pynori.sharding.intents import RESULTS_KEPT, LateResults
 from pynori.sharding.shards import Network, Shards
+from pynori.sharding.strong.instance import StrongShard
 
 RESPONSES_SIZE_BYTES: Final = 2 * MIB
-LOOK_S: Final = 0.25  # between two looks at the batches that a failure has interrupted
 # Positions with a hash of the buckets and of the group for which the files were made.
 BUCKETS_MARK: Final = "shard/buckets"
 GROUP_MARK: Final = "shard/group"
@@ -113,11 +113,11 @@ class DatabaseShard(Part):
         assert self._host is not None, "a server gives all of its databases a host"
         shards = Shards(self._host.network, sharding.plain_name(shard.name))
         guard = CopyGuard(shard, self._state.node_tag, self._host.copy_space)
-        self.instance = self._database.neighbours = ShardInstance(
-            self._database, shard, shards, self._host.rand, guard, self._host.late_results
-        )
+        arguments = (self._database, shard, shards, self._host.rand, guard)
+        instance = StrongShard(*arguments) if shard.is_strong else EventualShard(*arguments, self._host.late_results)
+        self.instance = self._database.neighbours = instance
         self._database.precedence.end_transactions()  # Shards give none, and no write may wait beyond the switch.
-        self._looking = self._tasks.start(f"batches of {shard.name}", self._look(self.instance))
+        self._looking = self._tasks.start(f"batches of {shard.name}", instance.run(lambda: self.on_look()))
 
     def _detach(self) -> None:
         """Make this an unsharded database again, because its conversion to a sharded one was cancelled.
@@ -147,25 +147,6 @@ class DatabaseShard(Part):
             self._was_resharded = False
             self._database.tombstones.hold_a_while(0)  # for the watches whose positions are those of a source
             self._database.tombstones.release(RESHARDING)
-
-    async def _look(self, instance: ShardInstance) -> None:
-        await asyncio.gather(self._resolve_batches(instance), self._drop_copies(instance))
-
-    async def _resolve_batches(self, instance: ShardInstance) -> None:
-        while True:
-            await asyncio.sleep(LOOK_S)
-            await instance.look()
-            self.on_look()
-
-    async def _drop_copies(self, instance: ShardInstance) -> None:
-        """Periodically drop the standby's copies of those parts of batches that are known to be applied.
-
-        This is a separate loop that calls no other node, so that a node which hangs cannot make the copies pile up.
-        """
-        while True:
-            await asyncio.sleep(LOOK_S)
-            with suppress(PynoriError):
-                await instance.copies.drop_applied()
 
     @property
     def is_settled(self) -> bool:

@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, Protocol
 from pynori_core.base import EngineError
 
 from pynori import limits
-from pynori.cluster.model import strong, topology
+from pynori.cluster.model import sharding, strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.state import ClusterState, pending_commits
+from pynori.documents import shared_ids
 from pynori.documents.database import Database
 from pynori.errors import PynoriError, Unavailable
 from pynori.parts.part import Part, Record
@@ -21,6 +22,8 @@ from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.parts.strong.marks import has_seal_of
 from pynori.server.parts.strong.standing import is_of_sequence, is_source
+from pynori.sharding.strong.fences import FenceLifter
+from pynori.sharding.strong.instance import StrongShard
 from pynori.strong.host import Decision, MemberHost
 from pynori.strong.member import Member
 from pynori.strong.messages import Head, Pending, Report
@@ -45,6 +48,14 @@ class StrongNode(Protocol):
     def request_copy(self, name: str) -> None: ...
 
 
+def issuer_of(record: Record) -> str:
+    """Return the issuer of a strong group's request ids, or "" for any other group."""
+    if (sequence := strong.sequence_of(record)) is None:
+        return ""
+    is_shard = sharding.SEPARATOR in record["DatabaseName"]
+    return shared_ids.issuer_of(sequence.epoch, sequence.group_number if is_shard else 0)
+
+
 class StrongInstance(Part, MemberHost):
     """One instance of a strong database. Create it before anything writes to the database."""
 
@@ -54,6 +65,7 @@ class StrongInstance(Part, MemberHost):
         sequence = strong.sequence_of(record)
         assert sequence is not None
         self.sequence = sequence
+        self.issuer = issuer_of(record)
         # No later commit is trimmed on the word of this instance, so others need only this much to take its place.
         self.position_at_retirement: int | None = None
         self._database = database
@@ -65,6 +77,7 @@ class StrongInstance(Part, MemberHost):
         self._record_index = 0  # of the record that the parts follow
         self._has_new_record = asyncio.Event()
         self._tasks = Tasks()
+        self._fences = FenceLifter(database, record, self._tasks)
         self._is_reporting = False
         self._is_source = is_source(database, sequence, self._topology) and has_seal_of(database, sequence)
         commits = CommitSequence(node.sequences, sequence.group_number, sequence.epoch, self._explain_silence)
@@ -87,6 +100,7 @@ class StrongInstance(Part, MemberHost):
             self.position_at_retirement = self.member.position
         self._record_index = record["Etag"]
         self._has_new_record.set()
+        self._fences.follow(record)
         self._database.contents.share(is_swept_here=self._topology.members[:1] == [self._state.node_tag])
         if has_new_topology:  # Even if this member is still the first, another one may have been in between.
             self._renew_output_route()
@@ -134,6 +148,12 @@ class StrongInstance(Part, MemberHost):
         """The node that leads the Raft group as far as this one knows, or "". It may be a witness."""
         host = self._node.host
         return "" if host is None else topology.tag_of(self._state.topology, host.leader_of(self.sequence.group_number))
+
+    @property
+    def shard(self) -> StrongShard | None:
+        """What connects this instance to the other shards, if it is one."""
+        neighbours = self._database.neighbours
+        return neighbours if neighbours is not None and isinstance(neighbours, StrongShard) else None
 
     @property
     def hilo_tag(self) -> str:
@@ -192,6 +212,7 @@ class StrongInstance(Part, MemberHost):
 
     def note_head(self, head: Head, position: int) -> None:
         """Report the position of this instance if the sequence has another one, so that it can be trimmed."""
+        self._fences.note_position(position)
         if head.last_number != self._noted_position:
             self._noted_position = position
             self._on_activity()

@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 from pynori_core.documents import DocumentStore
+from pynori_core.writer import write_agreed_note
 
 from pynori.backup.cancellable_work import Check, in_own_thread, wait_on_loop
 from pynori.backup.files import Part, Piece, Summary
@@ -36,10 +37,11 @@ from pynori.runtime.system.rand import base64_id
 from pynori.security.keys import Key
 from pynori.server.server import Server
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
-from pynori.sharding import commit
-from pynori.sharding.intents import Intents
+from pynori.sharding.eventual import commit
+from pynori.sharding.eventual.intents import Intents
+from pynori.sharding.eventual.standby import Copies
 from pynori.sharding.shards import Instance, together
-from pynori.sharding.standby import Copies
+from pynori.sharding.strong import notes
 
 CHECK: Final = "check restore"
 FILL: Final = "restore"
@@ -257,5 +259,8 @@ async def _erase_batches(database: Database) -> None:
         for id in (commit.NOTES, Intents.notes_id, Copies.notes_id):
             for note in with_our_errors(snapshot.extensions)(Kind.NOTE, id):
                 note_command(id, note.name, b"").add(batch)
+        for id in (notes.LOCKS, notes.INTENTS, notes.DECISIONS):
+            for note in with_our_errors(snapshot.extensions)(Kind.NOTE, id):
+                write_agreed_note(batch, id, note.name, b"")
     if len(batch):
         await database.submit(batch)

@@ -25,7 +25,7 @@ from functools import partial
 from typing import Any, Final
 
 import msgspec
-from pynori_core.documents import Batch, CommandResult, select_commands
+from pynori_core.documents import Batch, CommandResult
 
 from pynori import limits
 from pynori.cluster.model.sharding import Shard
@@ -44,10 +44,10 @@ from pynori.errors import (
 from pynori.runtime.net.calls import NoResponse
 from pynori.runtime.scheduling import gil
 from pynori.runtime.system.rand import Rand
-from pynori.sharding.decisions import FORMAT_VERSION, Outcome, Transaction, add_receipt
-from pynori.sharding.parts import Part, Split
+from pynori.sharding.eventual.decisions import FORMAT_VERSION, Outcome, Transaction, add_receipt
+from pynori.sharding.eventual.standby import PreparedPart, Progress, Standbys
+from pynori.sharding.parts import Part, Split, raise_first, split_batch
 from pynori.sharding.shards import Instance, Shards, together
-from pynori.sharding.standby import PreparedPart, Progress, Standbys
 
 NOTES: Final = "sharding/decisions"  # the id of the notes; each is named by its transaction
 REOPENING_S_MAX: Final = 3.0
@@ -126,7 +126,7 @@ class Coordinator:
         order rules out a deadlock.
         """
         is_large = batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX
-        own, parts = await gil.run(is_large, partial(_split_batch, batch, split))
+        own, parts = await gil.run(is_large, partial(split_batch, batch, split))
         try:
             return await self._attempt(own, parts, split, is_accepted, None)
         except PartLocked:
@@ -172,7 +172,7 @@ class Coordinator:
             self._locks.take(lock)
             preparations = (self._prepare(attempt, number) for number in attempt.parts)
             outcomes = await asyncio.gather(self._finish_earlier_writes(attempt), *preparations, return_exceptions=True)
-            _raise_first([outcome for outcome in outcomes if outcome is not None])
+            raise_first([outcome for outcome in outcomes if outcome is not None])
             return
         own_group = self._shards.map.group(self._own.name)
         own_number = 0 if own_group is None else own_group.number
@@ -319,20 +319,7 @@ class Coordinator:
 
 
 @with_our_errors
-def _split_batch(batch: Batch, split: Split) -> tuple[Batch, dict[int, Part]]:
-    """Return the batch of this instance's commands, and the parts of the other shards by their numbers."""
-    parts = {number: Part.of(batch, positions) for number, (_, positions) in split.foreign.items()}
-    return select_commands(batch, split.own), parts
-
-
-@with_our_errors
 def _add_decision(own: Batch, id: bytes, decision: Decision) -> None:
     """Append the decision's note and the receipt of this shard's part to a batch."""
     note_command(NOTES, id, msgspec.msgpack.encode(decision)).add(own)
     add_receipt(own, id, decision.timestamp)
-
-
-def _raise_first(errors: Sequence[BaseException]) -> None:
-    """Raise the first error, preferring one that a second attempt would meet again."""
-    if errors:
-        raise min(errors, key=lambda error: isinstance(error, PartLocked | ShardMoved))

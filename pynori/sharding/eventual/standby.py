@@ -30,9 +30,10 @@ from pynori.documents.locks import Holder, Lock, Locks
 from pynori.errors import PynoriError, ShardMoved, ShardUnavailable, Unavailable
 from pynori.limits import MIB
 from pynori.runtime.reporting import log
-from pynori.sharding import decisions
-from pynori.sharding.decisions import FORMAT_VERSION, Outcome, PartState, Transaction
-from pynori.sharding.held_parts import DOUBT_S, HeldPart, HeldParts, Primary, StoredPart, copy_contents
+from pynori.sharding.contents import copy_contents
+from pynori.sharding.eventual import decisions
+from pynori.sharding.eventual.decisions import FORMAT_VERSION, Outcome, PartState, Transaction
+from pynori.sharding.eventual.held_parts import DOUBT_S, HeldPart, HeldParts, Primary, StoredPart
 from pynori.sharding.parts import Part
 from pynori.sharding.shards import Instance, Shards
 

@@ -22,8 +22,9 @@ from pynori.documents.locks import Lock, Locks
 from pynori.documents.trial import try_batch
 from pynori.errors import PartLocked, PynoriError, ShardMoved, Unavailable
 from pynori.runtime.threadsafe.cache import LruCache
-from pynori.sharding.decisions import Outcome, find_decision
-from pynori.sharding.held_parts import HeldPart, HeldParts, StoredPart, copy_contents
+from pynori.sharding.contents import copy_contents
+from pynori.sharding.eventual.decisions import Outcome, find_decision
+from pynori.sharding.eventual.held_parts import HeldPart, HeldParts, StoredPart
 from pynori.sharding.shards import Instance, Shards
 
 RESULTS_KEPT: Final = 256  # The number of entries that a node keeps in its `LateResults`.

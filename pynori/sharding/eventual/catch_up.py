@@ -30,8 +30,8 @@ from pynori.errors import DatabaseClosed, NodesNotReachable, PynoriError, ShardM
 from pynori.runtime.net.calls import NoResponse
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
+from pynori.sharding.eventual.stand_in import StandIn
 from pynori.sharding.shards import Instance, Network, together
-from pynori.sharding.stand_in import StandIn
 
 CALL: Final = "send missed writes"
 STEP_S: Final = 3.0  # a sibling sends for this long before it responds

@@ -19,16 +19,14 @@ from typing import ClassVar, Final
 import msgspec
 from pynori_core.documents import Batch
 
-from pynori.documents.contents import Content
 from pynori.documents.database import Database
 from pynori.documents.kinds import Kind, note_command
 from pynori.documents.locks import Lock, Locks
-from pynori.documents.uploads import Uploads
 from pynori.errors import BadRequest, Conflict, Corrupt, OperationFailed, PynoriError, with_our_errors
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling import gil
-from pynori.sharding.decisions import FORMAT_VERSION, Transaction, add_receipt
+from pynori.sharding.eventual.decisions import FORMAT_VERSION, Transaction, add_receipt
 from pynori.sharding.parts import Part, records_of
 from pynori.sharding.shards import Instance, Shards
 
@@ -242,18 +240,3 @@ def problems_of(stuck: list[HeldPart]) -> list[Problem]:
     document_count = sum(len(held.lock.keys) for held in stuck)
     text = f"{document_count} documents are locked by batches that wait for node {nodes}: {stuck[0].failure}"
     return [Problem("shard-locks", text, "Start that node. If it is lost, remove it from the cluster.")]
-
-
-async def copy_contents(database: Database, shards: Shards, source: Instance, contents: list[Content]) -> None:
-    """Fetch the attachment contents that the database lacks from `source`, which has received them from the client.
-
-    The caller must hold the contents (`database.contents.held`), so that they are not deleted before they are used.
-    """
-    missing = await database.contents.missing(contents) if contents else ()
-    for content in missing:
-        with closing(Uploads(database.contents, inline_bytes_max=0)) as uploads:
-            for number in range(content.chunk_count):
-                await uploads.write(await shards.network.send(source, "chunk", (*content, number)))
-            if (await uploads.finish()).content != content:
-                raise Corrupt(f"the bytes of the content {content.hash} do not match its hash")
-            await uploads.store()

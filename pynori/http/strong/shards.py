@@ -1,0 +1,38 @@
+"""Admits a request to a strong shard after its barrier, which may have brought a fence or a lock."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from pynori.cluster.model.sharding import State
+from pynori.http.core.barriers import accepts_stale
+from pynori.http.core.request import Handler, Request, StrongRule
+from pynori.http.core.response import Answer, Reply, settle
+from pynori.server.parts.strong.instance import StrongInstance
+from pynori.sharding.strong.instance import StrongShard
+
+
+def serve(rule: StrongRule, request: Request, instance: StrongInstance, run: Handler) -> Reply:
+    """Apply a route's rule. An unsharded database may turn out to have been divided."""
+    reply = rule(request, instance, partial(_run_if_serving, instance, run))
+    # An orchestrator sees the errors of a coroutine, but not those with which a deferred response is rendered.
+    return reply if instance.shard is None else settle(reply)
+
+
+def _run_if_serving(instance: StrongInstance, run: Handler, request: Request) -> Reply:
+    shard = instance.shard
+    if shard is None or request.route.sharding is None or not request.route.sharding.is_gated:
+        return run(request)
+    if request.is_write and (request.stream is not None or shard.shard.state is State.RETIRED):
+        return run(request)  # Its batches find the successors by themselves.
+    shard.admit()
+    if request.is_write or not shard.notes.lock_names() or accepts_stale(request):
+        return run(request)
+    return _read_after_batches(shard, run, request)
+
+
+async def _read_after_batches(shard: StrongShard, run: Handler, request: Request) -> Answer:
+    """Wait for the batches that lock the named documents, since other shards may already show their parts."""
+    has_ids_in_body = request.method == "POST" and request.route.path.endswith("/docs")
+    await shard.wait_for_batches(None if has_ids_in_body else [*request.texts("id"), *request.texts("docid")])
+    return await settle(run(request))

@@ -1,0 +1,1 @@
+"""Batches over several shards that are strong groups. DESIGN.md has the invariants."""

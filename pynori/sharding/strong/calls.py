@@ -1,0 +1,65 @@
+"""The names of the calls between strong shards, and two ways to make them that a frozen node cannot hold up."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any, Final
+
+from pynori import limits
+from pynori.cluster.model.sharding import Shard
+from pynori.errors import PynoriError, ShardUnavailable
+from pynori.runtime.net.calls import NoResponse
+from pynori.sharding.shards import Instance, Shards
+
+PREPARE: Final = "strong prepare"
+APPLY: Final = "strong apply"
+DROP: Final = "strong drop"
+SETTLE: Final = "strong settle"
+IS_RUNNING: Final = "strong is running"
+PATIENCE_S: Final = 1.0  # for one member's response, before the next is asked as well
+
+
+async def call_while_reachable(shards: Shards, instance: Instance, name: str, arguments: Sequence[Any]) -> Any:
+    """Make one call. Raises NoResponse as soon as the cluster misses the node."""
+    call = asyncio.ensure_future(shards.network.send(instance, name, arguments))
+    try:
+        while True:
+            await asyncio.wait([call], timeout=PATIENCE_S)
+            if call.done():
+                return call.result()
+            if not shards.network.is_reachable(instance.node):
+                raise NoResponse("it does not respond")
+    finally:
+        _discard(call)
+
+
+async def call_any_member(shards: Shards, shard: Shard, name: str, *arguments: Any) -> Any:
+    """Return the first result of a call that may run any number of times. Raises ShardUnavailable."""
+    present = shards.map.group(shard.name) or shard
+    nodes = list(dict.fromkeys([*shards.nodes_of(present), *present.topology.instances]))
+    running: list[asyncio.Future[Any]] = []
+    reason = "no member responds"
+    try:
+        while nodes or running:
+            if nodes:
+                instance = Instance.of(shard, nodes.pop(0))
+                running.append(asyncio.ensure_future(shards.network.send(instance, name, arguments)))
+            wait_s = PATIENCE_S if nodes else limits.SHARD_MOVE_WAIT_MS_MAX / 1_000
+            ended, _ = await asyncio.wait(running, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
+            if not ended and not nodes:
+                break
+            for call in [call for call in running if call in ended]:
+                running.remove(call)
+                if not isinstance(error := call.exception(), PynoriError):
+                    return call.result()
+                reason = error.message
+    finally:
+        for call in running:
+            _discard(call)
+    raise ShardUnavailable(f"{shard.title} is unavailable ({reason})")
+
+
+def _discard(call: asyncio.Future[Any]) -> None:
+    if not call.cancel() and not call.cancelled():
+        call.exception()  # Otherwise asyncio would log it.

@@ -1,0 +1,157 @@
+"""Drives the two-phase commit of a batch over several strong shards.
+
+1. All shards lock their parts. The others also try theirs, and store them as intents.
+2. The *home* shard, which is the coordinator's, releases its lock and writes its part with the decision.
+3. The others apply their intents.
+
+The coordinator only makes this quick. If it fails at any point, `resolver.py` ends the batch from the shards' files.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from pynori_core.documents import Batch, CommandResult
+from pynori_core.writer import is_note_changed
+
+from pynori.cluster.model.sharding import Shard
+from pynori.documents.database import Database
+from pynori.errors import (
+    OutcomeNotKnown,
+    Overloaded,
+    PartLocked,
+    PynoriError,
+    ShardMoved,
+    TimeoutExpired,
+    UnknownOutcome,
+)
+from pynori.runtime.scheduling import gil
+from pynori.runtime.system.rand import Rand
+from pynori.sharding.parts import Part, Split, raise_first, split_batch
+from pynori.sharding.shards import Instance, Shards
+from pynori.sharding.strong import calls
+from pynori.sharding.strong.notes import FORMAT_VERSION, GENERATION, AgreedNotes, Commit, Decision, Intent
+from pynori.sharding.strong.participant import Participant, is_large
+
+
+@dataclass(slots=True)
+class _Attempt:
+    """One transaction, which is one attempt to write a batch."""
+
+    id: bytes
+    generation: bytes  # of the home shard, from before any other shard has heard of the transaction
+    split: Split
+    own: Batch
+    parts: Mapping[int, Part]  # of the other shards, by their numbers
+    deadline: float | None  # When the wait for locks ends. None: a lock fails the attempt at once.
+    asked: dict[int, Shard] = field(default_factory=dict)
+    proposals: list[int] = field(default_factory=list)  # of a timestamp
+
+
+class Coordinator:
+    """Belongs to the database's event loop."""
+
+    def __init__(
+        self,
+        database: Database,
+        home: Shard,
+        shards: Shards,
+        rand: Rand,
+        start: Callable[[Coroutine[Any, Any, None]], object],
+    ) -> None:
+        """`start` runs a coroutine in the background."""
+        self.running: set[bytes] = set()
+        self.delivered: list[bytes] = []  # the transactions whose decisions nobody needs any more
+        self._database = database
+        self._home_number = home.number
+        self._own = Instance.of(home, shards.network.node_tag)
+        self._shards = shards
+        self._rand = rand
+        self._start = start
+        self._notes = AgreedNotes(database)
+        self._home = Participant(database, self._notes, rand)
+
+    async def write(self, batch: Batch, split: Split, commit: Commit, deadline: float) -> list[CommandResult]:
+        """Write all parts of a batch, or none. Raises ShardMoved if it should be tried again.
+
+        The first attempt asks all shards at once, and waits for no lock. The second asks them in the order of their
+        numbers, which rules out a deadlock.
+        """
+        own, parts = await gil.run(is_large(batch), partial(split_batch, batch, split))
+        try:
+            return await self._run(self._new_attempt(split, own, parts, None), commit)
+        except PartLocked:
+            return await self._run(self._new_attempt(split, own, parts, deadline), commit)
+
+    def _new_attempt(self, split: Split, own: Batch, parts: Mapping[int, Part], deadline: float | None) -> _Attempt:
+        id = self._rand.random_bytes(16).hex().encode()
+        return _Attempt(id, self._notes.read(GENERATION, b""), split, own, parts, deadline)
+
+    async def _run(self, attempt: _Attempt, commit: Commit) -> list[CommandResult]:
+        self.running.add(attempt.id)
+        try:
+            try:
+                await self._lock_all(attempt)
+                timestamp = max(self._database.next_timestamp(), *attempt.proposals)
+                participants = [Instance.of(shard, "") for shard in attempt.asked.values()]
+                decision = Decision(FORMAT_VERSION, timestamp, participants)
+                own_results = await self._home.decide(attempt.id, attempt.own, decision, commit)
+            except (UnknownOutcome, OutcomeNotKnown):
+                raise
+            except PynoriError as error:
+                self._start(self._abort(attempt))
+                if isinstance(error, Overloaded) and is_note_changed(error):
+                    raise ShardMoved(error.message) from error
+                raise
+            return attempt.split.joined(own_results, await self._apply_all(attempt, timestamp))
+        finally:
+            self.running.discard(attempt.id)
+
+    async def _lock_all(self, attempt: _Attempt) -> None:
+        numbers = sorted({*attempt.parts, self._home_number})
+        if attempt.deadline is not None:
+            for number in numbers:
+                await self._lock(attempt, number)
+            return
+        outcomes = await asyncio.gather(*(self._lock(attempt, number) for number in numbers), return_exceptions=True)
+        raise_first([outcome for outcome in outcomes if outcome is not None])
+
+    async def _lock(self, attempt: _Attempt, number: int) -> None:
+        """Lock one shard's part. A lock that may or may not be taken ends the attempt, and is never asked for again."""
+        intent = Intent(FORMAT_VERSION, self._own, attempt.parts.get(number))
+        try:
+            if intent.part is None:
+                await self._home.begin(attempt.id, intent, attempt.own, attempt.generation, attempt.deadline)
+            else:
+                shard, _ = attempt.split.foreign[number]
+                attempt.asked[number] = shard
+                _, proposal = await self._shards.reach(shard, partial(self._prepare, attempt, intent), writes=True)
+                attempt.proposals.append(proposal)
+        except (UnknownOutcome, OutcomeNotKnown) as error:
+            raise ShardMoved(f"nothing was written, because shard {number} has not confirmed its lock") from error
+
+    def _prepare(self, attempt: _Attempt, intent: Intent, instance: Instance) -> Awaitable[int]:
+        wait_s = None if attempt.deadline is None else attempt.deadline - asyncio.get_running_loop().time()
+        return calls.call_while_reachable(self._shards, instance, calls.PREPARE, (attempt.id, intent, wait_s))
+
+    async def _abort(self, attempt: _Attempt) -> None:
+        """Release the locks of a transaction whose decision is certainly not stored."""
+        drops = [calls.call_any_member(self._shards, shard, calls.DROP, attempt.id) for shard in attempt.asked.values()]
+        await asyncio.gather(self._home.drop(attempt.id), *drops, return_exceptions=True)
+
+    async def _apply_all(self, attempt: _Attempt, timestamp: int) -> dict[int, list[bytes]]:
+        """Have the other shards apply their parts, and return the records of their results by shard number."""
+        shards = attempt.asked.values()
+        applying = (calls.call_any_member(self._shards, shard, calls.APPLY, attempt.id, timestamp) for shard in shards)
+        records = {}
+        for shard, outcome in zip(shards, await asyncio.gather(*applying, return_exceptions=True), strict=True):
+            if not isinstance(outcome, list):
+                # The error is TimeoutExpired because clients would send the batch again after most others.
+                raise TimeoutExpired(f"the batch is stored, but {shard.title} has not sent the results of its part")
+            records[shard.number] = outcome
+        self.delivered.append(attempt.id)
+        return records

@@ -1,0 +1,69 @@
+"""The fence behind which a strong group's documents stop changing, so that a resharding can replace the group.
+
+It is a closure that covers all documents, named by the raft index at which the cluster has asked for it. It is lifted
+only when the cluster's state shows that no switch can rest on it any more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from pynori_core.writer import encode_lock
+
+from pynori.cluster.model import sharding
+from pynori.cluster.model.sharding import SHARD, State
+from pynori.documents.database import Database
+from pynori.errors import PynoriError
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.sharding.strong.notes import FENCE, LOCKS, AgreedNotes
+
+FENCE_BODY: Final = encode_lock(prefixes=[b""], is_closure=True)
+
+
+def fence_name(raft_index: int) -> bytes:
+    return b"%b%d" % (FENCE, raft_index)
+
+
+def is_given_up(name: bytes, record: Mapping[str, Any]) -> bool:
+    """Return whether the group has served again since a fence was asked for."""
+    state_index = record[SHARD]["Since"] if sharding.is_shard(record) else record["Etag"]
+    return sharding.state_of(record) is not State.RETIRED and int(name.removeprefix(FENCE)) < state_index
+
+
+class FenceLifter:
+    """Every member of a strong database has one, since a cancelled division makes a fenced group unsharded again."""
+
+    def __init__(self, database: Database, record: Mapping[str, Any], tasks: Tasks) -> None:
+        self._notes = AgreedNotes(database)
+        self._record = record
+        self._tasks = tasks
+        self._clear_position: int | None = None  # at which the files had no fence to lift
+        self._is_lifting = False
+
+    def follow(self, record: Mapping[str, Any]) -> None:
+        self._record = record
+        self._clear_position = None
+        with suppress(PynoriError):  # A database reports its own failure.
+            self._look()
+
+    def note_position(self, position: int) -> None:
+        if position != self._clear_position and not self._look():
+            self._clear_position = position
+
+    def _look(self) -> bool:
+        """Begin to lift the fences that are given up, and return whether there are any."""
+        names = [name for name in self._notes.names(LOCKS, FENCE) if is_given_up(name, self._record)]
+        if names and not self._is_lifting:
+            self._is_lifting = True
+            self._tasks.start("lift a fence", self._lift(names))
+        return bool(names)
+
+    async def _lift(self, names: list[bytes]) -> None:
+        try:
+            with suppress(PynoriError):  # The next `note_position` repeats it.
+                for name in names:
+                    await self._notes.write(LOCKS, name, b"")
+        finally:
+            self._is_lifting = False

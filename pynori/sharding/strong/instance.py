@@ -1,0 +1,235 @@
+"""A member of a strong shard. Any member may serve any request, so there is no failover to arrange."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+from pynori_core.documents import Batch, CommandResult, key_of, stays_within
+from pynori_core.writer import blocking_lock, copy_batch, encode_lock
+
+from pynori import limits
+from pynori.cluster.model.sharding import Shard, State
+from pynori.documents.database import Database
+from pynori.documents.other_shards import Fetched
+from pynori.errors import Overloaded, PynoriError, ShardMoved, Unavailable
+from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.system.rand import Rand
+from pynori.sharding.contents import copy_contents
+from pynori.sharding.copy_guard import CopyGuard
+from pynori.sharding.cuts import Pause
+from pynori.sharding.instance import LOOK_S, Replaced, ShardInstance
+from pynori.sharding.parts import Split
+from pynori.sharding.shards import Shards
+from pynori.sharding.strong.coordinator import Coordinator
+from pynori.sharding.strong.fences import FENCE_BODY, fence_name
+from pynori.sharding.strong.notes import CUT, DECISIONS, LOCKS, AgreedNotes, Commit, Intent
+from pynori.sharding.strong.participant import Participant
+from pynori.sharding.strong.resolver import Resolver
+
+_CUT_BODY: Final = encode_lock(is_closure=True)
+
+
+class StrongShard(ShardInstance):
+    """Belongs to its event loop."""
+
+    is_strong = True
+
+    def __init__(self, database: Database, shard: Shard, shards: Shards, rand: Rand, copy_guard: CopyGuard) -> None:
+        super().__init__(database, shard, shards, rand, copy_guard)
+        self.notes = AgreedNotes(database)
+        self._tasks = Tasks()
+        self._since = 0  # the raft index of the shard's state
+        self._participant = Participant(database, self.notes, rand)
+        self._coordinator = Coordinator(database, shard, shards, rand, partial(self._tasks.start, "abort a batch"))
+        self._resolver = Resolver(database, shards, self._participant, self._coordinator, self._tasks)
+
+    # ---- the state of the group
+
+    def follow(self, shard: Shard, since: int) -> None:
+        super().follow(shard, since)
+        self._since = since
+        self._is_fenced = shard.state is State.FENCED
+
+    @property
+    def intent_count(self) -> int:
+        return len(self.notes.lock_names())
+
+    def admit_as_preferred(self) -> None:
+        """Any member may serve."""
+
+    async def agree_on_fence(self, publish_record: Callable[[int], Awaitable[None]]) -> int | None:
+        """Raise the fence that the cluster asks for, and return its raft index once no batch needs this group.
+
+        The record is published first, so that a member which passes a barrier knows that it must not serve.
+        """
+        since = self._since
+        if not self._is_fenced or self.shard.members[0] != self._own.node:
+            return None
+        if not self.notes.read(LOCKS, fence_name(since)):
+            await publish_record(since)
+            await self.notes.write(LOCKS, fence_name(since), FENCE_BODY)
+        await self._resolver.erase_delivered()
+        return None if self.notes.lock_names() or self.notes.names(DECISIONS) else since
+
+    @asynccontextmanager
+    async def pause_batches(self) -> AsyncIterator[Pause]:
+        name = CUT + self._rand.random_bytes(16).hex().encode()
+
+        async def finish_parts() -> None:
+            await self.notes.write(LOCKS, name, _CUT_BODY)
+            await self.wait_for_batches(None)
+
+        def confirm() -> None:
+            self.admit()
+            if not self.notes.read(LOCKS, name):
+                raise ShardMoved(f"{self.shard.title} has waited too long for the snapshots of the other shards")
+
+        try:
+            yield Pause(finish_parts, confirm)
+        finally:
+            self._tasks.start("end a cut", self._end_pause(name))
+
+    async def _end_pause(self, name: bytes) -> None:
+        with suppress(PynoriError):  # The resolver of any member does it later.
+            await self.notes.write(LOCKS, name, b"")
+
+    async def run(self, on_look: Callable[[], None]) -> None:
+        while True:
+            await asyncio.sleep(LOOK_S)
+            if self.shard.is_current and not self.is_leaving:
+                with suppress(PynoriError):
+                    await self._resolver.look(self.shards.preferred_node(self.shard) == self._own.node)
+            on_look()
+
+    def problems(self) -> list[Problem]:
+        return self._resolver.problems() + super().problems()
+
+    async def close(self) -> None:
+        await super().close()
+        await self._tasks.cancel()
+
+    # ---- writes
+
+    def lets_pass(self, batch: Batch, is_accepted: bool) -> bool:
+        """Only the writer knows whether a batch meets a lock, after which it has to be submitted again."""
+        return self._is_closed and stays_within(batch, None)
+
+    def submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
+        """A batch of this shard goes to the writer at once, and so keeps its place unless it meets a lock."""
+        is_ready = not self._is_closed and self._can_go_to_writer(batch, is_accepted)
+        if not is_ready or not (skips_validation or self._database.admission.validate_if_quick(batch)):
+            return super().submit(batch, is_accepted, skips_validation)
+        first_attempt = self._commit(is_accepted, copy_batch(batch), 0)
+        return self._run_uninterrupted(self._write_if_locked(first_attempt, batch, is_accepted))
+
+    async def _write_if_locked(
+        self, first_attempt: Awaitable[list[CommandResult]], batch: Batch, is_accepted: bool
+    ) -> list[CommandResult]:
+        try:
+            return await first_attempt
+        except Overloaded as error:
+            if not blocking_lock(error):
+                raise
+        return await self._write(batch, is_accepted, skips_validation=True)
+
+    def submit_with(self, batch: Batch, commit: Commit) -> asyncio.Future[list[CommandResult]]:
+        """Write a validated batch, of which `commit` gives this shard's part to the writer and so decides the whole."""
+        return self._run_uninterrupted(self._retrying(partial(self._route_with, batch, commit)))
+
+    async def _route(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
+        commit = partial(self._commit, is_accepted)
+        if stays_within(batch, None) or not self._is_sharded:
+            return await self._commit_past_locks(batch, commit)
+        if self._is_closed:
+            self._refuse_if_leaving()
+        split = self._split(batch)
+        if not split.own and len(split.foreign) == 1:
+            return await self._write_elsewhere(batch, split)
+        if not self._can_be_home:
+            return await self._hand_on(batch, split)
+        await self.wait_for_locks(batch, is_accepted)
+        return await self._write_as_home(batch, split, commit)
+
+    async def _route_with(self, batch: Batch, commit: Commit) -> list[CommandResult]:
+        if not self._can_be_home:
+            raise Replaced
+        return await self._write_as_home(batch, self._split(batch), commit)
+
+    def _split(self, batch: Batch) -> Split:
+        return Split(batch, self.shards.map, self.shard.group_id if self._can_be_home else "", self._rand)
+
+    @property
+    def _can_be_home(self) -> bool:
+        return self.shard.state is not State.RETIRED and not self.is_leaving
+
+    async def _write_as_home(self, batch: Batch, split: Split, commit: Commit) -> list[CommandResult]:
+        self.admit()
+        if not split.foreign:
+            return await self._commit_past_locks(batch, commit)
+        if self.notes.names(LOCKS, CUT):  # The writer would refuse it, after the other shards have taken their locks.
+            await self.notes.catch_up()
+            raise ShardMoved(f"{self.shard.title} is taking a snapshot together with the other shards")
+        return await self._coordinator.write(batch, split, commit, self._lock_deadline())
+
+    async def _write_here(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
+        await self.wait_for_locks(batch, is_accepted)
+        self.admit()
+        return await self._commit_past_locks(batch, partial(self._commit, is_accepted))
+
+    def _commit(self, is_accepted: bool, batch: Batch, timestamp: int) -> Awaitable[list[CommandResult]]:
+        return self._database.submit_here(batch, is_accepted, timestamp)
+
+    def _commit_past_locks(self, batch: Batch, commit: Commit) -> Awaitable[list[CommandResult]]:
+        return self.notes.past_locks(lambda: commit(copy_batch(batch), 0), self._lock_deadline())
+
+    # ---- reads
+
+    async def wait_for_batches(self, ids: Iterable[str] | None) -> None:
+        """Return when the batches have ended that now lock one of some documents, or with None any."""
+        deadline = self._lock_deadline()
+        keys = None if ids is None else [key_of(id) for id in ids if 0 < len(id.encode()) <= limits.ID_SIZE_BYTES_MAX]
+        for name in self.notes.lock_names(keys):
+            await self.notes.wait_for_release(name, deadline)
+
+    async def wait_for_parts(self, timestamp: int, id: str | None = None) -> None:
+        await self.notes.catch_up()
+        await self.wait_for_batches(None if id is None else [id])
+
+    # ---- the calls of other shards, which PROTOCOL.md lists
+
+    async def serve_fetch(self, ids: list[str], has_json: bool) -> list[Fetched]:
+        await self.wait_for_batches(ids)
+        fetched = super().serve_fetch(ids, has_json)
+        return fetched if isinstance(fetched, list) else await fetched
+
+    def serve_prepare(self, id: bytes, sent_intent: Any, wait_s: float | None) -> Awaitable[int]:
+        deadline = None if wait_s is None else self._loop.time() + wait_s
+        return self._run_uninterrupted(self._prepare(id, msgspec.convert(sent_intent, Intent), deadline))
+
+    async def _prepare(self, id: bytes, intent: Intent, deadline: float | None) -> int:
+        assert intent.part is not None
+        contents = intent.part.contents()
+        try:
+            with self._database.contents.held(contents):
+                await copy_contents(self._database, self.shards, intent.coordinator, contents)
+                return await self._participant.prepare(id, intent, deadline)
+        except Unavailable as error:  # The lock may be taken, so no other member must get the part under this id.
+            raise ShardMoved(error.message) from error
+
+    def serve_apply(self, id: bytes, timestamp: int) -> Awaitable[list[bytes] | None]:
+        return self._run_uninterrupted(self._participant.apply(id, timestamp))
+
+    def serve_drop(self, id: bytes) -> Awaitable[None]:
+        return self._run_uninterrupted(self._participant.drop(id))
+
+    def serve_settle(self, id: bytes) -> Awaitable[int]:
+        return self._run_uninterrupted(self._participant.settle(id))
+
+    def serve_is_running(self, id: bytes) -> bool:
+        return id in self._coordinator.running

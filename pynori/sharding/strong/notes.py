@@ -1,0 +1,155 @@
+"""The agreed notes of a strong shard, as one member reads and writes them. PROTOCOL.md has their formats.
+
+The writer enforces the locks (`writer/shard_locks.pyx`). This module only waits for them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import closing, suppress
+from typing import Final, TypeVar
+
+import msgspec
+from pynori_core.documents import Batch, CommandResult
+from pynori_core.writer import SHARD_LOCKS, blocking_lock, lock_has_any, write_agreed_note
+
+from pynori.documents.database import Database
+from pynori.documents.kinds import Kind
+from pynori.errors import Corrupt, DatabaseClosed, Overloaded, PartLocked, ShardMoved, ShardUnavailable, with_our_errors
+from pynori.sharding.parts import Part
+from pynori.sharding.shards import Instance
+
+FORMAT_VERSION: Final = 1
+# The ids of the notes. Those of a transaction have its id as their name.
+LOCKS: Final = SHARD_LOCKS
+INTENTS: Final = "agreed/intents"
+DECISIONS: Final = "agreed/decisions"
+GENERATION: Final = "agreed/generation"
+# The names of closures begin with one of these.
+FENCE: Final = b"fence/"
+CUT: Final = b"cut/"
+_CATCH_UP_S: Final = 0.1  # after which a member that waits for a lock asks whether it has missed a commit
+
+Result = TypeVar("Result")
+Commit = Callable[[Batch, int], Awaitable[list[CommandResult]]]  # gives a batch and its timestamp to the writer
+
+
+class Intent(msgspec.Struct, array_like=True, frozen=True):
+    """What belongs to the lock of a transaction."""
+
+    version: int
+    coordinator: Instance  # Its shard is the *home* of the transaction, which has the decision.
+    part: Part | None  # None in the home shard, whose part is written with the decision
+
+
+class Decision(msgspec.Struct, array_like=True, frozen=True):
+    """A committed transaction, of which some intents may be left."""
+
+    version: int
+    timestamp: int
+    participants: list[Instance]
+
+
+Note = TypeVar("Note", Intent, Decision)
+
+
+def is_closure(lock_name: bytes) -> bool:
+    return lock_name.startswith((FENCE, CUT))
+
+
+@with_our_errors
+def erasure_of(name: bytes, *ids: str) -> Batch:
+    """Return the batch that erases the notes of a name, as far as they exist."""
+    batch = Batch()
+    for id in ids:
+        write_agreed_note(batch, id, name, b"")
+    return batch
+
+
+class AgreedNotes:
+    """Belongs to the database's event loop, but any thread may read. Reads are stale unless they follow `catch_up`."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    async def catch_up(self) -> None:
+        """Return when this member has every commit that was agreed before the call."""
+        if (read_barrier := self._database.read_barrier) is None:
+            raise DatabaseClosed(f"the database '{self._database.name}' is closed")
+        await read_barrier()
+
+    @with_our_errors
+    def read(self, id: str, name: bytes) -> bytes:
+        """Return the body of a note, or b"" if there is none."""
+        with closing(self._database.snapshot()) as snapshot:
+            note = snapshot.extension(Kind.NOTE, id, name)
+        return b"" if note is None else note.body
+
+    def decode(self, id: str, name: bytes, form: type[Note]) -> Note | None:
+        if not (body := self.read(id, name)):
+            return None
+        try:
+            note = msgspec.msgpack.decode(body, type=form)
+        except msgspec.DecodeError as error:
+            raise Corrupt(f"a note of a batch over several shards cannot be read: {error}") from None
+        if note.version != FORMAT_VERSION:
+            raise Corrupt(f"a note of a batch over several shards has the unknown format {note.version}")
+        return note
+
+    @with_our_errors
+    def names(self, id: str, prefix: bytes = b"") -> list[bytes]:
+        with closing(self._database.snapshot()) as snapshot:
+            return [note.name for note in snapshot.extensions(Kind.NOTE, id, prefix, bodies=False)]
+
+    def lock_names(self, keys: Collection[bytes] | None = None) -> list[bytes]:
+        """Return the ids of the transactions that have locks, or of those that lock one of some documents."""
+        names = [name for name in self.names(LOCKS) if not is_closure(name)]
+        if keys is None:
+            return names
+        return [name for name in names if (body := self.read(LOCKS, name)) and lock_has_any(body, keys)]
+
+    async def write(self, id: str, name: bytes, body: bytes) -> None:
+        batch = Batch()
+        write_agreed_note(batch, id, name, body)
+        await self._database.submit_here(batch)
+
+    async def wait_for_release(self, lock_name: bytes, deadline: float | None) -> None:
+        """Return when a lock is gone. Raises ShardUnavailable at the deadline, a time of the event loop."""
+        committed = asyncio.Event()
+        self._database.listen(committed.set)
+        try:
+            async with asyncio.timeout_at(deadline):
+                while self.names(LOCKS, lock_name):
+                    committed.clear()
+                    await self._wait_for_commit(committed)
+        except TimeoutError:
+            raise ShardUnavailable(
+                f"a document of '{self._database.name}' is locked by a batch over several shards that has not ended. "
+                "This request has written nothing. See /health."
+            ) from None
+        finally:
+            self._database.unlisten(committed.set)
+
+    async def _wait_for_commit(self, committed: asyncio.Event) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_CATCH_UP_S):
+                await committed.wait()
+                return
+        await self.catch_up()
+
+    async def past_locks(self, write: Callable[[], Awaitable[Result]], deadline: float | None) -> Result:
+        """Repeat a write for as long as the writer refuses it for a lock. Without a deadline, raise PartLocked."""
+        while True:
+            try:
+                return await write()
+            except Overloaded as error:
+                if not (lock_name := blocking_lock(error)):
+                    raise
+            if is_closure(lock_name):  # It may be waiting for the other locks of this very batch.
+                raise ShardMoved(f"'{self._database.name}' is being replaced, or is taking a snapshot")
+            if deadline is None:
+                raise PartLocked("another batch over several shards has locked a document")
+            await self.wait_for_release(lock_name, deadline)
+            if asyncio.get_running_loop().time() > deadline:
+                raise Overloaded("nothing was written, because other batches kept locking a document. Try again.")

@@ -1,0 +1,161 @@
+"""The steps of a batch over several shards, as one shard takes them. Any member may take any of them.
+
+Each is one commit with a condition that the writer checks, so none depends on a leader or on a node's memory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import closing
+from functools import partial
+
+import msgspec
+from pynori_core.documents import Batch, CommandResult, batch_keys
+from pynori_core.writer import (
+    changed_keys,
+    copy_batch,
+    encode_lock,
+    expect_agreed_note,
+    is_note_changed,
+    write_agreed_note,
+)
+
+from pynori import limits
+from pynori.documents import receipts
+from pynori.documents.database import Database
+from pynori.documents.trial import try_batch
+from pynori.errors import Overloaded, with_our_errors
+from pynori.runtime.scheduling import gil
+from pynori.runtime.system.rand import Rand
+from pynori.sharding.parts import Part, records_of
+from pynori.sharding.strong.notes import (
+    DECISIONS,
+    GENERATION,
+    INTENTS,
+    LOCKS,
+    AgreedNotes,
+    Commit,
+    Decision,
+    Intent,
+    erasure_of,
+)
+
+
+class Participant:
+    """Belongs to the database's event loop."""
+
+    def __init__(self, database: Database, notes: AgreedNotes, rand: Rand) -> None:
+        self._database = database
+        self._notes = notes
+        self._rand = rand
+
+    # ---- in the home shard
+
+    async def begin(self, id: bytes, intent: Intent, own: Batch, generation: bytes, deadline: float | None) -> None:
+        """Lock the documents of the home's part, unless `settle` has given an answer since `generation` was read."""
+        part = await gil.run(is_large(own), partial(Part.of_documents, own))
+        taking = await gil.run(is_large(own), partial(_taking_of, id, intent, own, _further_keys(part)))
+        expect_agreed_note(taking, GENERATION, b"", generation)
+        await self._notes.past_locks(lambda: self._database.submit_here(copy_batch(taking)), deadline)
+
+    async def decide(self, id: bytes, own: Batch, decision: Decision, commit: Commit) -> list[CommandResult]:
+        """Write the home's part with the decision, if its lock is still there."""
+        batch = _release_with(id, own)
+        with_our_errors(write_agreed_note)(batch, DECISIONS, id, msgspec.msgpack.encode(decision))
+        results = await commit(batch, decision.timestamp)
+        return results[1 : 1 + len(own)]
+
+    async def settle(self, id: bytes) -> int:
+        """Return the timestamp of a committed transaction. Return 0 for any other, which then can never commit.
+
+        One that is not known to have begun here may have its `begin` on the way, which a new generation refuses.
+        """
+        if not self._notes.read(DECISIONS, id):
+            batch = erasure_of(id, LOCKS, INTENTS)
+            if not self._notes.names(LOCKS, id):
+                write_agreed_note(batch, GENERATION, b"", self._rand.random_bytes(16))
+            await self._database.submit_here(batch)
+        decision = self._notes.decode(DECISIONS, id, Decision)
+        return 0 if decision is None else decision.timestamp
+
+    # ---- in the other shards
+
+    async def prepare(self, id: bytes, intent: Intent, deadline: float | None) -> int:
+        """Lock and store a part, raise what the writer would refuse it with, and return a proposed timestamp."""
+        part = intent.part
+        assert part is not None
+        batch = await gil.run(part.is_large, part.batch)
+        taking = await gil.run(part.is_large, partial(_taking_of, id, intent, batch, _further_keys(part)))
+
+        async def take_and_try() -> None:
+            taken = self._database.submit_here(copy_batch(taking))
+            try:
+                await try_batch(self._database, copy_batch(batch, id))
+            finally:
+                await taken
+
+        await self._notes.past_locks(take_and_try, deadline)
+        return self._database.next_timestamp()
+
+    async def apply(self, id: bytes, timestamp: int) -> list[bytes] | None:
+        """Write a committed part unless that is done, and return its results if they are known."""
+        if not self._notes.names(INTENTS, id):
+            await self._notes.catch_up()
+        intent = self._notes.decode(INTENTS, id, Intent)
+        if intent is None or (part := intent.part) is None:
+            return self._kept_results(id)
+        batch = _release_with(id, await gil.run(part.is_large, partial(part.batch, may_be_refused=False)))
+        if not part.is_large:  # A bulk insert would push the receipts of clients out.
+            receipts.Receipt(_receipt_name(id), digest=0).add(batch)
+        try:
+            results = await self._database.submit_here(batch, timestamp=timestamp)
+        except Overloaded as error:
+            if not is_note_changed(error):
+                raise
+            return self._kept_results(id)
+        return records_of(results[1 : 1 + len(part.commands)])
+
+    def _kept_results(self, id: bytes) -> list[bytes] | None:
+        with closing(self._database.snapshot()) as snapshot:
+            receipt = receipts.find(snapshot, _receipt_name(id))
+        results = None if receipt is None else receipts.results_in(receipt, 0, self._database.get)
+        if results is None:
+            return None
+        return [result.record_bytes for result in results[1:-1] if isinstance(result, CommandResult)]
+
+    async def drop(self, id: bytes) -> None:
+        """Erase the lock and the intent of a transaction that can never commit."""
+        await self._database.submit_here(erasure_of(id, LOCKS, INTENTS))
+
+
+def is_large(batch: Batch) -> bool:
+    return batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX or len(batch) > limits.GIL_STEP_ITEMS
+
+
+def _further_keys(part: Part) -> Iterable[bytes]:
+    """Yield the keys of the documents and contents that the commands read."""
+    yield from part.source_keys()
+    yield from (content.digest.hex().encode() for content in part.contents())
+
+
+@with_our_errors
+def _taking_of(id: bytes, intent: Intent, batch: Batch, further_keys: Iterable[bytes]) -> Batch:
+    """Return the batch that locks the documents of a part, and stores its intent."""
+    keys, prefixes = batch_keys(batch)
+    keys.update(further_keys)
+    taking = Batch()
+    write_agreed_note(taking, LOCKS, id, encode_lock(keys, prefixes, written=changed_keys(batch) or ()))
+    write_agreed_note(taking, INTENTS, id, msgspec.msgpack.encode(intent))
+    return taking
+
+
+@with_our_errors
+def _release_with(id: bytes, part: Batch) -> Batch:
+    """Return a part between the commands that erase its lock and its intent."""
+    batch = copy_batch(part, released_lock=id)
+    write_agreed_note(batch, INTENTS, id, b"")
+    return batch
+
+
+def _receipt_name(id: bytes) -> bytes:
+    return receipts.NEVER_EXPIRED + bytes.fromhex(id.decode())
