@@ -169,7 +169,7 @@ const scenarios = {
         const terms = await store.maintenance.send(new raven.GetTermsOperation("Products/ByName", "name", null, 10));
         assert.deepEqual(terms, ["apple", "brush", "green", "paint", "red"]);
         const statistics = await store.maintenance.send(new raven.GetIndexStatisticsOperation("Products/ByMaker"));
-        assert.equal(statistics.entriesCount, 2);
+        assert.equal(statistics.entriesCount, process.env.SHARDED ? 4 : 2); // Each shard counts its groups.
     },
 
     async sharp(store) {

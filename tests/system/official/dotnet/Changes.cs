@@ -19,7 +19,10 @@ static class Changes
         var changes = await store.Changes().EnsureConnectedNow();
         var inbox = new Inbox<IndexChange>(changes.ForIndex("Products/Search"));
         using var session = store.OpenShop(new Products_Search());
-        Equal(IndexChangeTypes.IndexAdded, inbox.Next().Type);
+        var first = inbox.Next().Type;
+        // The notifications of different shards have no order, and only one shard reports the new index.
+        while (IsSharded && first == IndexChangeTypes.BatchCompleted) first = inbox.Next().Type;
+        Equal(IndexChangeTypes.IndexAdded, first);
         Equal(IndexChangeTypes.BatchCompleted, inbox.Next().Type);
     }
 

@@ -2,6 +2,7 @@
 static class Checks
 {
     public static readonly TimeSpan Patience = TimeSpan.FromSeconds(60);
+    public static readonly bool IsSharded = Environment.GetEnvironmentVariable("SHARDED") != null;
 
     public static void Equal<T>(
         T expected, T found, [System.Runtime.CompilerServices.CallerArgumentExpression("found")] string code = "")

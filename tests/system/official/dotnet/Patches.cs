@@ -59,7 +59,8 @@ static class Patches
     public static void Compaction(IDocumentStore store)
     {
         using var session = store.OpenShop();
-        var compaction = new CompactDatabaseOperation(new() { DatabaseName = store.Database, Documents = true });
+        var name = IsSharded ? $"{store.Database}$0" : store.Database;
+        var compaction = new CompactDatabaseOperation(new() { DatabaseName = name, Documents = true });
         Equal(true, store.Maintenance.Server.Send(compaction).WaitForCompletion<CompactionResult>(Patience).Processed);
         Equal("Green tea", store.Load<Product>("products/1").Name);
     }

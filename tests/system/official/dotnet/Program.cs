@@ -80,7 +80,7 @@ static class Program
         var database = $"dotnet-{Guid.NewGuid():N}";
         using var store = new DocumentStore { Urls = urls, Database = database, Certificate = certificate }.Initialize();
         var record = new DatabaseRecord(store.Database);
-        if (Environment.GetEnvironmentVariable("SHARDED") != null)
+        if (IsSharded)
             record.Sharding = new() { Shards = new() { [0] = new(), [1] = new(), [2] = new() } };
         store.Maintenance.Server.Send(new CreateDatabaseOperation(record, urls.Length));
         try

@@ -87,12 +87,18 @@ static class Subscriptions
 
     public static void TheOutputOfAnIndex(IDocumentStore store)
     {
-        store.Maintenance.Send(new PutIndexesOperation(new IndexDefinition
+        void Define() => store.Maintenance.Send(new PutIndexesOperation(new IndexDefinition
         {
             Name = "Stock", Maps = { "from p in docs.Products select new { p.Name, p.UnitsInStock }" },
             Reduce = "from r in results group r by r.Name into g select new { Name = g.Key, UnitsInStock = g.Sum(x => x.UnitsInStock) }",
             OutputReduceToCollection = "Stocks",
         }));
+        if (IsSharded)
+        {
+            Throws<Raven.Client.Exceptions.Sharding.NotSupportedInShardingException>(Define);
+            return;
+        }
+        Define();
         var name = store.Subscriptions.Create(new SubscriptionCreationOptions { Query = "from Stocks" });
         var last = 0;
         using var worker = store.Subscriptions.GetSubscriptionWorker<Product>(Options(name));
