@@ -100,7 +100,8 @@ def register(server: Server) -> None:
             if old_key in latest and latest[old_key].status != "InProgress":
                 del latest[old_key]
         latest[key] = operation
-        verifying = ShardedVerifying(server, plain_name(opened.name), name, options, operation)
+        shards = server.sharding.shards(plain_name(opened.name))
+        verifying = ShardedVerifying(server.state, shards, name, options, operation)
 
         async def run() -> None:
             try:

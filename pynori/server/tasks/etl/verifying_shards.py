@@ -15,15 +15,15 @@ import msgspec
 
 from pynori import limits
 from pynori.cluster.model.sharding import Shard
+from pynori.cluster.state import ClusterState
 from pynori.errors import ShardMoved, ShardUnavailable, Unavailable
 from pynori.runtime.net.calls import close_items
 from pynori.server.base.operations import Operation
 from pynori.server.databases.open_database import OpenDatabase
-from pynori.server.server import Server
 from pynori.server.tasks.etl.kinds import CDC_SINK, etl_task_named
 from pynori.server.tasks.etl.verifying import Verifying
 from pynori.server.tasks.responsible import responsible_node
-from pynori.sharding.shards import Instance
+from pynori.sharding.shards import Instance, Shards
 from pynori.verify.report import Options, Report
 from pynori.verify.verification import MAY_HAVE_CASCADED, PASSES_MAX
 
@@ -70,9 +70,11 @@ async def run_part(
 class ShardedVerifying:
     """One verification of a task in all shards. They take turns, so the target has one reader as without shards."""
 
-    def __init__(self, server: Server, database: str, task_name: str, options: Options, operation: Operation) -> None:
-        self._records = server.state.records
-        self._shards = server.sharding.shards(database)
+    def __init__(
+        self, state: ClusterState, shards: Shards, task_name: str, options: Options, operation: Operation
+    ) -> None:
+        self._records = state.records
+        self._shards = shards
         self._task_name = task_name
         self._options = options
         self._operation = operation
