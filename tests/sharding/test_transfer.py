@@ -10,7 +10,7 @@ import ravendb
 from ravendb.json.metadata_as_dictionary import MetadataAsDictionary
 
 from tests.dumps import every_kind
-from tests.dumps.remote import Remote
+from tests.dumps.remote import Remote, dump_of
 from tests.sharding.databases import Db, Refused, put, stable
 from tests.waiting import wait_until
 
@@ -131,6 +131,13 @@ def test_a_table_is_imported_and_previewed_as_without_shards(pair):
         pair.same("POST", "/import", table, **options, **{"dry-run": dry_run})
     assert exported(pair.sharded) == exported(pair.plain)
     assert len(exported(pair.sharded)[0]) == 40
+
+
+def test_a_preview_counts_a_document_in_conflict_as_replaced(pair):
+    options = {"name": "rows.csv", "collection": "Things", "id-field": "id", "dry-run": "true"}
+    for db in (pair.plain, pair.sharded):
+        load(db, dump_of(Conflicts=every_kind.conflict("things/1", "one", "other")))
+        assert db.ask("POST", "/import", b"id,n\nthings/1,1\n", **options)["RowsReplacing"] == 1
 
 
 def test_sample_data_needs_all_shards_empty(pair):
