@@ -22,7 +22,7 @@ def coordinator(old: str, new: str, test: str, file: str = RULES) -> Mutant:
 
 MUTANTS = {
     "a refused part is ignored": coordinator(
-        "_raise_first([outcome for outcome in outcomes if outcome is not None])",
+        "raise_first([outcome for outcome in outcomes if outcome is not None])",
         "pass",
         "test_a_part_that_a_participant_refuses_keeps_the_coordinator_from_writing_its_own",
     ),

@@ -132,8 +132,8 @@ class GatedWriter(Writer):
             self.gate.close()
         super().close()
 
-    def submit_alone(self, batch: Batch, future: asyncio.Future[Any], dispatcher: Dispatcher, ticket: int) -> None:
-        self._add_batch(self.real.submit_alone, batch, future, dispatcher, ticket)
+    def submit_alone(self, batch: Batch, future: asyncio.Future[Any], dispatcher: Dispatcher, *numbers: int) -> None:
+        self._add_batch(self.real.submit_alone, batch, future, dispatcher, *numbers)
 
     def submit_agreed(self, batch: Batch, future: asyncio.Future[Any], dispatcher: Dispatcher, *numbers: int) -> None:
         self._add_batch(self.real.submit_agreed, batch, future, dispatcher, *numbers)

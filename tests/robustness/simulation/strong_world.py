@@ -60,6 +60,8 @@ class Tuning(NamedTuple):
 class StrongWorld(World):
     """One run."""
 
+    groups_max = 16
+
     def __init__(self, seed: int, directory: Path, plan: Plan | None = None, is_traced: bool = False) -> None:
         plan = plan or Plan.draw_strong(random.Random(f"strong/{seed}"), COMMANDS)
         super().__init__(seed, directory, plan, is_traced)
@@ -96,8 +98,11 @@ class StrongWorld(World):
         self.clients.work.counts["conversion"] += bool(self._histories) or not self.plan.is_strong
         self._present = None
         if strong.is_strong(record):
-            self._present = StrongClients(str(len(self._histories)), lambda: self.time.now)
-            self._histories.append(self._present)
+            self._begin_history()
+
+    def _begin_history(self) -> None:
+        self._present = StrongClients(str(len(self._histories)), lambda: self.time.now)
+        self._histories.append(self._present)
 
     def _noting_forks(self) -> Callable[[StrongInstance], None]:
         """Return a `request_copy` that reports a forked member, since its new copy would hide the cause."""
@@ -143,7 +148,7 @@ class StrongWorld(World):
             await self._perform(self._present.read_everything(), lambda: node)
 
     async def _store_note(self, node: Node, db: str) -> None:
-        if node.find(DB) is None:
+        if node not in self._holders():
             return
         id = f"notes/{next(self.clients.work.numbers)}"
         if (await self._ask(node, Request("POST", "/bulk_docs", {"Commands": [put_command(id, {})]}))).status == 201:
@@ -175,7 +180,7 @@ class StrongWorld(World):
             mock.patch("pynori.server.parts.unique_rules.rules_of", lambda indexes: [UNIQUE_RULE]),
             mock.patch.object(StrongInstance, "request_copy", self._noting_forks()),
             mock.patch.object(forwarding, "find_target", find_target),
-            mock.patch.object(strong, "GROUPS_MAX", 16),
+            mock.patch.object(strong, "GROUPS_MAX", self.groups_max),
             mock.patch.object(limits, "STRONG_TIMEOUT_MS", timeout_ms),
             mock.patch.object(limits, "STRONG_BACKLOG_SIZE_BYTES_MAX", backlog_bytes),
         ):
@@ -242,19 +247,22 @@ class StrongWorld(World):
         return judge.cluster_not_well(self) or list(self._unfinished())
 
     def _unfinished(self) -> Iterator[str]:
-        group = self._record["Topology"]
         if self.operator.is_tidying:  # Half-way through a replacement, the group looks complete.
             yield "a command of the operator has not ended"
         if strong.is_strong(self._record) != (strong.setting_of(self._record) == strong.STRONG):
             yield f"the conversion to {strong.setting_of(self._record)} has not ended"
+        yield from self._unfinished_group(self._record)
+
+    def _unfinished_group(self, record: dict[str, Any]) -> Iterator[str]:
+        group = record["Topology"]
         if group["Promotables"] or group["Rehabs"]:
             yield f"Members {group['Members']}, Promotables {group['Promotables']}, Rehabs {group['Rehabs']}"
-        instances = {node.tag: node.find(DB) for node in self._holders()}
+        instances = {node.tag: opened for node in self.nodes if (opened := node.find(record["DatabaseName"]))}
         if sorted(instances) != sorted(group["Members"]):
             yield f"the database is open at {sorted(instances)} of {group['Members']}"
             return
         for tag, opened in instances.items():
-            if (opened.strong is not None) != strong.is_strong(self._record):
+            if (opened.strong is not None) != strong.is_strong(record):
                 yield f"{tag} has not followed the conversion"
             elif opened.strong is not None and not opened.strong.leader_tag:
                 yield f"{tag} knows no leader"
@@ -276,8 +284,14 @@ class StrongWorld(World):
         return [problem for clients in self._histories for problem in clients.problems()]
 
     def _problems(self) -> list[str]:
-        database = self._holders()[0].find(DB).database
-        return self._anomalies() + [f"lost write: {id}" for id in self._notes if database.get(id) is None]
+        return self._anomalies() + [f"lost write: {id}" for id in self._notes if not self._is_stored(id)]
+
+    def _is_stored(self, id: str) -> bool:
+        opened = next(filter(None, (node.find(self._group_of(id)) for node in self.nodes)))
+        return opened.database.get(id) is not None
+
+    def _group_of(self, id: str) -> str:
+        return DB
 
 
 def _rows(opened: OpenDatabase) -> dict[Any, tuple[str, Any]]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -20,8 +21,8 @@ from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import ORIGINAL, SHARD, Shard, State
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
-from pynori.documents.kinds import BUCKETS_NOTE, note_command
-from pynori.errors import DatabaseLoadFailure
+from pynori.documents.kinds import BUCKETS_NOTE, ExtensionCommand, Kind, note_command
+from pynori.errors import DatabaseLoadFailure, PynoriError, with_our_errors
 from pynori.limits import MIB
 from pynori.parts.part import Part
 from pynori.runtime.reporting.problems import Problem
@@ -37,6 +38,7 @@ from pynori.sharding.shards import Network, Shards
 from pynori.sharding.strong.instance import StrongShard
 
 RESPONSES_SIZE_BYTES: Final = 2 * MIB
+NOTE_RETRY_S: Final = 1.0
 # Positions with a hash of the buckets and of the group for which the files were made.
 BUCKETS_MARK: Final = "shard/buckets"
 GROUP_MARK: Final = "shard/group"
@@ -94,8 +96,22 @@ class DatabaseShard(Part):
             batch = database.batch()
             for name, mark in marks.items():
                 batch.set_position(name, mark)
-            note_command(*BUCKETS_NOTE, msgspec.json.encode(shard.buckets)).add(batch)
+            if not shard.is_strong:
+                _buckets_note(shard).add(batch)
             await database.submit_here(batch)
+        if shard.is_strong:  # A note takes an etag, for which a member may need the others.
+            self._tasks.start(f"buckets of {shard.name}", self._note_buckets(shard))
+
+    async def _note_buckets(self, shard: Shard) -> None:
+        """Store the note that tells a program which opens the folder that it has only some buckets."""
+        database = self._database
+        while True:
+            with suppress(PynoriError):
+                with closing(database.snapshot()) as snapshot:
+                    if with_our_errors(snapshot.extension)(Kind.NOTE, *BUCKETS_NOTE) is not None:
+                        return
+                await database.extend(_buckets_note(shard))
+            await asyncio.sleep(NOTE_RETRY_S)
 
     def follow(self, record: Record) -> None:
         if not sharding.is_shard(record):
@@ -169,6 +185,10 @@ class DatabaseShard(Part):
         await self._tasks.cancel()
         if self.instance is not None:
             await self.instance.close()
+
+
+def _buckets_note(shard: Shard) -> ExtensionCommand:
+    return note_command(*BUCKETS_NOTE, msgspec.json.encode(shard.buckets))
 
 
 def _mark(text: str) -> int:
